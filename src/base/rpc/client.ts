@@ -11,6 +11,7 @@ import { ACCEPT_LOSS_HEADER, MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES } from "./grp
 import { KEEPALIVE, SERVER_NAME, serviceDefinition, VOTER_NAME } from "./rpc.ts";
 import type { DuplexMethod, MethodName, Request, ResponseOut, ServiceName, StreamMethod, UnaryMethod } from "./rpc.ts";
 import { waitForDrain } from "../async/drain.ts";
+import { asksForOnePage, completeList } from "../pagination.ts";
 
 export interface ClientOptions {
   /** `host:port`, or for a unix socket a path that begins with `/` or `.`. They are tried in order. */
@@ -36,7 +37,10 @@ export interface CallLimits {
 }
 
 export interface RpcClient extends Disposable {
-  /** Tries each endpoint, last working one first, until one does not return UNAVAILABLE. Unresponsive endpoints time out early. */
+  /**
+   * Tries each endpoint, last working one first, until one does not return UNAVAILABLE. Unresponsive endpoints time out early.
+   * It returns all pages of a list, unless the request has a `pageSize` or a `pageToken`.
+   */
   call<S extends ServiceName, M extends UnaryMethod<S>>(
     service: S,
     method: M,
@@ -238,11 +242,16 @@ export function createClient(options: ClientOptions): RpcClient {
   }
 
   return {
-    call(service, method, request, limits) {
+    async call(service, method, request, limits) {
       const deadlineMs = Date.now() + limits.timeoutMs;
-      return tryEach(deadlineMs, (client, endpoint) =>
-        unary(client, endpoint, service, method, request, { ...limits, deadlineMs, metadata: buildMetadata(options, limits.acceptLoss) }),
-      );
+      const send = (message: typeof request) =>
+        tryEach(deadlineMs, (client, endpoint) =>
+          unary(client, endpoint, service, method, message, { ...limits, deadlineMs, metadata: buildMetadata(options, limits.acceptLoss) }),
+        );
+      const answer = await send(request);
+      return asksForOnePage(request as object)
+        ? answer
+        : await completeList(answer, (pageToken) => send({ ...(request as object), pageToken } as typeof request));
     },
     watch(service, method, request, { signal, timeoutMs }) {
       const deadline = timeoutMs === undefined ? Infinity : Date.now() + timeoutMs;

@@ -9,8 +9,10 @@ import type { CloudSpec } from "../../model/cloud/cloud.ts";
 
 const MAX_TEXT_LENGTH = 300;
 const PAGE_SIZE = 500;
-/** A hostile cluster could return page tokens forever. */
-const MAX_PAGES = 20;
+/** A hostile cluster could return page tokens forever. A page of large rows ends early, so pages cannot be counted. */
+const MAX_LIST = { rows: 10_000, characters: 2 ** 27 };
+/** Even a page of the largest rows has this many. */
+const MIN_PAGE_ROWS = 10;
 
 export const LINEARIZABLE = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
 
@@ -35,7 +37,9 @@ export class RemoteCluster {
       this.#client = null;
       throw error;
     }));
-    return await client.call(service, method, request, { timeoutMs: this.#timeoutMs }).catch((thrown: unknown) => {
+    // With a page token, the client does not follow this cluster's tokens by itself. `fetchPages` does, within limits.
+    const onePage = { pageToken: "", ...(request as object) } as Request<S, M>;
+    return await client.call(service, method, onePage, { timeoutMs: this.#timeoutMs }).catch((thrown: unknown) => {
       throw toCloudError(asRoostError(thrown));
     });
   }
@@ -82,9 +86,15 @@ export async function fetchPages<Page extends { nextPageToken: string }>(
   fetchPage: (page: { pageSize: number; pageToken: string }) => Promise<Page>,
 ): Promise<Page[]> {
   const pages: Page[] = [];
+  let rows = 0;
+  let characters = 0;
   do {
-    if (pages.length === MAX_PAGES) throw invalid("", `the other cluster returned more than ${MAX_PAGES * PAGE_SIZE} rows`);
-    pages.push(await fetchPage({ pageSize: PAGE_SIZE, pageToken: pages.at(-1)?.nextPageToken ?? "" }));
+    if (rows >= MAX_LIST.rows || characters >= MAX_LIST.characters)
+      throw invalid("", `the other cluster returned more than ${MAX_LIST.rows} rows, or rows that are too large`);
+    const page = await fetchPage({ pageSize: PAGE_SIZE, pageToken: pages.at(-1)?.nextPageToken ?? "" });
+    pages.push(page);
+    rows += Math.max(MIN_PAGE_ROWS, Object.values(page).filter(Array.isArray).flat().length);
+    characters += JSON.stringify(page).length;
   } while (pages.at(-1)?.nextPageToken !== "");
   return pages;
 }

@@ -1,6 +1,7 @@
 /** The REST client. The web UI uses no other API (docs/reference/rest.md). */
 import { settled } from "../../base/failures.ts";
 import { inDatacenter } from "./datacenter.ts";
+import { asksForOnePage, completeList } from "../../base/pagination.ts";
 
 const BASE = "/v1";
 
@@ -61,8 +62,17 @@ function toRoute(path: string): string {
   return (path.split("?", 1)[0] ?? "").replace(/^(\/[^/]+\/)[^/]+\//, "$1*/");
 }
 
-/** Reads from the serving node's copy of the state, so the web UI keeps working without a quorum. */
-export function read<T>(path: string, query: Record<string, string> = {}, signal: AbortSignal | null = null): Promise<T> {
+/**
+ * Reads from the serving node's copy of the state, so the web UI keeps working without a quorum.
+ * It returns all pages of a list, unless the query has a `pageSize` or a `pageToken`.
+ */
+export async function read<T>(path: string, query: Record<string, string> = {}, signal: AbortSignal | null = null): Promise<T> {
+  const first = await readPage<T>(path, query, signal);
+  if (asksForOnePage({ ...Object.fromEntries(new URLSearchParams(path.split("?")[1])), ...query })) return first;
+  return await completeList(first, (pageToken) => readPage<T>(path, { ...query, pageToken }, signal));
+}
+
+function readPage<T>(path: string, query: Record<string, string>, signal: AbortSignal | null): Promise<T> {
   const all = new URLSearchParams({
     ...(WITHOUT_CONSISTENCY.has(toRoute(path)) ? {} : { consistency: "stale" }),
     ...query,

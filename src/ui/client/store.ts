@@ -208,13 +208,8 @@ export interface Page {
 
 /** Fetches every page of a list. Returns the first page's revision, because later events may affect any row. */
 export async function readAll<P extends Page, Row>(path: string, rowsOf: (page: P) => Row[]): Promise<{ rows: Row[]; revision: number }> {
-  const first = await read<P>(path);
-  const rows = [...rowsOf(first)];
-  for (let page = first; page.nextPageToken;) {
-    page = await read<P>(path, { pageToken: page.nextPageToken });
-    rows.push(...rowsOf(page));
-  }
-  return { rows, revision: first.read?.revision ?? 0 };
+  const list = await read<P>(path);
+  return { rows: rowsOf(list), revision: list.read?.revision ?? 0 };
 }
 
 /** Returns a listener that refetches the VMs that events mention. */

@@ -43,7 +43,10 @@ await t.test("the amount of YAML that one call can have parsed is limited", asyn
 await t.test("a vdc gets only its share of VMs, unless it has a quota", async (t) => {
   const add = (...names: string[]) =>
     catchError(ann.call("VmService", "CreateVm", { definitions: names.map((name) => vm(name, "web")), stopped: true }, LIMITS));
-  t.match(await add(...Array.from({ length: 51 }, (_, i) => `many${i}`)), { violations: [{ message: /at most 50 definitions/ }] });
+  t.match(await add(...Array.from({ length: 51 }, (_, i) => `many${i}`)), {
+    violations: [{ message: /at most 50 new VMs/ }],
+    hint: /--count/,
+  });
   await add("first");
   const [first] = state.vms.values();
   const copies = Array.from({ length: 2_499 }, (_, i) => `copy${i}`);
@@ -51,10 +54,11 @@ await t.test("a vdc gets only its share of VMs, unless it has a quota", async (t
     state.write({ table: "vms", key: id, row: { ...first!, id, number: 1_000 + i, definition: { ...first!.definition, name: id } } });
   t.match(await add("more"), { code: "fair-share", reason: mentions("VMs", "2500", "2500") });
 
-  const { vms, nextPageToken } = await ann.call("VmService", "ListVms", {}, LIMITS);
+  const { vms, nextPageToken } = await ann.call("VmService", "ListVms", { pageSize: 1_000 }, LIMITS);
   const next = await ann.call("VmService", "ListVms", { pageToken: nextPageToken, pageSize: 1 }, LIMITS);
   t.ok(vms.length < 1_000, "a large page ends early");
   t.equal(next.vms[0]?.name, copies[vms.length - 1], "and the next one continues it");
+  t.equal((await ann.call("VmService", "ListVms", {}, LIMITS)).vms.length, 2_500, "a client that asks for no page gets all of them");
 
   await root.call("ResourceService", "UpdateVdc", { name: "web", maxVms: 3_000 }, LIMITS);
   t.equal(await add("more"), null);

@@ -78,7 +78,6 @@ async function collect({ client, io }: Session, host: Handlers | null, flags: { 
     }
   };
   let nodes: { name: string }[] = [];
-  // Of a long list, only the first page is included.
   await forEachConcurrently(Object.entries(EXPORTED_READS), CONCURRENCY, ([part, { service, method, rules }]) =>
     add(`${part}.json`, async () => {
       // A stale read also works without quorum.

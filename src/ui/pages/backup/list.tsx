@@ -90,7 +90,7 @@ export function OpenTasks({ query }: { query: string }): JSX.Element | null {
 
 /** Shows one page of the list. A cluster can have far too many backups to load them all. */
 function BackupTable(): JSX.Element {
-  const { value, error } = useQuery<ListBackupsResponse__Output>("/backups", ["backup", "task.done", "task.failed"]).value;
+  const { value, error } = useQuery<ListBackupsResponse__Output>("/backups?pageSize=1000", ["backup", "task.done", "task.failed"]).value;
   return (
     <>
       {value?.backups.length === 0 && <p>No backups yet.</p>}

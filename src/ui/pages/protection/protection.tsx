@@ -16,7 +16,7 @@ const SHAPES = { ok: "run", warning: "wait", error: "bad" } as const;
 
 export function Protection(): JSX.Element {
   const { value, error } = useQuery<ListProtectionResponse__Output>(
-    `/protection?maxInspectionAgeMs=${MAX_INSPECTION_AGE_MS}&search=${encodeURIComponent(filter.value.trim())}`,
+    `/protection?pageSize=1000&maxInspectionAgeMs=${MAX_INSPECTION_AGE_MS}&search=${encodeURIComponent(filter.value.trim())}`,
     REFRESH_ON,
   ).value;
   const unscheduled = (value?.vms ?? [])

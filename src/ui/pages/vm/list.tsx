@@ -76,7 +76,7 @@ export function VmList(): JSX.Element {
   const verdicts = useHaVerdicts();
   // A sync raises no event, so the replicas are polled.
   const hasReplicas = all.some(({ definition }) => Boolean(definition?.ha?.maxLoss));
-  const replicated = useQuery<ListVmsResponse__Output>(hasReplicas ? "/vms?fields=vms.id,vms.replica&pageSize=1000" : "", [PERIODIC]).value
+  const replicated = useQuery<ListVmsResponse__Output>(hasReplicas ? "/vms?fields=vms.id,vms.replica,nextPageToken" : "", [PERIODIC]).value
     .value;
   const replicas = useMemo(() => new Map(replicated?.vms.map(({ id, replica }) => [id, replica])), [replicated]);
   const hasBackups = all.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);

@@ -19,7 +19,8 @@ const isExpiring = ({ expiresAtMs }: { expiresAtMs: number }): boolean => expire
 export function Trash(): JSX.Element {
   const { value, error } = useQuery<ListTrashResponse__Output>("/trash", ["vm", "volume", "task"]).value;
   const replaced = useSnapshots().rows?.filter(({ state }) => state === "trash") ?? [];
-  const backups = useQuery<ListBackupsResponse__Output>("/backups?trash=true", ["backup", "backup-schedule", "task.done"]).value.value;
+  const backups = useQuery<ListBackupsResponse__Output>("/backups?trash=true&pageSize=1000", ["backup", "backup-schedule", "task.done"])
+    .value.value;
   return (
     <>
       <div class="head">
