@@ -1299,6 +1299,8 @@ export const comments: Readonly<Record<string, string>> = {
   "ListInboundPathsRequest.via": "Only the paths through this entry point, as KIND/NAME: load-balancer/web.",
   "ListInboundPathsRequest.vm": "Defaults to all VMs behind `via`, or else to all that should be running.",
   "ListInboundPathsResponse.paths": "At most 50, worst first.",
+  "ListInboundPathsResponse.total": "How many were checked.",
+  "ListInboundPathsResponse.truncated": "There are more paths, which were not checked. Name a VM or a port to check those.",
   "ListLeasesRequest.network": "Empty for all networks.",
   "ListLoadBalancersRequest.vdc": "List only those that this vdc owns.",
   "ListNatGatewaysRequest.vdc": "List only those that this vdc owns.",

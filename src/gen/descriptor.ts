@@ -593,7 +593,7 @@ export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
    "ListImagesRequest": {"fields":{"consistency":{"type":"Consistency","id":1}}},
    "ListImagesResponse": {"fields":{"images":{"rule":"repeated","type":"Image","id":1},"read":{"type":"ReadInfo","id":2}}},
    "ListInboundPathsRequest": {"fields":{"vm":{"type":"string","id":1},"via":{"type":"string","id":2},"traffic":{"type":"string","id":3},"source":{"type":"string","id":4},"consistency":{"type":"Consistency","id":5}}},
-   "ListInboundPathsResponse": {"fields":{"paths":{"rule":"repeated","type":"InboundPath","id":1},"total":{"type":"int32","id":2},"read":{"type":"ReadInfo","id":3}}},
+   "ListInboundPathsResponse": {"fields":{"paths":{"rule":"repeated","type":"InboundPath","id":1},"total":{"type":"int32","id":2},"read":{"type":"ReadInfo","id":3},"truncated":{"type":"bool","id":4}}},
    "ListLeasesRequest": {"fields":{"network":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2},"pageSize":{"type":"int32","id":3},"pageToken":{"type":"string","id":4}}},
    "ListLeasesResponse": {"fields":{"leases":{"rule":"repeated","type":"Lease","id":1},"nextPageToken":{"type":"string","id":2},"read":{"type":"ReadInfo","id":3}}},
    "ListLimitsRequest": {"fields":{"consistency":{"type":"Consistency","id":1}}},

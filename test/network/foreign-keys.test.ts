@@ -104,3 +104,8 @@ await t.test("a thread that misses its deadline fails the call, and the next one
   await t.rejects(callWorker("certificate", input, { timeoutMs: 0, limitError: () => invalid("key", "too slow") }), /too slow/);
   await t.resolves(parseCertificate(upload, 0));
 });
+
+await t.test("one file may hold the chain and its key", async (t) => {
+  const chain = certify(p256) + exportPem(p256);
+  t.match(await parseCertificate({ chain, key: "" }, Date.now()), { issued: { names: ["a.test"] } });
+});

@@ -4,7 +4,7 @@ import { toIpv6 } from "../../model/network/network.ts";
 import { type ApiHandlers, type CallContext, readState, serveRead } from "../context.ts";
 import { listObservedLeases } from "../../model/network/vm-addresses.ts";
 import { findNetwork, findVm, paginateByKey } from "../lookup.ts";
-import { exhausted, invalid, notFound } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { ConnectionExplainer, parseTraffic, resolveConnection } from "../../model/network/explain-connection.ts";
 import { formatRuleKey, listRules } from "../../model/network/firewall.ts";
 import { normalizeIp6 } from "../../model/network/ipv6.ts";
@@ -92,17 +92,16 @@ export const firewallService: ApiHandlers<"FirewallService"> = {
         : [findVm(view, vm)];
     let total = 0;
     const traces = await mapSliced(context, vms, (one) => {
-      const found = tracer.listPaths(one, { source, traffic }, via);
+      const found = total > MAX_TRACED_PATHS ? [] : tracer.listPaths(one, { source, traffic }, via);
       total += found.length;
-      if (total <= MAX_TRACED_PATHS) return found;
-      throw exhausted("too-many-paths", `there are more than ${MAX_TRACED_PATHS} paths to check`, "name a VM, or a port");
+      return found;
     });
-    const ranked = await mapSliced(context, traces.flat(), (trace) => {
+    const ranked = await mapSliced(context, traces.flat().slice(0, MAX_TRACED_PATHS), (trace) => {
       const path = trace();
       return { path, rank: `${PATH_STATES.indexOf(path.state)} ${describePath(path)}` };
     });
     const worst = ranked.toSorted((a, b) => a.rank.localeCompare(b.rank)).slice(0, MAX_PATHS);
-    return { paths: worst.map(({ path }) => path), total };
+    return { paths: worst.map(({ path }) => path), total: ranked.length, truncated: total > MAX_TRACED_PATHS };
   }),
 };
 

@@ -10,8 +10,10 @@ export function describePath({ address, traffic, vm }: InboundPath__Output): str
 }
 
 /** One sentence about the worst path. */
-export function summarizePaths({ paths: [worst] }: ListInboundPathsResponse__Output, vm: string): string {
+export function summarizePaths({ paths: [worst], total, truncated }: ListInboundPathsResponse__Output, vm: string): string {
   if (worst === undefined) return `No path from outside to ${vm || "a VM"} was found.`;
+  if (truncated && (worst.state === "open" || worst.state === "limited"))
+    return `None of the first ${total} paths is blocked. Name a VM or a port to check the others.`;
   if (worst.state === "open") return "Every path from outside is open.";
   if (worst.state === "limited") return "No path is blocked, but only some ports or clients are allowed.";
   const { kind, name } = worst.hops.find(({ state }) => state === worst.state)!;

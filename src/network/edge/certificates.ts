@@ -23,7 +23,12 @@ const PARSE_TIMEOUT_MS = 10_000;
  * @throws RoostError `invalid`
  */
 export async function parseCertificate({ chain, key }: Complete["upload"], nowMs: number): Promise<ParsedCertificate> {
-  const input: ScreenedCertificate = { chain: screenCertificates("chain", chain), key: screenPrivateKey("key", key), nowMs };
+  // One file may hold both.
+  const input: ScreenedCertificate = {
+    chain: screenCertificates("chain", chain || key),
+    key: screenPrivateKey("key", key || chain),
+    nowMs,
+  };
   const limitError = (): RoostError => invalid("key", "the key and its chain took too long to parse", "try again, or use another key");
   return await callWorker("certificate", input, { timeoutMs: PARSE_TIMEOUT_MS, limitError });
 }

@@ -67,7 +67,10 @@ export function addPathsCommand(group: RoostCommand): void {
         consistency: session.consistency,
       });
       const tables = result.paths.map((path) => `\n${describePath(path)}\n${formatColumns(path.hops, HOP_COLUMNS)}`);
-      if (result.total > tables.length) tables.push(`\nShowing ${tables.length} of ${result.total} paths. Name a VM to see its own.\n`);
+      if (result.total > tables.length)
+        tables.push(
+          `\nShowing ${tables.length} of ${result.truncated ? "more than " : ""}${result.total} paths. Name a VM to see its own.\n`,
+        );
       await session.printResult("ListInboundPathsResponse", result, `${summarizePaths(result, vm ?? "")}\n${tables.join("")}`);
       if (result.paths[0]?.state === "blocked") throw new Exit(EXIT.failed);
     });

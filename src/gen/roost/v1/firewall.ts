@@ -89,8 +89,11 @@ export type ListInboundPathsRequest = Sent<ListInboundPathsRequest__Output>;
 export interface ListInboundPathsResponse__Output {
   /** At most 50, worst first. */
   paths: InboundPath__Output[];
+  /** How many were checked. */
   total: number;
   read: ReadInfo__Output | null;
+  /** There are more paths, which were not checked. Name a VM or a port to check those. */
+  truncated: boolean;
 }
 export type ListInboundPathsResponse = Sent<ListInboundPathsResponse__Output>;
 
