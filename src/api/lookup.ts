@@ -1,7 +1,6 @@
 /** Resolves names and IDs to rows, and paginates lists. */
 import { invalid, notFound, RoostError } from "../base/errors.ts";
-import { ignoring } from "../base/failures.ts";
-import { findRow, rejectShortPrefix } from "../base/ids.ts";
+import { findRow, isIdPrefix, MIN_ID_PREFIX, rejectShortPrefix } from "../base/ids.ts";
 import { suggest } from "../base/text/suggest.ts";
 import type { Endpoint__Output } from "../gen/roost/v1/user.ts";
 import type { Network } from "../model/network/network.ts";
@@ -81,10 +80,37 @@ function preferRows<T>(rows: T[], isPreferred: (row: T) => boolean): T[] {
   return rows.some(isPreferred) ? rows.filter(isPreferred) : rows;
 }
 
-/** Like `findVolume`, but returns nothing for an unknown volume, so that all errors of a definition can be reported together. */
-export function tryFindVolume(view: View, text: string): Volume | undefined {
-  const byId = view.volumes.get(text);
-  return byId !== undefined && !isInternalVolume(byId) ? byId : ignoring("not-found", () => findVolume(view, text));
+type VolumeFinder = (text: string) => Volume | undefined;
+
+const volumeFinders = new WeakMap<object, { view: View; find: VolumeFinder }>();
+
+/**
+ * Returns a function like `findVolume`, which returns nothing for an unknown volume. A request can name hundreds of volumes, so they are indexed.
+ * @param call the index lasts as long as this object, and does not follow changes
+ */
+export function getVolumeFinder(call: object, view: View): VolumeFinder {
+  if (volumeFinders.get(call)?.view !== view) volumeFinders.set(call, { view, find: createVolumeFinder(view) });
+  return volumeFinders.get(call)!.find;
+}
+
+function createVolumeFinder(view: View): VolumeFinder {
+  let all: Volume[] | undefined;
+  const indexBy = (toKey: (volume: Volume) => string | undefined): ((key: string) => Volume[]) => {
+    let index: Map<string | undefined, Volume[]> | undefined;
+    return (key) => (index ??= Map.groupBy((all ??= listVolumes(view)), toKey)).get(key) ?? [];
+  };
+  const byReference = indexBy(volumeReference);
+  const byName = indexBy(({ name }) => name);
+  const byPrefix = indexBy(({ id }) => id.slice(0, MIN_ID_PREFIX));
+  const listPrefixed = (text: string): Volume[] =>
+    isIdPrefix(text) ? byPrefix(text.slice(0, MIN_ID_PREFIX)).filter(({ id }) => id.startsWith(text)) : [];
+  return (text) => {
+    const byId = view.volumes.get(text);
+    if (byId !== undefined && !isInternalVolume(byId)) return byId;
+    const candidates = text.includes("/") ? byReference(text) : [...byName(text), ...listPrefixed(text)];
+    if (candidates.length === 0) return undefined;
+    return findVolume({ volumes: new Map(candidates.map((row) => [row.id, row])), nodes: view.nodes }, text);
+  };
 }
 
 export function findNetwork(view: View, text: string): Network {

@@ -109,6 +109,15 @@ export function throwIfInvalid(violations: Violation[], hint?: string): void {
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hint);
 }
 
+/** A violation can cost far more than the bytes that cause it, and no quota counts a refused request. */
+const MAX_VIOLATIONS = 50;
+
+/** Collects a violation. @throws RoostError `invalid` with all of them once there are many, which ends the validation */
+export function addViolation(violations: Violation[], violation: Violation): void {
+  violations.push(violation);
+  if (violations.length >= MAX_VIOLATIONS) throwIfInvalid(violations, "fix these first; the rest was not checked");
+}
+
 function errorOfKind(kind: Extract<ErrorInfo, { code: string }>["kind"]) {
   return (code: string, reason: string, hint?: string, options?: ErrorOptions): RoostError =>
     new RoostError({ kind, code, reason }, hint, options);

@@ -26,6 +26,10 @@ export function hashSecret(secret: string): string {
 /** Shortest accepted id prefix. With fewer characters, typos would often match something. */
 export const MIN_ID_PREFIX = 4;
 
+export function isIdPrefix(text: string): boolean {
+  return text.length >= MIN_ID_PREFIX && /^[0-9a-f-]+$/.test(text);
+}
+
 /** Shortest id prefix for destructive commands, since four characters could be a misspelled name. */
 export const MIN_DESTRUCTIVE_PREFIX = 8;
 
@@ -46,7 +50,7 @@ export function findRow<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<s
   const named = idByName.get(text);
   const exact = rows.get(named ?? text);
   if (exact !== undefined) return { kind: "one", row: exact };
-  if (text.length < MIN_ID_PREFIX || !/^[0-9a-f-]+$/.test(text)) return { kind: "none" };
+  if (!isIdPrefix(text)) return { kind: "none" };
   const ids: string[] = [];
   for (const id of rows.keys()) if (id.startsWith(text)) ids.push(id);
   if (ids.length === 0) return { kind: "none" };

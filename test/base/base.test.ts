@@ -7,7 +7,7 @@ import { GRPC_STATUS, toGrpcStatus } from "../../src/api/grpc-status.ts";
 import { asRoostError, type ErrorInfo, RoostError } from "../../src/base/errors.ts";
 import { fromServiceError, STATUS_TRAILER } from "../../src/base/rpc/error-details.ts";
 import { parseAddress } from "../../src/base/host-port.ts";
-import { editDistance, suggest } from "../../src/base/text/suggest.ts";
+import { measureDistance, suggest } from "../../src/base/text/suggest.ts";
 import {
   formatBytes,
   formatBytesExact,
@@ -138,8 +138,8 @@ t.test("sizes and durations are parsed and formatted", async (t) => {
 });
 
 t.test("a misspelled word gets the closest suggestion", async (t) => {
-  t.equal(editDistance("memroy", "memory"), 1, "neighbours swapped");
-  t.equal(editDistance("", "abc"), 3);
+  t.equal(measureDistance("memroy", "memory", 9).distance, 1, "neighbours swapped");
+  t.equal(measureDistance("", "abc", 9).distance, 3);
   t.equal(suggest("memroy", ["memory", "name"]), "memory");
   t.equal(suggest("lst", ["list", "show"]), "list");
   t.equal(suggest("colour", ["name", "cpus"]), null);

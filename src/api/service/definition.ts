@@ -1,6 +1,6 @@
 /** Validates a service's definition and turns it into a command. Violations are named by their keys in the service file. */
 import { createHash } from "node:crypto";
-import { RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import { addViolation, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { withDefaults } from "../../base/rpc/rpc.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatCount } from "../../base/text/words.ts";
@@ -56,7 +56,7 @@ export function buildApplyCommand(
   // With these wrong, each member's definition would repeat the error.
   for (const role of violations.length > 0 ? [] : roles)
     addRole({ context, view, input, command, before: before && findRole(before, role.name) }, role, root.at(`roles.${role.name}`));
-  validateOrder(roles, root);
+  if (roles.length <= SERVICE_LIMITS.roles) validateOrder(roles, root);
   const most = command.spec.roles.reduce((sum, { max }) => sum + max, 0);
   root.expect(
     most <= SERVICE_LIMITS.members || violations.length > 0,
@@ -122,7 +122,7 @@ class Scope {
   }
 
   expect(isValid: boolean, key: string, message: string): void {
-    if (!isValid) this.#violations.push({ field: this.at(key).#path, message });
+    if (!isValid) addViolation(this.#violations, { field: this.at(key).#path, message });
   }
 
   /** Takes over violations that are named by API fields, such as `drainTimeoutMs`. */
@@ -147,9 +147,9 @@ function validateOrder(roles: readonly RoleDefinition__Output[], root: Scope): v
   for (const [i, { name, after }] of roles.entries()) {
     root.expect(names.indexOf(name) === i, `roles.${name}`, "is defined twice");
     for (const [k, other] of after.entries())
-      root.expect(names.includes(other), `roles.${name}.after[${k}]`, describeUnknownRole(other, names));
+      if (!names.includes(other)) root.expect(false, `roles.${name}.after[${k}]`, describeUnknownRole(other, names));
   }
-  const known = roles.map(({ name, after }) => ({ name, after: after.filter((other) => names.includes(other)) }));
+  const known = roles.map(({ name, after }) => ({ name, after: names.filter((other) => after.includes(other)) }));
   const sorted = sortRoles(known);
   const blocked = known.filter((role) => !sorted.includes(role));
   // Each blocked role waits for another one, so following them leads into a cycle.

@@ -7,15 +7,16 @@ import { describeOmittedDisks, findSourceName, type Snapshot } from "../../model
 import { type Volume, volumeNodeId } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
-import { findVm, findVolume, paginateByKey, tryFindVolume } from "../lookup.ts";
+import { findVm, findVolume, paginateByKey } from "../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../messages/convert.ts";
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { buildPage } from "../pages.ts";
+import { ignoring } from "../../base/failures.ts";
 
 /** The snapshots of the VM or volume with this id or name. A name also matches deleted ones. */
 export function listSourceSnapshots(view: View, kind: "vm" | "volume", text: string): Snapshot[] {
-  const id = kind === "vm" ? (view.vmIdByName.get(text) ?? text) : (tryFindVolume(view, text)?.id ?? text);
+  const id = kind === "vm" ? (view.vmIdByName.get(text) ?? text) : (ignoring("not-found", () => findVolume(view, text))?.id ?? text);
   const matches = (row: Snapshot): boolean => row.source.id === id || (row.source.name === text && findSourceName(view, row) === null);
   return [...view.snapshots.values()].filter((row) => row.kind === kind && matches(row));
 }

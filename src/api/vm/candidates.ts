@@ -1,13 +1,13 @@
 /** Validates the definitions of new VMs against the cluster. */
-import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import { validateDefinition } from "../../model/vm/validate.ts";
+import { addViolation, invalid, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import { type DefinitionResult, validateDefinition } from "../../model/vm/validate.ts";
 import { createViewValidator } from "../../model/vm/validate-in-cluster.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
 import { type CallContext } from "../context.ts";
 import { validateCloudConfig } from "./cloud-config.ts";
-import { tryFindVolume } from "../lookup.ts";
+import { getVolumeFinder } from "../lookup.ts";
 import { type VmCandidate } from "./admission.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { findDefaultNetwork } from "../../model/network/tenancy.ts";
@@ -31,7 +31,7 @@ export function validateAll(
   const defaults = new Map<string, { network: string | null; pool: string | null }>();
   definitions.forEach((input, i) => {
     const add = (violation: Violation): void => {
-      violations.push({
+      addViolation(violations, {
         field: definitions.length === 1 ? violation.field : `definitions[${i}].${violation.field}`,
         message: violation.message,
       });
@@ -43,18 +43,19 @@ export function validateAll(
     if (!defaults.has(input.vdc))
       defaults.set(input.vdc, { network: findDefaultNetwork(unfiltered(view), input.vdc), pool: preferredPool(view, input.vdc) });
     const id = context.newId();
-    const checked = validateDefinition(input, {
+    const checked = tryValidate(input, {
       vmId: id,
       arch: only?.info?.arch ?? context.arch,
       ...defaults.get(input.vdc)!,
       images,
       findPool: (name) => findPoolByName(view, name),
-      findVolume: (text) => tryFindVolume(view, text),
+      findVolume: getVolumeFinder(context, view),
     });
     if (!checked.ok) {
       const invalidFields = new Set(checked.violations.map((violation) => violation.field));
       checked.violations.forEach(add);
-      for (const violation of localViolations(checked.partial)) if (!invalidFields.has(violation.field)) add(violation);
+      for (const violation of checked.partial === null ? [] : localViolations(checked.partial))
+        if (!invalidFields.has(violation.field)) add(violation);
       return;
     }
     localViolations(checked.definition).forEach(add);
@@ -74,4 +75,16 @@ export function validateAll(
   }
   throwIfInvalid(violations, "nothing was created");
   return candidates;
+}
+
+/** Also returns the violations of a definition that was not checked to its end, so that they can name it. */
+function tryValidate(
+  ...args: Parameters<typeof validateDefinition>
+): DefinitionResult | { ok: false; violations: Violation[]; partial: null } {
+  try {
+    return validateDefinition(...args);
+  } catch (error) {
+    if (!(error instanceof RoostError) || error.fault.kind !== "invalid") throw error;
+    return { ok: false, violations: error.fault.violations, partial: null };
+  }
 }

@@ -11,7 +11,7 @@ import { findDefaultNetwork } from "../../model/network/tenancy.ts";
 import { withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/image/image.ts";
 import { findPoolByName, preferredPool } from "../../model/pool/pool.ts";
-import { inheritVolumeIds, type Volume } from "../../model/volume/volume.ts";
+import { inheritVolumeIds } from "../../model/volume/volume.ts";
 import { listRemovedDisks } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
@@ -24,7 +24,7 @@ import { findCachedResult, type CallContext, propose, readState } from "../conte
 import { toVm } from "../messages/convert.ts";
 import { precheckDisks } from "./create-dry-run.ts";
 import { describeHaRegressions } from "../messages/ha-verdicts.ts";
-import { findVm, tryFindVolume, asState } from "../lookup.ts";
+import { findVm, getVolumeFinder, asState } from "../lookup.ts";
 import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { pauseIfSlow } from "../time-slicing.ts";
@@ -111,7 +111,6 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   const ownTargets = listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk).map(({ target }) => target));
   const keptTargets = ownTargets.filter((kept) => !present.disks.some(({ target }) => target === kept));
   const requested = inheritPools(inheritAddresses(received, present, network), present);
-  const findVolume = (text: string): Volume | undefined => tryFindVolume(view, text);
   const checked = validateDefinition(requested, {
     vmId: vm.id,
     arch: present.arch,
@@ -120,7 +119,7 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
     existingTargets: keptTargets,
     pool: preferredPool(view, present.vdc),
     findPool: (name) => findPoolByName(view, name),
-    findVolume,
+    findVolume: getVolumeFinder(received, view),
   });
   const own = checked.ok ? validateDiskIdentity(received, present, checked.definition) : checked.violations;
   const userData = checked.ok ? checked.definition.context?.userData : undefined;

@@ -4,7 +4,7 @@
  */
 import { isObject } from "../text/input-shape.ts";
 import protobuf from "protobufjs";
-import { invalid, throwIfInvalid, type Violation } from "../errors.ts";
+import { addViolation, invalid, throwIfInvalid, type Violation } from "../errors.ts";
 import { checkJsonPartLimit } from "./message-complexity.ts";
 import { didYouMean } from "../text/suggest.ts";
 import { messageType, serviceMethods } from "./message-types.ts";
@@ -103,13 +103,13 @@ interface ReadContext {
 }
 
 function readMessage(type: protobuf.Type, value: unknown, reading: ReadContext): Record<string, unknown> {
-  if (!isObject(value)) return addViolation(reading, `expected an object, not ${formatValue(value)}`) ?? {};
+  if (!isObject(value)) return reject(reading, `expected an object, not ${formatValue(value)}`) ?? {};
   const read: Record<string, unknown> = {};
   for (const [key, one] of Object.entries(value)) {
     const inner = { ...reading, place: `${reading.place}${key}` };
     // The proto name, such as memory_mib, is also valid (https://protobuf.dev/programming-guides/json/).
     const field = findField(type, key) ?? findField(type, camelCase(key));
-    if (field === undefined) addViolation(inner, `unknown field${didYouMean(key, Object.keys(type.fields))}`);
+    if (field === undefined) reject(inner, `unknown field${didYouMean(key, Object.keys(type.fields))}`);
     else if (one !== null) read[field.name] = readField(field, one, inner);
   }
   return read;
@@ -122,41 +122,40 @@ function findField(type: protobuf.Type, name: string): protobuf.Field | undefine
 function readField(field: protobuf.Field, value: unknown, reading: ReadContext): unknown {
   const { place, from } = reading;
   if (field.map) {
-    if (!isObject(value)) return addViolation(reading, `expected an object, not ${formatValue(value)}`);
+    if (!isObject(value)) return reject(reading, `expected an object, not ${formatValue(value)}`);
     return Object.fromEntries(
       Object.entries(value).map(([key, one]) => [key, readValue(field, one, { ...reading, place: `${place}.${key}` })]),
     );
   }
   if (!field.repeated) return readValue(field, value, reading);
   const list = from === "query" && !Array.isArray(value) ? [value] : value;
-  if (!Array.isArray(list)) return addViolation(reading, `expected a list, not ${formatValue(value)}`);
+  if (!Array.isArray(list)) return reject(reading, `expected a list, not ${formatValue(value)}`);
   return list.map((one, i) => readValue(field, one, { ...reading, place: `${place}[${i}]` }));
 }
 
 function readValue({ type, resolvedType }: protobuf.Field, value: unknown, reading: ReadContext): unknown {
   if (resolvedType instanceof protobuf.Type) return readMessage(resolvedType, value, { ...reading, place: `${reading.place}.` });
   if (resolvedType instanceof protobuf.Enum) return readEnum(resolvedType, value, reading);
-  if (type === "string") return typeof value === "string" ? value : addViolation(reading, `expected a string, not ${formatValue(value)}`);
+  if (type === "string") return typeof value === "string" ? value : reject(reading, `expected a string, not ${formatValue(value)}`);
   if (type === "bytes") {
     // Raw bytes from the request body.
     if (value instanceof Uint8Array) return value;
     const isBase64 = typeof value === "string" && /^[A-Za-z0-9+/]*={0,2}$/.test(value);
-    return isBase64 ? Buffer.from(value, "base64") : addViolation(reading, `expected base64-encoded bytes, not ${formatValue(value)}`);
+    return isBase64 ? Buffer.from(value, "base64") : reject(reading, `expected base64-encoded bytes, not ${formatValue(value)}`);
   }
   const given = reading.from === "query" && typeof value === "string" && value !== "" ? tryParseJson(value) : value;
-  if (type === "bool")
-    return typeof given === "boolean" ? given : addViolation(reading, `expected true or false, not ${formatValue(value)}`);
+  if (type === "bool") return typeof given === "boolean" ? given : reject(reading, `expected true or false, not ${formatValue(value)}`);
   if (type === "double" || type === "float")
-    return typeof given === "number" ? given : addViolation(reading, `expected a number, not ${formatValue(value)}`);
+    return typeof given === "number" ? given : reject(reading, `expected a number, not ${formatValue(value)}`);
   const limit = type.endsWith("64") ? Number.MAX_SAFE_INTEGER : 2 ** 31 - 1;
   const isWhole = Number.isInteger(given) && Math.abs(given as number) <= limit;
-  return isWhole ? given : addViolation(reading, `expected a whole number of at most ${limit}, not ${formatValue(value)}`);
+  return isWhole ? given : reject(reading, `expected a whole number of at most ${limit}, not ${formatValue(value)}`);
 }
 
 function readEnum(type: protobuf.Enum, value: unknown, reading: ReadContext): unknown {
   const names = Object.keys(type.values);
   const found = names.find((one) => one === value || shortName(type, one) === value);
-  return found ?? addViolation(reading, `expected one of ${shortNames(type).join(", ")}, not ${formatValue(value)}`);
+  return found ?? reject(reading, `expected one of ${shortNames(type).join(", ")}, not ${formatValue(value)}`);
 }
 
 /** In JSON `CONSISTENCY_STALE` is written `stale`. */
@@ -170,11 +169,8 @@ function shortName({ name }: protobuf.Enum, value: string): string {
   return value.slice(prefix.length).toLowerCase();
 }
 
-/** Keeps the error response from being many times larger than the request. */
-const MAX_VIOLATIONS = 1_000;
-
-function addViolation({ place, violations }: ReadContext, message: string): undefined {
-  if (violations.length < MAX_VIOLATIONS) violations.push({ field: place.replace(/\.$/, ""), message });
+function reject({ place, violations }: ReadContext, message: string): undefined {
+  addViolation(violations, { field: place.replace(/\.$/, ""), message });
 }
 
 function tryParseJson(text: string): unknown {

@@ -5,6 +5,9 @@ import { describeIgnored, type Judgment, judge, type Rule } from "../import/verd
 import { quote } from "../vm/validator.ts";
 import { type Attribute, formatPosition, type Position } from "./syntax.ts";
 
+/** A template can have thousands of attributes of its own. */
+const MAX_SUGGESTIONS = 50;
+
 /** Bounds the work for each value that is parsed further. */
 const MAX_VALUE_LENGTH = 4_096;
 const LONG_KEYS: ReadonlySet<string> = new Set(["USER_DATA", "START_SCRIPT", "START_SCRIPT_BASE64", "SSH_PUBLIC_KEY"]);
@@ -121,11 +124,11 @@ export class Section {
 
   #judgeUnread(rules: readonly Rule[]): Judgment[] {
     const unread = this.#attributes.filter(({ key }) => !this.#supported.has(key));
-    return unread.flatMap(({ key, value, ...position }) => {
+    return unread.flatMap(({ key, value, ...position }, i) => {
       const parts =
         typeof value === "string" ? [{ key, value }] : value.map((part) => ({ key: `${key}/${part.key}`, value: part.value as string }));
       const judgments = parts.map((part) => judge(rules, this.#toPath(part.key), part.value));
-      const suggestion = didYouMean(key, [...this.#supported]);
+      const suggestion = i < MAX_SUGGESTIONS ? didYouMean(key, [...this.#supported]) : "";
       const refusal = judgments.find(({ verdict }) => verdict === "refused");
       if (refusal !== undefined) this.#add({ key, ...position }, refusal.why + suggestion);
       return judgments.map((one) => (one.subject === key ? { ...one, why: one.why + suggestion } : one));

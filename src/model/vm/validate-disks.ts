@@ -30,8 +30,7 @@ export function validateDisks(
   errors: Validator,
   context: DefinitionContext,
 ): DiskDefinition[] {
-  const disks = input.map((disk, i) => applyDiskType(disk, `${key}[${i}]`, errors));
-  if (disks.length > VM_LIMITS.disks) errors.add(key, `expected at most ${VM_LIMITS.disks} disks, not ${disks.length}`);
+  const disks = errors.list(key, input, VM_LIMITS.disks, "disks").map((disk, i) => applyDiskType(disk, `${key}[${i}]`, errors));
   const taken = new Map<string, number>();
   disks.forEach((disk, i) => {
     if (disk.target === "") return;

@@ -26,10 +26,13 @@ import { checkHypervisor, getHypervisor, getNodeHypervisor } from "../placement/
  */
 export function createViewValidator(view: View, onlyNode: Node | null, isInCloud = false): (definition: VmDefinition) => Violation[] {
   const offer = isInCloud ? null : computeMaxCapacity(view, onlyNode);
+  let byTarget: Map<string | undefined, { owner: VmDefinition }[]> | undefined;
+  const listTargetUsers = (target: string): VmDefinition[] =>
+    ((byTarget ??= indexNicTargets(view)).get(target) ?? []).map(({ owner }) => owner);
   return (definition) => [
     ...validatePoolRefs(definition, view),
     ...validateNetworkRefs(definition, view),
-    ...validateNicTargets(definition, view),
+    ...validateNicTargets(definition, listTargetUsers),
     ...validateVdcRef(definition, view),
     ...validateProbeRefs(definition, view),
     ...validateClouds(definition, view, isInCloud),
@@ -129,13 +132,16 @@ function validateNetworkRefs(definition: VmDefinition, view: View): Violation[] 
   });
 }
 
+function indexNicTargets(view: View): Map<string | undefined, { owner: VmDefinition }[]> {
+  const nics = [...view.vms.values()].flatMap(listDefinitions).flatMap((owner) => owner.nics.map(({ target }) => ({ target, owner })));
+  return Map.groupBy(nics, ({ target }) => target);
+}
+
 /** Any two VMs may come to run on the same node. */
-function validateNicTargets({ nics }: VmDefinition, view: View): Violation[] {
+function validateNicTargets({ nics }: VmDefinition, listUsers: (target: string) => VmDefinition[]): Violation[] {
   return nics.flatMap(({ target, mac }, i) => {
     if (target === undefined) return [];
-    const isOther = (other: VmDefinition): boolean =>
-      other.nics.some((nic) => nic.target === target) && !other.nics.some((nic) => nic.mac === mac);
-    const user = [...view.vms.values()].flatMap(listDefinitions).find(isOther);
+    const user = listUsers(target).find((other) => !other.nics.some((nic) => nic.mac === mac));
     return user === undefined ? [] : { field: `nics[${i}].target`, message: `${target} is already used by VM ${user.name}` };
   });
 }

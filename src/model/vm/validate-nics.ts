@@ -19,9 +19,8 @@ export function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = 
 }
 
 export function validateNics(nics: readonly NicInput[], key: string, errors: Validator, context: DefinitionContext): NicDefinition[] {
-  if (nics.length > VM_LIMITS.nics) errors.add(key, `expected at most ${VM_LIMITS.nics} NICs, not ${nics.length}`);
   const seen = new Map<string, number>();
-  return nics.map((nic, i) => {
+  return errors.list(key, nics, VM_LIMITS.nics, "NICs").map((nic, i) => {
     const place = {
       ...validateNicAttachment(nic, `${key}[${i}]`, errors, context),
       ...(nic.script === "" ? {} : { script: nic.script }),

@@ -3,7 +3,7 @@
  * nodes are checked in validate-in-cluster.ts.
  */
 import type { ReceivedDefinition } from "./definition-format.ts";
-import type { Violation } from "../../base/errors.ts";
+import { invalid, type Violation } from "../../base/errors.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -106,8 +106,25 @@ const RULES: readonly (readonly [field: string, rule: AnyRule])[] = [
   }),
 ];
 
-/** Collects all violations, so that the user sees them at once. Field names are manifest keys. */
+/** No list of a definition may be this long, whatever its own rule says. */
+const MAX_ENTRIES = 256;
+
+function requireShortLists(value: object, field: string): void {
+  const keys = Object.keys(value);
+  if (keys.length > MAX_ENTRIES) throw invalid(field, `has too many entries (${keys.length})`);
+  for (const key of keys) {
+    const inner: unknown = (value as Record<string, unknown>)[key];
+    if (typeof inner !== "object" || inner === null) continue;
+    requireShortLists(inner, Array.isArray(value) ? `${field}[${key}]` : `${field}${field && "."}${toYamlKey(key)}`);
+  }
+}
+
+/**
+ * Collects the violations, so that the user sees them at once. Field names are manifest keys.
+ * @throws RoostError `invalid` if the definition has too many violations or entries to check all of it
+ */
 export function validateDefinition(input: ReceivedDefinition, context: DefinitionContext): DefinitionResult {
+  requireShortLists(input, "");
   const errors = new Validator();
   const row: Record<string, unknown> = {};
   // A share that limits nothing is not stored.
@@ -261,7 +278,7 @@ export function validateLabels(labels: Record<string, string>, field: string): V
   const entries = Object.entries(labels);
   if (entries.length > VM_LIMITS.labels)
     violations.push({ field, message: `expected at most ${VM_LIMITS.labels} labels, not ${entries.length}` });
-  for (const [key, value] of entries) {
+  for (const [key, value] of entries.slice(0, VM_LIMITS.labels)) {
     if (!/^[a-z0-9](?:[a-z0-9._/-]{0,61}[a-z0-9])?$/.test(key)) {
       violations.push({
         field: `${field}.${key.slice(0, 80)}`,
@@ -276,7 +293,7 @@ export function validateLabels(labels: Record<string, string>, field: string): V
 }
 
 function validateLabelsField(value: Record<string, string>, key: string, errors: Validator): Record<string, string> {
-  errors.all.push(...validateLabels(value, key));
+  for (const { field, message } of validateLabels(value, key)) errors.add(field, message);
   // Sort them, so that the same labels give the same bytes in the replicated state.
   return Object.fromEntries(Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1)));
 }

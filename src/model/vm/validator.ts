@@ -1,5 +1,5 @@
 /** The checks that all parts of a VM definition share. */
-import type { Violation } from "../../base/errors.ts";
+import { addViolation, type Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { type checkRank, formatExpressionError } from "../expression/check.ts";
 import type { Pool } from "../pool/pool.ts";
@@ -57,8 +57,15 @@ export function splitReference(reference: string): { pool: string; file: string 
 export class Validator {
   readonly all: Violation[] = [];
 
+  /** @throws RoostError `invalid` once there are many violations */
   add(field: string, message: string): void {
-    this.all.push({ field, message });
+    addViolation(this.all, { field, message });
+  }
+
+  /** Returns the entries within the limit. The others are not worth checking. */
+  list<T>(field: string, entries: readonly T[], max: number, what: string): readonly T[] {
+    if (entries.length > max) this.add(field, `expected at most ${max} ${what}, not ${entries.length}`);
+    return entries.slice(0, max);
   }
 
   name(field: string, value: string): string {
