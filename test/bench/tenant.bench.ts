@@ -10,7 +10,7 @@ import { desiredNetworks } from "../../src/agent/network/reconcile.ts";
 import { supportsDryRun } from "../../src/api/methods.ts";
 import { measureBlock } from "./tenant/blocks.ts";
 import { type Case, listCases, listWebCases } from "./tenant/cases.ts";
-import { fillVdc, nameOf, PASSWORD, USER } from "./tenant/fill.ts";
+import { fillVdc, nameOf, PASSWORD, splitFloatingIps, USER } from "./tenant/fill.ts";
 import {
   ALL_METHODS,
   beginJournal,
@@ -24,6 +24,11 @@ import {
   state,
 } from "./tenant/site.ts";
 import { encodeGrpc, encodeRest, encodeWeb, type Send } from "./tenant/wire.ts";
+import { stringifyShared } from "../../src/base/shared-json.ts";
+import type { NodeNetworks } from "../../src/network/fabric.ts";
+import { buildFirewallTables } from "../../src/network/firewall/tables.ts";
+import { buildRuleset } from "../../src/network/nftables.ts";
+import { fillList, LIST_LENGTHS, listListFields } from "./tenant/long-lists.ts";
 
 const { values, positionals } = parseArgs({ options: { "limit-ms": { type: "string", default: "100" } }, allowPositionals: true });
 const limitMs = Number(values["limit-ms"]);
@@ -51,7 +56,8 @@ async function report(name: string, measure: () => Promise<Record<string, number
     undo();
     return void failures.push(`${name}: ${(error as Error).message.slice(0, 300)}`);
   }
-  const phases = Object.entries(blocks).map(([phase, ms]) => `${phase} ${ms.toFixed(0)}`);
+  const slowest = Object.entries(blocks).toSorted(([, a], [, b]) => b - a);
+  const phases = slowest.slice(0, 5).map(([phase, ms]) => `${phase} ${ms.toFixed(0)}`);
   console.log(`${name.padEnd(40)} ${findLongest().toFixed(0).padStart(5)} ms  (${phases.join(", ")})`);
   if (allowedMs === limitMs && findLongest() > worst.blockMs) worst = { name, blockMs: findLongest() };
   if (findLongest() > allowedMs) failures.push(`${name} blocks for ${findLongest().toFixed(0)} ms`);
@@ -93,6 +99,21 @@ async function measureCase(method: Method, { request: given, prepare, endsWith }
   return blocks;
 }
 
+/** No quota counts a refused request. */
+async function measureLongLists(method: Method, { request: given, prepare }: Case): Promise<Record<string, number>> {
+  const blocks: Record<string, number> = {};
+  for (const path of listListFields(method)) {
+    const name = path.map((field) => field.name).join(".");
+    for (const length of LIST_LENGTHS) {
+      await prepare?.();
+      const send = encodeGrpc(method, fillList(typeof given === "function" ? (given as () => object)() : given, path, length));
+      blocks[name] = Math.max(await measureBlock(() => send(session)), blocks[name] ?? 0);
+      undo();
+    }
+  }
+  return blocks;
+}
+
 async function runConsequences(): Promise<void> {
   for (const controller of controllers)
     if (controller.watches !== "all" && Number(controller.resyncMs) <= 1_000) await runController(controller);
@@ -102,19 +123,30 @@ async function runConsequences(): Promise<void> {
 for (const controller of controllers)
   await report(`controller ${controller.name}`, async () => ({ run: await measureBlock(() => runController(controller)) }));
 // Not a call, and known to miss the goal: every node plans its networks in one piece.
-const planNetworks = async (): Promise<unknown> => desiredNetworks(state, cluster.nodeIds[0]!);
-await report("agent networks", async () => ({ run: await measureBlock(planNetworks) }), 4 * limitMs);
+async function measureNetworks(): Promise<Record<string, number>> {
+  let wanted!: NodeNetworks;
+  const plan = await measureBlock(async () => (wanted = desiredNetworks(state, cluster.nodeIds[0]!)));
+  const compare = await measureBlock(async () => stringifyShared(wanted));
+  const rules = await measureBlock(async () => [buildRuleset(wanted), buildFirewallTables(wanted).map((one) => one.planUpdate(null))]);
+  return { plan, compare, rules };
+}
+await report("agent networks", measureNetworks, 4 * limitMs);
+undo();
+splitFloatingIps();
+await report("agent networks, distinct floating IPs", measureNetworks, 6 * limitMs);
 undo();
 for (const method of ALL_METHODS.values()) {
   const { inVdc, right } = method.rule;
   if (inVdc !== true && right !== "user" && right !== "self") continue;
   if (cases[method.name] === undefined) failures.push(`${method.name} has no case in test/bench/tenant/cases.ts`);
-  for (const one of [cases[method.name] ?? []].flat())
-    await report(`${method.name} ${one.label ?? ""}`.trim(), () => measureCase(method, one));
+  const own = [cases[method.name] ?? []].flat();
+  for (const one of own) await report(`${method.name} ${one.label ?? ""}`.trim(), () => measureCase(method, one));
+  if (own[0] !== undefined && listListFields(method).length > 0)
+    await report(`${method.name} with long lists`, () => measureLongLists(method, own[0]!));
 }
-for (const [name, { path, body }] of Object.entries(listWebCases(token))) {
+for (const [name, { path, body, endsWith }] of Object.entries(listWebCases(token))) {
   const send = encodeWeb(path, body);
-  await report(name, async () => ({ HTTP: await measureBlock(() => requireReached(send)) }));
+  await report(name, async () => ({ HTTP: await measureBlock(() => requireReached(send, endsWith)) }));
 }
 await closeSite();
 console.log(`\nThe longest block is ${worst.blockMs.toFixed(0)} ms, in ${worst.name}. The limit is ${limitMs} ms.`);

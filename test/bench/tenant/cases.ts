@@ -5,7 +5,6 @@ import { serviceDefinition } from "../../../src/base/rpc/rpc.ts";
 import { MAX_BATCH } from "../../../src/model/backup/backup.ts";
 import { apiNames, type ResourceRow } from "../../../src/model/resource.ts";
 import { RESOURCE_KINDS, type ResourceTable } from "../../../src/model/resources.ts";
-import { SERVICE_LIMITS } from "../../../src/model/service/service.ts";
 import { VM_LIMITS } from "../../../src/model/vm/vm.ts";
 import { CERTIFICATE, defineService, defineVm, findVmRow, HARDWARE, LABELS, nameOf, PASSWORD, RARE_CRON } from "./fill.ts";
 import { RESOURCES, times, toBackupId, USER, VDC } from "./fill.ts";
@@ -30,6 +29,8 @@ const USER_DATA = `#cloud-config\na: [${"{a: b},".repeat(1_160)}]`;
 
 /** Forty in all. */
 const MOST_DEVICES = { disks: times(24, () => HARDWARE.disks[0]), nics: times(VM_LIMITS.nics, () => HARDWARE.nics[0]) };
+
+const UNKNOWN_VOLUMES = times(VM_LIMITS.disks, (i) => ({ volumeId: [nameOf("unknown", i), `default/unknown${i}`, `abcdef${i}`][i % 3] }));
 
 const running = { vm: "running" };
 const stopped = { vm: "stopped" };
@@ -113,6 +114,11 @@ function listVmCases(): Record<string, Case | Case[]> {
         { definitions: batch.slice(0, VM_LIMITS.tenantBatchDevices / 40).map((definition) => ({ ...definition, ...MOST_DEVICES })) },
         "with most devices",
       ),
+      {
+        label: "with unknown volumes",
+        request: { definitions: batch.slice(0, 20).map((definition) => ({ ...definition, disks: UNKNOWN_VOLUMES })) },
+        endsWith: "not found",
+      },
       addingVms({ definitions: [{ ...defineVm("new"), context: { userData: USER_DATA } }], password: NEW_PASSWORD }, "user data"),
     ],
     UpdateVm: { request: { ...running, definition: { ...defineVm("renamed"), labels: { key1: "other" } } }, prepare: allowMoreVms },
@@ -132,7 +138,7 @@ function listVmCases(): Record<string, Case | Case[]> {
     DryRun: { request: { method: dryRun.path, request: dryRun.requestSerialize(stopped) } },
 
     ...simple("GetService StartService StopService DeleteService ExplainService", { service }),
-    ApplyService: addingVms({ definition: defineService("new", SERVICE_LIMITS.members - SERVICE_LIMITS.roles, 2) }),
+    ApplyService: addingVms({ definition: defineService("new", VM_LIMITS.tenantBatch, 2) }),
     ScaleService: { request: { service, counts: { r0: 0 } } },
 
     ...simple("GetTask WatchTask", () => ({ task: findNewestTask() })),
@@ -192,7 +198,7 @@ function listReportCases(): Record<string, Case | Case[]> {
     GetFirewallHits: { request: { name: subjects.firewall } },
     ExplainConnection: { request: { source: nic!.ip, destination: "running", traffic: "tcp/80" } },
     ListInboundPaths: [
-      { request: {}, endsWith: "too-many-paths" },
+      { request: {} },
       { label: "of a VM", request: { ...running, source: "192.0.2.1" } },
       { label: "of an entry point", request: { via: `floating-ip/${nameOf("floating-ip", 9)}` } },
     ],
@@ -230,11 +236,13 @@ export function listCases(): Record<string, Case | Case[]> {
   return { ...Object.fromEntries(listResourceCases()), ...listVmCases(), ...listStorageCases(), ...listReportCases(), ...listUserCases() };
 }
 
+const DEEP_TAG = "a".repeat(120);
+
 const toXmlRpc = (method: string, params: string[]): string =>
   `<methodCall><methodName>one.${method}</methodName><params>${params.map((one) => `<param><value>${one}</value></param>`).join("")}</params></methodCall>`;
 
 /** What a tenant can reach on the web port besides the methods. A request with a body is posted. */
-export function listWebCases(token: string): Record<string, { path: string; body?: string }> {
+export function listWebCases(token: string): Record<string, { path: string; body?: string; endsWith?: string }> {
   const rpc = (method: string, ...params: string[]) => ({ path: "/RPC2", body: toXmlRpc(method, [`${USER}:${token}`, ...params]) });
   const pools = ["vmpool.infoextended", "vnpool.info", "imagepool.info", "templatepool.info"];
   return {
@@ -243,6 +251,15 @@ export function listWebCases(token: string): Record<string, { path: string; body
     "vm.info": rpc("vm.info", "<i4>1</i4>"),
     "XML-RPC with many tags": rpc("vm.info", "<a/>".repeat(4_900)),
     "XML-RPC with many attributes": rpc("vm.info", `<a ${times(4_900, (i) => `a${i}="b"`).join(" ")}/>`),
+    "XML-RPC with a long tag": rpc("vm.info", `<a ${"b ".repeat(490_000)}/>`),
+    "XML-RPC with bare attributes": rpc("vm.info", `<a ${"b ".repeat(60)}/>`.repeat(390)),
+    "XML-RPC with deep tags": rpc("vm.info", `<${DEEP_TAG}>`.repeat(90) + "<b/>".repeat(4_000) + `</${DEEP_TAG}>`.repeat(90)),
+    "XML-RPC with unknown attributes": rpc("vm.allocate", `NAME=a\nMEMORY=64\n${times(8_000, (i) => `AAAAAAAAA${i}=1\n`).join("")}`),
+    "REST with unknown fields": {
+      path: "/v1/vms",
+      body: JSON.stringify({ definitions: [Object.fromEntries(times(20_000, (i) => [`unknownField${i}`, 1]))] }),
+      endsWith: "unknown field",
+    },
     "XML-RPC with a long template": rpc("vm.allocate", `A="${"&lt;aaaaaaaaa".repeat(74_000)}"`),
   };
 }

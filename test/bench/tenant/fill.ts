@@ -222,3 +222,11 @@ export async function fillVdc(): Promise<void> {
   // Its first run starts the meters of everything that exists, which a real cluster does while it is empty.
   await runController(controllers.find(({ name }) => name === "metering")!);
 }
+
+/** Gives nearly every VM its own set of floating IPs, so that no two NICs share a group. */
+export function splitFloatingIps(): void {
+  const names = [...state.vmIdByName.keys()];
+  const shared = [...state.floatingIps.values()].filter(({ target }) => target === undefined);
+  for (const [bit, row] of shared.slice(0, 12).entries())
+    state.write({ table: "floatingIps", key: row.id, row: { ...row, labels: {}, vms: names.filter((_, i) => ((i >> bit) & 1) === 1) } });
+}
