@@ -71,7 +71,9 @@ export async function runProbes(dir: string, limits: ProbeLimits = LIMITS, progr
   const problems: string[] = [];
   const files = await listExecutables(dir, problems);
   const answers = new Map<string, { text: string } | { problem: string }>();
-  const confinement = { privileges: PRIVILEGES.hostProbe, files: { trustedReadOnly: [dir] }, cwd: dir };
+  // Like the rest of the data directory, this one is closed to other users. So the jail gets its entries instead.
+  const entries = files.length === 0 ? [] : (await readdir(dir)).map((name) => join(dir, name));
+  const confinement = { privileges: PRIVILEGES.hostProbe, files: { trustedReadOnly: entries }, cwd: dir };
   await forEachConcurrently(files, CONCURRENCY, (file) =>
     runProgram(join(dir, file), [], { ...confinement, timeoutMs: limits.timeoutMs, maxBytes: limits.bytes }).then(
       ({ stdout }) => answers.set(file, { text: stdout }),

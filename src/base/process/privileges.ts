@@ -175,7 +175,7 @@ export const PRIVILEGES = declare({
     programs: CHOSEN_BY_HOST,
     usedIn: ["agent/node/custom-probes.ts", "hypervisor/script/plugin.ts"],
     network: "It may describe the host's interfaces.",
-    files: "Its own directory.",
+    files: "The files of the probes directory, or the plugin and its settings.",
     reads: Object.fromEntries(
       ["/dev", "/etc", "/opt", "/proc", "/run/systemd/resolve", "/sys"].map((path) => [
         path,

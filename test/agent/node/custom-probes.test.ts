@@ -8,7 +8,6 @@ import { ProbeRunner, runProbes } from "../../../src/agent/node/custom-probes.ts
 
 async function folderOf(test: { teardown(fn: () => unknown): void }, scripts: Record<string, string>, mode = 0o755): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), "roost-probes-"));
-  await chmod(folder, 0o755);
   test.teardown(() => rm(folder, { recursive: true, force: true }));
   for (const [name, text] of Object.entries(scripts)) {
     await writeFile(join(folder, name), `#!/bin/sh\n${text}\n`);
