@@ -28,7 +28,8 @@ const toDisk = (source: Source, target: string): DiskAttachment => ({
   cache: "none",
 });
 
-t.test("forged qcow2 headers", { timeout: 300_000 }, async (t) => {
+t.setTimeout(300_000);
+t.test("forged qcow2 headers", async (t) => {
   const libvirtd = await startLibvirtd();
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
