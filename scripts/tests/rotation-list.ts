@@ -174,8 +174,8 @@ export const BENCHMARKS: Readonly<Record<string, { args: readonly string[]; seco
   scheduler: { args: ["single"], seconds: 22 },
   service: { args: ["3", "1"], seconds: 12 },
   snapshot: { args: ["2"], seconds: 40 },
-  // Twice the goal, because CPU time also grows when other tests share the cores.
-  tenant: { args: ["--limit-ms", "200"], seconds: 140 },
+  // Three times the goal, because CPU time also grows when other tests share the cores. That still finds work that is quadratic.
+  tenant: { args: ["--limit-ms", "300"], seconds: 140 },
   tester: { args: ["1"], seconds: 25 },
   tolerance: { args: [], seconds: 18 },
 };

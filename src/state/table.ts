@@ -60,7 +60,10 @@ export class Table<Row, IndexName extends string = never> extends Map<string, Ro
   copyFrom(source: this, keys = source.orderedKeys()): void {
     for (const key of keys) this.set(key, source.get(key)!);
     for (const [name, key] of source.idByName) this.idByName.set(name, key);
-    for (const name in this.indexes) for (const [value, found] of source.indexes[name]) this.indexes[name].set(value, new Set(found));
+    for (const name in this.indexes) {
+      const index = this.indexes[name];
+      source.indexes[name].forEach((found, value) => index.set(value, found.size === 1 ? found : new Set(found)));
+    }
     this.used.copyFrom(source.used);
   }
 
@@ -102,12 +105,17 @@ export class Table<Row, IndexName extends string = never> extends Map<string, Ro
   }
 }
 
-/** Files a row's key under the values `after` instead of `before`. */
+/** Files a row's key under the values `after` instead of `before`. A set of one key is never changed, so that copies of the index can share it. */
 export function reindex(index: Index, key: string, before: readonly string[], after: readonly string[]): void {
   for (const value of before) {
     const keys = index.get(value);
-    if (!after.includes(value)) keys?.delete(key);
-    if (keys?.size === 0) index.delete(value);
+    if (keys?.has(key) !== true || after.includes(value)) continue;
+    if (keys.size === 1) index.delete(value);
+    else keys.delete(key);
   }
-  for (const value of after) index.set(value, (index.get(value) ?? new Set<string>()).add(key));
+  for (const value of after) {
+    const keys = index.get(value);
+    if (keys?.has(key) === true) continue;
+    index.set(value, (keys === undefined || keys.size === 1 ? new Set(keys) : keys).add(key));
+  }
 }

@@ -193,6 +193,20 @@ t.test("a copy of the state has the same indexes and sums, and shares none of th
   t.end();
 });
 
+t.test("an index entry that a copy shares changes in neither table when the other writes", (t) => {
+  const createTable = () => new Table<string, "byValue">({ indexes: { byValue: (row) => [row] } });
+  const original = createTable();
+  original.write("a", "x");
+  const copy = createTable();
+  copy.copyFrom(original);
+  original.write("b", "x");
+  copy.write("c", "x");
+  copy.write("a", null);
+  t.strictSame(original.indexes.byValue.get("x"), new Set(["a", "b"]));
+  t.strictSame(copy.indexes.byValue.get("x"), new Set(["c"]));
+  t.end();
+});
+
 t.test("a table that adds to its writes also adds to its copies", (t) => {
   for (const name of COPIED_TABLES) {
     const rows = new State().table(name);
