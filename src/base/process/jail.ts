@@ -56,6 +56,9 @@ const NETWORK_SETTINGS = ["hosts", "resolv.conf", "nsswitch.conf", "ssl/certs", 
  */
 export const FIRST_JAIL_UID = 0x78_00_00_00;
 
+/** The numbers of pivot_root(2) and umount2(2), which differ between architectures. */
+const PIVOT_CALLS = ({ x64: "155,166", arm64: "41,39" } as Record<string, string | undefined>)[process.arch];
+
 /** The exit code of a shell whose program is not installed. */
 export const COMMAND_NOT_FOUND = 127;
 
@@ -119,6 +122,13 @@ while ((my $entry = shift) ne "--") {
 }
 my $uid = !$wants{user} ? 0 : is_mapped(${FIRST_JAIL_UID} + $$) ? ${FIRST_JAIL_UID} + $$ : 65534;
 my $umask = umask 022;
+if ($wants{pivot}) { # a copy of the host's mounts would keep a file system busy after the host has unmounted it
+  my ($pivot_root, $umount, $here) = (split(/,/, $wants{pivot}), ".");
+  mount_new(tmpfs => "");
+  mkdir("$ROOT$ROOT") and chdir($ROOT) or fail("$ROOT: $!");
+  syscall($umount + 0, $here, 0x2) if syscall($pivot_root + 0, $here, $here) == 0; # MNT_DETACH; an initramfs cannot be replaced
+  chdir("/");
+}
 mount_new(tmpfs => "", mode => "755", size => "256m");
 mkdir("$ROOT/$_") for qw(dev etc proc run tmp);
 chmod(01777, "$ROOT/tmp");
@@ -164,6 +174,7 @@ export function confine(command: Command, confinement: AnyConfinement): Launch {
   const entries = [
     ...listFiles(grants, confinement.files ?? {}),
     `cwd:${cwd}`,
+    ...(grants.getsFilesLater === true || PIVOT_CALLS === undefined ? [] : [`pivot:${PIVOT_CALLS}`]),
     ...(grants.root === undefined ? ["user:own"] : []),
     ...(grants.terminals === undefined ? [] : ["terminals:own", "trusted:/dev/tty"]),
     ...(grants.capabilities?.kill === undefined ? ["scope:own"] : []),

@@ -44,6 +44,8 @@ export interface Confined extends Declaration {
   terminals?: Reason;
   /** The caller may pass it the files of one operation. */
   files?: Reason;
+  /** Through share-with-jail.ts, for which the host's mounts stay in its namespace, outside its chroot. */
+  getsFilesLater?: true;
   /** Paths of the host, which are skipped if missing. One that ends with a slash is created. */
   reads?: Readonly<Record<string, Reason>>;
   writes?: Readonly<Record<string, Reason>>;
@@ -322,6 +324,7 @@ export const PRIVILEGES = declare({
     root: FOR_NFS,
     network: "It serves the other nodes, and may call Ceph.",
     files: "Its control socket, this node's storage keys, and the directories of the pools that it exports.",
+    getsFilesLater: true,
     capabilities: { ...OPENS_GIVEN_FILES, sys_resource: "It protects itself from the OOM killer, and raises its limit of open files." },
     writes: { "/proc/self/oom_score_adj": "It protects itself from the OOM killer." },
   },

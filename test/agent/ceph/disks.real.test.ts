@@ -37,9 +37,11 @@ await t.test("what keeps a device from being formatted", { skip: loopMissing }, 
     t.equal(await check({ wipe }), "it is in use");
     await t.rejects(eraseDevice(await inspect()));
   }
-  const dir = t.testdir();
-  shell(`mount ${path} ${dir}`);
-  const mounted = await check({ wipe }).finally(() => shell(`umount ${dir}`));
+  // Below a shared mount, as on a host, the unmount also reaches the namespaces that other tests create meanwhile.
+  const parent = t.testdir({ mounted: {} });
+  const dir = `${parent}/mounted`;
+  shell(`mount --bind --make-shared ${parent} ${parent}; mount ${path} ${dir}`);
+  const mounted = await check({ wipe }).finally(() => shell(`umount ${dir} ${parent}`));
   t.equal(mounted, `it is mounted at ${dir}`);
   shell(`mkfs.ext4 -qF ${path}`);
   t.match(await check({ wipe }), /now contains ext4/, "a confirmation does not fit another file system");

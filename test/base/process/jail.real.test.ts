@@ -118,6 +118,22 @@ await t.test("a program behind a link is shared like any other", { skip }, async
   t.ok(existsSync(join(dir, "elsewhere", "mark")), "also inside a directory that is shared too");
 });
 
+await t.test("a jail holds on to none of the host's other mounts", { skip }, async (t) => {
+  const mountPoint = join(dir, "mounted");
+  mkdirSync(mountPoint);
+  await runUnconfined("mount", ["-t", "tmpfs", "none", mountPoint], LIMIT);
+  const stop = new AbortController();
+  const started = Promise.withResolvers<string>();
+  const ended = t.rejects(runProgram("sh", ["-c", "echo $$; exec sleep 100"], { signal: stop.signal, onOutput: started.resolve }));
+  const namespace = `--mount=/proc/${(await started.promise).trim()}/ns/mnt`;
+  // Entering the namespace leads to its own root, outside the chroot. The host's tree must not be there any more.
+  const enter = runUnconfined("nsenter", [namespace, "/usr/bin/test", "-d", mountPoint], LIMIT);
+  await t.rejects(enter);
+  stop.abort();
+  await ended;
+  await runUnconfined("umount", [mountPoint], LIMIT);
+});
+
 await t.test("the program keeps the PID, so that signals reach it", { skip }, async (t) => {
   const stop = new AbortController();
   let program = "";

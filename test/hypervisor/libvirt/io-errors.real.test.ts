@@ -8,6 +8,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
+import { waitUntil } from "../../../src/hypervisor/contract/cases.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000d15c";
 const MIB = 1024 * 1024;
@@ -67,9 +68,9 @@ t.test("a guest that writes to a full pool", { timeout: 120_000 }, async (t) => 
       });
     });
   await session.define(spec);
-  const stopped = next("paused");
   await session.start(spec, { paused: false });
-  await stopped;
+  // Every domain starts paused, so that event alone says nothing.
+  await waitUntil("the I/O error", async () => (await session.state(spec))?.state === "paused");
   t.match(await session.state(spec), { state: "paused", stoppedBy: { cause: "no-space", disks: ["vda"] } });
 
   const again = next("paused");
