@@ -38,8 +38,8 @@ const openDescriptor = promisify(openWithCallback);
 const linkError = (path: string): RoostError =>
   new UnsafeFileError(path, "is reached through a symbolic link, which roost does not follow");
 
-/** Its `path` leads to the same file for as long as it is held, also in a child process of the same user. */
-export interface Pinned extends Disposable {
+/** Its `path` leads to the same file for as long as it is held. */
+interface Pinned extends Disposable {
   path: string;
 }
 
@@ -54,8 +54,8 @@ async function pin(path: string, flags: number): Promise<Pinned> {
   throw linkError(path);
 }
 
-/** For a program that must not resolve the name again. */
-export async function pinFile(path: string): Promise<Pinned> {
+/** For a call that takes only a path, and must not resolve the name again. */
+async function pinFile(path: string): Promise<Pinned> {
   using stack = new DisposableStack();
   const file = stack.use(await pin(path, 0));
   if (!(await fs.stat(file.path)).isFile()) throw new UnsafeFileError(path, "is not a regular file");

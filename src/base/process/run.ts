@@ -129,16 +129,15 @@ export function runProgram<P extends Privileges = NoPrivileges>(
     child.once("close", (code, by) => {
       settle(() => {
         if (ending !== null) return reject(ending);
+        const masked = maskSecrets(stderr, secrets);
+        const words = lastOutputLine(masked);
         // The exit code of a jail that failed means nothing to the caller.
         const jailFailure = code === 0 ? null : findJailFailure(stderr);
         if (jailFailure === "not-installed" && !program.includes("/")) return reject(notInstalledError(program, options, null));
         if (jailFailure !== null)
-          return reject(
-            failure({ kind: "unavailable", code: "program-failed", reason: `${what} failed to start: ${lastOutputLine(stderr)}` }),
-          );
+          return reject(failure({ kind: "unavailable", code: "program-failed", reason: `${what} failed to start: ${words}` }));
         if (code !== null && okExitCodes.includes(code))
-          return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr: maskSecrets(stderr, secrets) });
-        const words = lastOutputLine(maskSecrets(stderr, secrets));
+          return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr: masked });
         const reason = `${what} ${describeExit(code, by)}${words === "" ? "" : `: ${words}`}`;
         reject(failure({ kind: "unavailable", code: "program-failed", reason }, code ?? by));
       });

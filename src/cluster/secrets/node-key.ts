@@ -6,14 +6,14 @@ import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { asRoostError, damaged, precondition, unavailable } from "../../base/errors.ts";
+import { resolveEtcPath } from "../../base/etc-path.ts";
 import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/hpke.ts";
 import { HOST_TPM, isSealedByTpm, type Tpm } from "./tpm.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** `ROOST_ETC`: another directory than /etc/roost, for users who cannot write there. */
 function keyDir(env: Environment): string {
-  return join(env["ROOST_ETC"] ?? "/etc/roost", "keys");
+  return resolveEtcPath(env, "keys");
 }
 
 /** Reads the node key, or generates one if it is missing. The voters then share the cluster key with it again. */

@@ -3,6 +3,7 @@ import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promise
 import { dirname, join } from "node:path";
 import { CEPH_DIR } from "../../agent/ceph/workspace.ts";
 import { asRoostError, damaged, precondition } from "../../base/errors.ts";
+import { resolveEtcPath } from "../../base/etc-path.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import type { Logger } from "../../base/log.ts";
@@ -20,9 +21,8 @@ interface HostMark {
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** `ROOST_ETC`: another directory than /etc/roost, for users who cannot write there. */
 function markPath(data: string, env: Environment): string {
-  return join(env["ROOST_ETC"] ?? "/etc/roost", "nodes", `${encodeURIComponent(data)}.json`);
+  return resolveEtcPath(env, "nodes", `${encodeURIComponent(data)}.json`);
 }
 
 /** The node starts even if the mark cannot be written. */

@@ -34,6 +34,7 @@ import { isManagedInterface } from "../../network/interface-names.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import type { PoolManager } from "../../agent/pool/pools.ts";
 import { listOfferedDevices } from "../../agent/vm/disks/host-disks.ts";
+import { resolveEtcPath } from "../../base/etc-path.ts";
 
 export interface NodeInfoSources {
   config: NodeConfig;
@@ -159,7 +160,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
 }
 
 export function getRebootHost(config: NodeConfig): RebootHost {
-  return { hooksDir: `${process.env["ROOST_ETC"] ?? "/etc/roost"}/hooks`, dataDir: config.data, isService: isService(config) };
+  return { hooksDir: resolveEtcPath(process.env, "hooks"), dataDir: config.data, isService: isService(config) };
 }
 
 /** A kernel without the feature has no such file. */

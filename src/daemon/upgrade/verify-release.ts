@@ -3,6 +3,7 @@ import { createPublicKey, type KeyObject, verify } from "node:crypto";
 import { readdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, denied, precondition, type RoostError } from "../../base/errors.ts";
+import { resolveEtcPath } from "../../base/etc-path.ts";
 import { checkTrustedFile } from "../../base/process/run.ts";
 import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/crypto/release-signature.ts";
 
@@ -11,7 +12,7 @@ const LOCAL_UPGRADE_HINT = "run `roost upgrade FILE` as root on that host";
 const PROGRAM_LINE = /^([0-9a-f]{64}) [ *]roost(?:_\S+\.deb)?$/gm;
 
 export function releaseKeyDirectory(env: NodeJS.ProcessEnv): string {
-  return join(env["ROOST_ETC"] ?? "/etc/roost", "release-keys");
+  return resolveEtcPath(env, "release-keys");
 }
 
 /** Throws unless one of the public keys (`*.pem`) in `keyDirectory` has signed a program with this checksum. */

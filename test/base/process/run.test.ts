@@ -46,6 +46,8 @@ t.test("an error names the program, its exit status and its last output", async 
   t.match(await failureOf(sh("kill -9 $$", { what: "copying" })), { message: "copying was killed by SIGKILL", exit: "SIGKILL" });
   t.match(await sh("echo out; exit 3", { okExitCodes: [0, 3] }), { code: 3, stdout: "out\n" }, "an exit code can be an answer");
   const told = await failureOf(sh("echo wrong password hunter2 >&2; exit 1", { secrets: ["hunter2", ""] }));
+  const unstarted = await failureOf(sh("echo jail: hunter2 >&2; exit 1", { secrets: ["hunter2"] }));
+  t.equal(unstarted.message, "sh failed to start: jail: ***");
   t.match(told, { message: "sh exited with code 1: wrong password ***", stderr: "wrong password ***\n" });
 });
 
