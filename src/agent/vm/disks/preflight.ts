@@ -50,7 +50,7 @@ async function validateVmDisks(
       const message = `${formatBytesExact(disk.sizeBytes)} is smaller than the source ${disk.source} (${formatBytesExact(copied.sizeBytes)}); use at least that size, or omit it`;
       violations.push({ field: `${field}.size`, message });
     }
-    const leftBytes = (free.get(pool) ?? (await pool.status()).freeBytes) - copied.allocatedBytes;
+    const leftBytes = (free.get(pool) ?? (await measureFreeBytes(pool))) - copied.allocatedBytes;
     if (leftBytes >= 0) free.set(pool, leftBytes);
     else {
       const message = `copying ${disk.source} requires ${formatBytes(copied.allocatedBytes)}, but pool ${pool.pool.name} has only ${formatBytes(leftBytes + copied.allocatedBytes)} free`;
@@ -58,4 +58,10 @@ async function validateVmDisks(
     }
   }
   return violations;
+}
+
+/** Some file servers report no size, and neither does Ceph for a new pool. Such a pool is not full, and the copy itself fails if it does not fit. */
+async function measureFreeBytes(pool: StoragePool): Promise<number> {
+  const { totalBytes, freeBytes } = await pool.status();
+  return totalBytes === 0 ? Infinity : freeBytes;
 }

@@ -48,7 +48,8 @@ t.test("the preflight reports what would fail when the disks are prepared, and c
   );
 
   // Room for one copy and a half.
-  const full: Pick<StoragePool, "status"> = { status: async () => ({ ...(await pool.status()), freeBytes: 3 * MIB }) };
+  let space = { totalBytes: 10 * MIB, freeBytes: 3 * MIB };
+  const full: Pick<StoragePool, "status"> = { status: async () => ({ ...(await pool.status()), ...space }) };
   pools.set(
     "p",
     new Proxy(pool, {
@@ -62,6 +63,8 @@ t.test("the preflight reports what would fail when the disks are prepared, and c
     [],
     [{ field: "disks[0]", message: /requires 2.*MiB, but pool p has only 1.*MiB free/ }],
   ]);
+  space = { totalBytes: 0, freeBytes: 0 };
+  t.same(await check(definition([copy])), [[]], "a pool that has not reported its size is not full");
   t.same((await readdir(folder)).toSorted(), before);
 
   pools.set("p", await openPool(poolRow(join(folder, "gone")), { nodeId: "a", mayInitialise: false }));
