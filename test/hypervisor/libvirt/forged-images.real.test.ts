@@ -2,9 +2,9 @@
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { join } from "node:path";
-import t from "tap";
+import { Worker } from "node:worker_threads";
+import t, { type Test } from "tap";
 import { settled } from "../../../src/base/failures.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { waitUntil } from "../../../src/hypervisor/contract/cases.ts";
@@ -27,6 +27,19 @@ const toDisk = (source: Source, target: string): DiskAttachment => ({
   readonly: false,
   cache: "none",
 });
+
+/**
+ * Listens on a socket, and discards what it receives. It needs a thread of its own: `virsh` blocks this one, and QEMU does not answer while it
+ * waits to send the last part of a migration.
+ */
+async function startSink(t: Test, path: string): Promise<void> {
+  const source = `
+    const { parentPort, workerData: path } = require("node:worker_threads");
+    require("node:net").createServer((socket) => socket.resume()).listen({ path, writableAll: true }, () => parentPort.postMessage("ready"));`;
+  const sink = new Worker(source, { eval: true, workerData: path });
+  t.teardown(() => sink.terminate());
+  await once(sink, "message");
+}
 
 t.setTimeout(300_000);
 t.test("forged qcow2 headers", async (t) => {
@@ -130,9 +143,7 @@ t.test("forged qcow2 headers", async (t) => {
     qmp("blockdev-add", { driver: "qcow2", "node-name": "forged", file: { driver: "file", filename: source.path } });
     // Saving the memory deactivates the images, and continuing reads their headers again, as at the end of a restore.
     const sinkPath = join(root, "sink");
-    const sink = createServer((socket) => socket.resume()).listen({ path: sinkPath, writableAll: true });
-    t.teardown(() => void sink.close());
-    await once(sink, "listening");
+    await startSink(t, sinkPath);
     qmp("migrate", { uri: `unix:${sinkPath}` });
     await waitUntil("the migration", () => String(qmp("query-migrate", {})).includes('"completed"'));
     const header = readFileSync(source.path);
