@@ -5,7 +5,7 @@
 import type { Outcome } from "./command.ts";
 
 /** Tests in these directories load most of the product, and none changes the process in a way that affects others. */
-const BATCHED = /^test\/(agent|api|cli|compat(?!\/opennebula\/xmlrpc)|controllers|model|scheduler|state)\//;
+const BATCHED = /^test\/(agent|api|cli|compat|controllers|model|scheduler|state)\//;
 /** Small enough to keep all cores busy until the end. */
 const MAX_FILES = 20;
 

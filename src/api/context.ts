@@ -53,6 +53,7 @@ import { checkDataLoss } from "./data-loss.ts";
 import type { ServiceMethods, ServiceName } from "../base/rpc/rpc.ts";
 import type { TimeRange } from "../base/time-range.ts";
 import type { FileBrowser } from "../agent/backup/file-browser.ts";
+import type { LoginThrottle } from "./auth/login-throttle.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -69,6 +70,7 @@ export interface ServerContext {
   vault: Vault;
   log: Logger;
   localAudit: LocalAuditLog;
+  loginThrottle: LoginThrottle;
   hooks: Hooks;
 }
 

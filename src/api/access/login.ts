@@ -17,15 +17,12 @@ import {
 import { requireStrongAuth } from "../auth/authorize.ts";
 import { auditLogin } from "../auth/audit-notes.ts";
 import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
-import { LoginThrottle } from "../auth/login-throttle.ts";
 import { hashPassword, enqueueHashing, verifyPassword } from "../auth/password.ts";
 import { requireSecondFactor } from "../auth/second-factor.ts";
 import { type Session, sessionKey, sessionTtlMs, encodeSession } from "../auth/session.ts";
 
 const MIN_PASSWORD_LENGTH = 10;
 const MAX_PASSWORD_LENGTH = 256;
-
-const throttle = new LoginThrottle();
 
 export function requireVoter(context: CallContext, view: View): void {
   if (view.nodes.get(context.nodeId)?.role === "voter") return;
@@ -49,9 +46,9 @@ export async function checkPassword(
   const known = getPasswordHash(context, view, findUserByName(view, name));
   // Checked inside the queue, so that concurrent attempts are counted one by one.
   return await enqueueHashing(async () => {
-    throttle.check(attempt, context.nowMs());
+    context.loginThrottle.check(attempt, context.nowMs());
     const isRight = await verifyPassword(password, known);
-    throttle.record(attempt, isRight, context.nowMs());
+    context.loginThrottle.record(attempt, isRight, context.nowMs());
     return isRight;
   });
 }

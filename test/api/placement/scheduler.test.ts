@@ -10,6 +10,7 @@ import { runRecordingReplay } from "../../../src/offline/planfile/replay.ts";
 import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
 import { placementCluster } from "../../support/cluster/placing.ts";
+import { LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
 
 type Cluster = Awaited<ReturnType<typeof placementCluster>>;
 
@@ -26,6 +27,7 @@ function contextOf(cluster: Cluster): CallContext {
     vault: new Vault("n1", newKeyPair()),
     log: silentLogger,
     localAudit: { add: () => {}, read: () => Promise.resolve([]) },
+    loginThrottle: new LoginThrottle(),
     hooks: IDLE_HOOKS,
     identity: { kind: "user", name: "root", grants: { role: "admin" }, endsMs: Infinity },
     from: "",
