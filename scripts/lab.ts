@@ -63,7 +63,7 @@ async function main(): Promise<number> {
       const subnet = values.subnet === undefined ? {} : { subnet: values.subnet };
       const ground = values.loopback ? { ground: "loopback" as const } : {};
       const { base, replace, debian } = values;
-      const lab = await Lab.up({ nodes: Number(values.nodes), base, replace, debian, progress, ...subnet, ...ground });
+      const lab = await Lab.up({ nodes: Number(values.nodes), base, replace, isPersistent: true, debian, progress, ...subnet, ...ground });
       await status(lab);
       return 0;
     }

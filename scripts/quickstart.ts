@@ -140,7 +140,14 @@ async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
   if (isRoot) await ensurePackages(steps.line, { ...LAB_PACKAGES, ...(values.storage === "ceph" && CEPH_PACKAGES) });
   else steps.line("not running as root: the VM will be simulated, you cannot log in to it, and no packages are installed");
   const kvm = isRoot && (await hasKvm(steps));
-  const options = { base: values.base, nodes: 3, replace: true, agentArgs: kvm ? ["--acceleration", "kvm"] : [], progress: () => {} };
+  const options = {
+    base: values.base,
+    nodes: 3,
+    replace: true,
+    isPersistent: true,
+    agentArgs: kvm ? ["--acceleration", "kvm"] : [],
+    progress: () => {},
+  };
   const [lab, chosen] = await allOrNone([
     steps.step("starting three hosts on this machine", () => Lab.up(options)),
     isRoot ? prepareImage(values.guest ?? (kvm ? "debian" : "tiny"), steps) : Promise.resolve(null),

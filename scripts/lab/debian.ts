@@ -8,9 +8,10 @@ import { copyFile, mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { updateLists } from "../packages.ts";
 import { ensureDebianRoot, getMachineRelease } from "./debian-root.ts";
-import { freeSubnet, createPort, createSwitch, networkNames, type NetworkNames, removeNetwork } from "./network.ts";
+import { freeSubnet, createPort, createSwitch, labNamespaces, networkNames, removeNetwork } from "./network.ts";
 import type { Progress } from "./paths.ts";
 import { readProcess } from "./processes.ts";
+import { startReaper, stopReaper } from "./reaper.ts";
 import { run, type RunOptions, type RunResult, tryRun } from "./run.ts";
 import { AbortWaitError, waitFor } from "./wait.ts";
 
@@ -21,12 +22,10 @@ let listsUpdated: Promise<void> | undefined;
 
 export class DebianHosts {
   readonly #base: string;
-  readonly #names: NetworkNames;
   readonly hosts: readonly DebianHost[];
 
-  private constructor(base: string, names: NetworkNames, hosts: readonly DebianHost[]) {
+  private constructor(base: string, hosts: readonly DebianHost[]) {
     this.#base = base;
-    this.#names = names;
     this.hosts = hosts;
   }
 
@@ -36,6 +35,7 @@ export class DebianHosts {
     const names = networkNames(base);
     const subnet = freeSubnet(base);
     await mkdir(join(base, "shared"), { recursive: true });
+    startReaper("debian-hosts", base);
     await createSwitch(names, subnet);
     const hosts: DebianHost[] = [];
     for (let i = 1; i <= count; i++) {
@@ -43,13 +43,22 @@ export class DebianHosts {
       await createPort(names, host.name, host.ip);
       hosts.push(host);
     }
-    return new DebianHosts(base, names, hosts);
+    return new DebianHosts(base, hosts);
+  }
+
+  /** Removes the processes, network and files of the hosts in `base`, which another process may have created. */
+  static async removeAt(base: string): Promise<void> {
+    const names = networkNames(base);
+    const namespaces = await labNamespaces(names);
+    await removeNetwork(names);
+    for (const netns of namespaces) await removeCgroup(join(cgroup2(), netns));
+    await rm(base, { recursive: true, force: true, maxRetries: 3 });
+    stopReaper(base);
   }
 
   async remove(): Promise<void> {
     for (const host of this.hosts) await host.cutPower();
-    await removeNetwork(this.#names);
-    await rm(this.#base, { recursive: true, force: true });
+    await DebianHosts.removeAt(this.#base);
   }
 }
 
@@ -166,7 +175,7 @@ export class DebianHost {
     if (this.#isOn()) process.kill(this.#pid!, "SIGKILL");
     await waitFor(`${this.name}'s processes to exit`, () => !this.#isOn(), 20_000);
     this.#pid = null;
-    await tryRun(["find", this.#cgroup, "-depth", "-type", "d", "-exec", "rmdir", "{}", ";"]);
+    await removeCgroup(this.#cgroup);
   }
 
   #isOn(): boolean {
@@ -185,6 +194,10 @@ export class DebianHost {
     const into = ["--mount", "--uts", "--ipc", "--pid", "--cgroup", "--net", "--root", "--wd"];
     return ["nsenter", "--target", String(this.#pid), ...into, "env", "-i", ...environment, ...words];
   }
+}
+
+async function removeCgroup(path: string): Promise<void> {
+  await tryRun(["find", path, "-depth", "-type", "d", "-exec", "rmdir", "{}", ";"]);
 }
 
 /** Finds the cgroup v2 mount that systemd needs. Some machines also mount cgroup v1. */

@@ -13,6 +13,7 @@ import { NamespaceBackend, checkNamespaces } from "./namespaces.ts";
 import { createStoragePort, freeSubnet, networkNames, setStorageLink } from "./network.ts";
 import { LabNode, type QemuProcess } from "./node.ts";
 import type { Progress } from "./paths.ts";
+import { startReaper, stopReaper } from "./reaper.ts";
 
 export { waitFor } from "./wait.ts";
 export { LabNode } from "./node.ts";
@@ -26,6 +27,8 @@ export interface LabOptions {
   subnet?: string;
   /** Replace an existing lab instead of failing. */
   replace?: boolean;
+  /** Keep the lab after this process has ended. By default it is removed then, even if the process is killed. */
+  isPersistent?: boolean;
   /** Added to each agent's command line. */
   agentArgs?: string[];
   /**
@@ -111,6 +114,7 @@ export class Lab {
     for (const place of places) for (const folder of ["data/run", "log"]) await mkdir(join(place.dir, folder), { recursive: true });
     // Write this first, so that a partially created lab can be torn down.
     await writeFile(join(base, "lab.json"), `${JSON.stringify(record, null, 2)}\n`);
+    if (options.isPersistent !== true) startReaper("lab", base);
     const lab = new Lab(base, record);
     try {
       await lab.#ground.setUp(places);
@@ -191,6 +195,7 @@ export class Lab {
   async down(): Promise<void> {
     await this.#ground.tearDown(this.#record.places);
     await rm(this.base, { recursive: true, force: true, maxRetries: 3 });
+    stopReaper(this.base);
   }
 }
 

@@ -7,7 +7,7 @@ import type { CutDirection, LabBackend, LabNodeConfig, NetworkState } from "./ba
 import { libvirtdConf, openToQemu, qemuConf } from "./libvirt-config.ts";
 import * as network from "./network.ts";
 import { CHECKOUT } from "./paths.ts";
-import { isAlive, listNamespaceProcesses, readProcess, type LabProcess } from "./processes.ts";
+import { isAlive, kill, listNamespaceProcesses, readProcess, type LabProcess } from "./processes.ts";
 import { tryRun } from "./run.ts";
 import { AbortWaitError, waitFor } from "./wait.ts";
 
@@ -161,18 +161,6 @@ export class NamespaceBackend implements LabBackend {
 
   async tearDown(places: readonly LabNodeConfig[]): Promise<void> {
     for (const place of places) if (this.isOn(place)) await this.powerOff(place);
-    // Kill anything else on the lab's network, such as running commands or an unrecorded init.
-    await waitFor(
-      "all processes on the lab's network to exit",
-      async (saw) => {
-        const pids: number[] = [];
-        for (const ns of await network.labNamespaces(this.#names)) pids.push(...(await network.pidsInNamespace(ns)));
-        saw(pids);
-        for (const pid of pids) kill(pid);
-        return pids.length === 0;
-      },
-      15_000,
-    );
     await network.removeNetwork(this.#names);
   }
 }
@@ -235,13 +223,5 @@ function tail(path: string): string {
     return readFileSync(path, "utf8").split("\n").slice(-8).join("\n");
   } catch {
     return "";
-  }
-}
-
-function kill(pid: number): void {
-  try {
-    process.kill(pid, "SIGKILL");
-  } catch {
-    // It has already exited.
   }
 }

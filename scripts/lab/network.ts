@@ -5,7 +5,9 @@
  */
 import { createHash } from "node:crypto";
 import { networkInterfaces } from "node:os";
+import { kill } from "./processes.ts";
 import { run, tryRun } from "./run.ts";
+import { waitFor } from "./wait.ts";
 import type { CutDirection, NetworkState } from "./backend.ts";
 
 /** Names are derived from the base directory, so that two labs never collide. */
@@ -117,11 +119,23 @@ export async function labNamespaces(names: NetworkNames): Promise<string[]> {
 }
 
 /** Process ids in a network namespace, as this machine sees them. */
-export async function pidsInNamespace(ns: string): Promise<number[]> {
+async function pidsInNamespace(ns: string): Promise<number[]> {
   return (await tryRun(["ip", "netns", "pids", ns])).stdout.split("\n").filter(Boolean).map(Number);
 }
 
+/** First kills whatever is still on the network, such as a running command or an unrecorded init. */
 export async function removeNetwork(names: NetworkNames): Promise<void> {
+  await waitFor(
+    "all processes on the lab's network to exit",
+    async (saw) => {
+      const pids: number[] = [];
+      for (const ns of await labNamespaces(names)) pids.push(...(await pidsInNamespace(ns)));
+      saw(pids);
+      for (const pid of pids) kill(pid);
+      return pids.length === 0;
+    },
+    20_000,
+  );
   await tryRun(["ip", "link", "del", names.hostPort]);
   for (const ns of await labNamespaces(names)) await run(["ip", "netns", "del", ns]);
 }

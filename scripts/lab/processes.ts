@@ -103,3 +103,12 @@ function roostVerb(argv: readonly string[]): string | undefined {
   const at = argv.findIndex((word, index) => (index === 0 && basename(word) === "roost") || word.endsWith("src/main.ts"));
   return at < 0 ? undefined : argv.slice(at + 1).find((word) => !word.startsWith("-"));
 }
+
+/** Sends SIGKILL, unless the process has already exited. */
+export function kill(pid: number): void {
+  try {
+    process.kill(pid, "SIGKILL");
+  } catch {
+    // It has already exited.
+  }
+}

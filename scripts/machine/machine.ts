@@ -48,8 +48,9 @@ export class Machine {
     const enter =
       options.network !== undefined && "netns" in options.network ? ["nsenter", `--net=/run/netns/${options.network.netns}`] : [];
     const qemu = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", options.cpu ?? "Nehalem", "-nographic", "-no-reboot"];
-    const [program = "", ...args] = [...enter, ...qemu, ...memory, ...bootArguments(options), ...net, ...disk, ...clock];
-    const process = spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] });
+    const words = [...enter, ...qemu, ...memory, ...bootArguments(options), ...net, ...disk, ...clock];
+    // QEMU ends with this process, even if that is killed.
+    const process = spawn("setpriv", ["--pdeathsig", "KILL", ...words], { stdio: ["pipe", "pipe", "inherit"] });
     const machine = new Machine(options.name, process);
     try {
       await machine.#hear(/machine is up/, 0, BOOT_LIMIT_MS);

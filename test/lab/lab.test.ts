@@ -1,5 +1,7 @@
 /** The lab itself, on real namespaces, libvirtd and QEMU. One lab for all parts: they go on from each other's end. */
 // @lane exclusive: compares the host's mounts and interfaces before and after
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { copyFile, readFile, rename, rm, truncate, writeFile } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
@@ -347,4 +349,23 @@ await t.test("without namespaces: processes on loopback", { timeout: 30_000 }, a
   await lab.down();
   t.same(listDirProcesses(lab.base), []);
   t.notOk(existsSync(lab.base));
+});
+
+await t.test("a lab does not outlive a test that is killed", { skip: await labSkipReason(), timeout: 120_000 }, async (t) => {
+  const base = `/tmp/roost-lab-killed-${process.pid}`;
+  t.teardown(() => Lab.downAt(base));
+  const source = `
+    const { Lab } = await import(${JSON.stringify(import.meta.resolve("../../scripts/lab/lab.ts"))});
+    await Lab.up({ base: ${JSON.stringify(base)}, nodes: 1 });
+    console.log("up");
+    process.stdin.resume();`;
+  const owner = spawn(process.execPath, ["--input-type=module", "--eval", source], { detached: true, stdio: ["pipe", "pipe", "inherit"] });
+  await once(owner.stdout, "data");
+  const processes = (await Lab.open(base)).node(1).processes();
+  t.ok(processes.some(({ kind }) => kind === "libvirtd"));
+  // The whole process group, as after a timeout.
+  process.kill(-owner.pid!, "SIGKILL");
+  await waitFor("the lab to be removed", () => !existsSync(base), 30_000);
+  t.notOk(processes.some(({ pid, startTicks }) => isAlive(pid, startTicks)));
+  t.same(await labNamespaces(networkNames(base)), []);
 });
