@@ -10,5 +10,5 @@ const { values } = parseArgs({
   },
 });
 const env = { ...process.env, ROOST_SEED: values.seed, ROOST_SECONDS: values.seconds, ROOST_NODES: values.nodes };
-const test = new URL("../test/e2e/linearizable.long.test.ts", import.meta.url).pathname;
+const test = new URL("../test/e2e/linearizable.soak.ts", import.meta.url).pathname;
 process.exitCode = spawnSync(process.execPath, [test], { env, stdio: "inherit" }).status ?? 1;

@@ -2,10 +2,11 @@
  * Installs the Debian packages and the libvirt account that the lab and the tests need. Does nothing if they are present.
  *
  *   node scripts/packages.ts           install what is missing (needs root)
+ *   node scripts/packages.ts NAME...   install these packages instead, if they are missing
  *   node scripts/packages.ts --check   list what is missing, and exit with 1 if anything is
  */
 import { mkdir } from "node:fs/promises";
-import { denied, RoostError } from "../src/base/errors.ts";
+import { denied, precondition, RoostError } from "../src/base/errors.ts";
 import { readVersionId } from "./lab/debian-root.ts";
 import { run, tryRun } from "./lab/run.ts";
 import type { Progress } from "./lab/paths.ts";
@@ -67,8 +68,13 @@ const PACKAGES: Readonly<Record<string, string>> = {
 };
 
 /** Installs a package when it is first needed. */
-export async function ensurePackage(name: string, progress: Progress): Promise<void> {
-  if ((await missingPackages([name])).length > 0) await install([name], progress);
+export function ensurePackage(name: string, progress: Progress): Promise<void> {
+  return installMissing([name], progress);
+}
+
+async function installMissing(names: string[], progress: Progress): Promise<void> {
+  const missing = await missingPackages(names);
+  if (missing.length > 0) await install(missing, progress);
 }
 
 /** Mount points for each lab node's private directories. libvirt's packages do not create all of them. */
@@ -138,6 +144,13 @@ async function allKnown(names: string[]): Promise<boolean> {
   return candidates.length >= names.length;
 }
 
+/** The URI of the Debian archive in this machine's APT configuration. Its package lists must have been downloaded. */
+export async function findDebianMirror(): Promise<string> {
+  const [uri = ""] = (await run(["apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian", "Label: Debian"])).split("\n");
+  if (uri === "") throw precondition("lab", "APT knows no Debian mirror", "check /etc/apt/sources.list.d, and run `apt-get update`");
+  return uri;
+}
+
 export async function updateLists(progress: Progress): Promise<void> {
   progress("packages: updating the package lists");
   await run(["apt-get", "update", "-q", "-o", "DPkg::Lock::Timeout=120"], { timeoutMs: 180_000, env: APT_ENV });
@@ -168,14 +181,15 @@ async function missingAccounts(): Promise<string[][]> {
 
 if (import.meta.main) {
   const startedMs = performance.now();
+  const progress: Progress = (line) => console.log(`[${((performance.now() - startedMs) / 1000).toFixed(1).padStart(5)} s] ${line}`);
+  const args = process.argv.slice(2);
   try {
-    if (process.argv.includes("--check")) {
+    if (args.includes("--check")) {
       const missing = await missingPackages();
       console.log(missing.length === 0 ? "nothing is missing" : missing.map((name) => `missing: ${name} (${PACKAGES[name]})`).join("\n"));
       process.exitCode = missing.length === 0 ? 0 : 1;
-    } else {
-      await ensurePackages((line) => console.log(`[${((performance.now() - startedMs) / 1000).toFixed(1).padStart(5)} s] ${line}`));
-    }
+    } else if (args.length > 0) await installMissing(args, progress);
+    else await ensurePackages(progress);
   } catch (error) {
     console.error(error instanceof Error ? error.message : error);
     if (error instanceof RoostError && error.hint !== undefined) console.error(error.hint);

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { findDebianMirror } from "../packages.ts";
 import { CHECKOUT } from "./paths.ts";
 import { run } from "./run.ts";
 
@@ -27,7 +28,7 @@ async function ensureUnpacked(name: string, suite: string, packages: string): Pr
     "for package in *.deb; do dpkg-deb -x $package out || exit; done",
   ].join(" && ");
   try {
-    const source = `deb http://deb.debian.org/debian ${suite} main`;
+    const source = `deb ${await findDebianMirror()} ${suite} main`;
     await run(["mmdebstrap", "--variant=extract", "--format=dir", `--extract-hook=${unpack}`, suite, work, source], { timeoutMs: 900_000 });
     if (!existsSync(files)) await rename(join(work, "out"), files);
   } finally {

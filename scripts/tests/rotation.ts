@@ -1,38 +1,26 @@
-/** Chooses the part of the long tier and of the benchmarks that a default run executes, so that neither breaks unnoticed. */
-import { createHash } from "node:crypto";
-import { BENCHMARKS, LONG_TESTS } from "./rotation-list.ts";
+/** Chooses the long tests and benchmarks that a default run includes, so that neither breaks unnoticed. */
+import { hash } from "node:crypto";
+import type { Entry } from "./catalog.ts";
+import type { Ledger } from "./ledger.ts";
 
 export const BUDGET_SECONDS = 150;
-/** The rest of the budget always goes to benchmarks. */
-const LONG_BUDGET_SECONDS = 120;
 
-export interface RotationEntry {
-  file: string;
-  args: readonly string[];
-  seconds: number;
-}
-
-/** The same key always gives the same choice. The key `all` chooses everything. */
-export function chooseRotation(key: string): RotationEntry[] {
-  const tests = Object.entries(LONG_TESTS).map(([name, seconds]) => ({ file: `test/${name}.long.test.ts`, args: [], seconds }));
-  const benchmarks = Object.entries(BENCHMARKS).map(([name, entry]) => ({ file: `test/bench/${name}.bench.ts`, ...entry }));
-  if (key === "all") return [...tests, ...benchmarks];
-  const rank = ({ file }: RotationEntry): string => createHash("sha256").update(`${key} ${file}`).digest("hex");
-  const sortByRank = (entries: RotationEntry[]): RotationEntry[] => entries.toSorted((a, b) => (rank(a) < rank(b) ? -1 : 1));
-  const chosen: RotationEntry[] = [];
-  let usedSeconds = 0;
-  const fill = (entries: RotationEntry[], limitSeconds: number): void => {
-    for (const entry of sortByRank(entries)) {
-      if (usedSeconds + entry.seconds > limitSeconds) continue;
-      usedSeconds += entry.seconds;
-      chosen.push(entry);
-    }
-  };
-  // A benchmark that needs more than the rest would never get its turn, so it goes first when it ranks first.
-  const [first, ...others] = sortByRank(benchmarks);
-  const isLong = first!.seconds > BUDGET_SECONDS - LONG_BUDGET_SECONDS;
-  if (isLong) fill([first!], BUDGET_SECONDS);
-  fill(tests, isLong ? BUDGET_SECONDS : LONG_BUDGET_SECONDS);
-  fill(isLong ? others : benchmarks, BUDGET_SECONDS);
+/**
+ * Takes those that passed longest ago, for as long as they fit the budget. A file that has never passed has no known duration, and is left to
+ * `--all`. The tree's key orders the files of one day, so that the choice also varies while nobody commits the ledger.
+ */
+export function chooseRotation(entries: readonly Entry[], ledger: Ledger, treeKey: string): Entry[] {
+  const candidates = entries.flatMap((entry) => {
+    const { passedOn, seconds = 0 } = ledger.get(entry.name) ?? {};
+    if ((entry.tier !== "long" && entry.tier !== "bench") || passedOn === undefined) return [];
+    return { entry, seconds, rank: `${passedOn} ${hash("sha256", `${treeKey} ${entry.name}`)}` };
+  });
+  const chosen: Entry[] = [];
+  let leftSeconds = BUDGET_SECONDS;
+  for (const { entry, seconds } of candidates.toSorted((a, b) => a.rank.localeCompare(b.rank))) {
+    if (seconds > leftSeconds) continue;
+    leftSeconds -= seconds;
+    chosen.push(entry);
+  }
   return chosen;
 }

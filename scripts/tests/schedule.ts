@@ -1,30 +1,32 @@
 /** Decides which checks and test files run at the same time. */
 
 /**
- * - `shared`: runs beside other jobs, one for each core. This is the default.
+ * - `shared`: runs beside other jobs, one for each core.
  * - `exclusive`: has the machine to itself, because it measures failover times, would be fenced without CPU time, or inspects the host.
  * - `background`: only computes and never looks at a clock, so it can use the CPU time that exclusive jobs leave idle.
  */
 export type Lane = "shared" | "exclusive" | "background";
 
+export type Priority = "normal" | "idle";
+
 export interface Job {
   lane: Lane;
   /** Whether it starts daemons or guests, whose deadlines an overloaded machine would miss. */
   isReal: boolean;
-  run(priority: "normal" | "idle"): Promise<void>;
+  run(priority: Priority): Promise<void>;
 }
 
 /** Reads a test file's lane from a line such as `// @lane exclusive: measures failover times`. */
-export function parseLane(source: string): Lane {
-  const lane = /^\/\/ @lane (\w+)/m.exec(source)?.[1] ?? "shared";
+export function parseLane(source: string, defaultLane: Lane): Lane {
+  const lane = /^\/\/ @lane (\w+)/m.exec(source)?.[1] ?? defaultLane;
   if (lane !== "shared" && lane !== "exclusive" && lane !== "background")
-    throw new Error(`unknown lane ${lane}: use exclusive or background`);
+    throw new Error(`unknown lane ${lane}: use shared, exclusive or background`);
   return lane;
 }
 
 /** Whether `--fast` leaves a test file out. A file that takes over seven seconds has the line `// @slow`, unless it is in the background lane. */
 export function isSlow(source: string): boolean {
-  return parseLane(source) === "background" || /^\/\/ @slow$/m.test(source);
+  return parseLane(source, "shared") === "background" || /^\/\/ @slow$/m.test(source);
 }
 
 /**

@@ -14,13 +14,10 @@ export interface TestVerdict {
   reason: string | undefined;
 }
 
-export type Tier = "fast" | "real" | "long" | "emulated";
-
-/** Determines a test file's tier from its directory or suffix. */
-export function getTier(file: string): Tier {
-  if (file.endsWith(".long.test.ts")) return "long";
-  if (file.endsWith(".emulated.test.ts")) return "emulated";
-  return /^test\/(e2e|lab)\//.test(file) || file.endsWith(".real.test.ts") ? "real" : "fast";
+/** A check or a benchmark is one test, which passes if it exits with 0. */
+export function judgeExit({ ending }: Outcome): TestVerdict {
+  if (ending === "exit 0") return { tally: { passed: 1, failed: 0 }, skipped: [], reason: undefined };
+  return { tally: { passed: 0, failed: 1 }, skipped: [], reason: ending };
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The time from a change of a guest's metric to the committed scaling decision. The goal is 15 s. Needs root. `--quick` runs two rounds. */
+// @smoke --quick
 import { QueueService } from "../support/real/queue-service.ts";
 import { setTimeout } from "node:timers/promises";
 

@@ -6,6 +6,7 @@
  * The image is a sparse disk with this host's programs as data. restic and borg get only the part that holds data, so they spend no time on
  * holes. Every tool encrypts, unless `--plain` turns that off for roost and borg. The page cache is warm. CPU time includes child processes.
  */
+// @smoke --data-mib 40 --size-gib 1 --no-peers
 import "../support/real/private-network.ts";
 import { execFile, spawnSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";

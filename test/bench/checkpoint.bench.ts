@@ -3,6 +3,7 @@
  * reached back to it. Prints the longest time without a commit before and during its return.
  *   npm run bench -- checkpoint [MB of state, default 200]
  */
+// @smoke 5
 import { readFile } from "node:fs/promises";
 import { performance } from "node:perf_hooks";
 import { waitFor } from "../../scripts/lab/wait.ts";

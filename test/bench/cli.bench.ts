@@ -1,14 +1,17 @@
-/** CPU time of `roost vm list` over `roost version`, with dist/roost (or the binaries given as arguments). Needs GNU time. */
+/** CPU time of `roost vm list` over `roost version`, with dist/roost (or the binaries given as arguments). */
 import { spawnSync } from "node:child_process";
 import { writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { Hosts } from "../support/real/loopback-hosts.ts";
+import { installPackages } from "../support/real/packages.ts";
 
 const RUNS = 31;
 const VMS = 10;
 const COMMANDS = ["version", "vm list"];
 const given = process.argv.slice(2).map((path) => resolve(path));
 const binaries = given.length > 0 ? given : [join(import.meta.dirname, "../../dist/roost")];
+
+installPackages(["time"]);
 
 /** User plus system time of all threads. */
 function measureCpuMs(binary: string, command: string, dataDir: string): number {

@@ -4,6 +4,7 @@
  * `npm run bench -- create [ROUNDS]`, as root. A lab of three nodes and the tiny guest. The two take turns on the same node. virsh gets the domain
  * that roost has made, with the same seed and address, so the guests do the same work. Times are by this machine's wall clock.
  */
+// @smoke 1
 import { writeFile } from "node:fs/promises";
 import { loadavg } from "node:os";
 import { join } from "node:path";

@@ -7,6 +7,7 @@
  * Both sides: three members on loopback, a data folder each on one disk, mutual TLS between peers and with clients. Both clusters
  * stand at once, only one is under load. CPU is that of all its members; for roost agents and keepers.
  */
+// @smoke --only load --pairs 1 --seconds 1
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

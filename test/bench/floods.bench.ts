@@ -2,6 +2,7 @@
  * The memory of an agent under short floods by a stranger, a worker and a user, as a multiple of what it had before.
  * `npm run bench -- floods [PART OF A NAME] [BINARY]`. Each flood meets an agent that was just started, on loopback.
  */
+// @smoke passwords
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import http2, { type ClientHttp2Session } from "node:http2";

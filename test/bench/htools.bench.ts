@@ -12,6 +12,7 @@
  * one call to warm up. Start-up is left out of both (of theirs: the same program with `--version`), then counted in both: ours is then the
  * process `roost scheduler plan` on files, one for all VMs.
  */
+// @smoke 20
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -19,6 +20,7 @@ import { join } from "node:path";
 import { seededRandom } from "../../src/base/random.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import { testNode, testView, testVm } from "../support/cluster/builders.ts";
+import { installPackages } from "../support/real/packages.ts";
 
 const HAIL = "/usr/lib/ganeti/iallocators/hail";
 const VMS = 1_000;
@@ -52,17 +54,13 @@ const counts = process.argv
 const folder = mkdtempSync(join(tmpdir(), "roost-htools-"));
 const results: Record<string, unknown>[] = [];
 
-if (!existsSync(HAIL)) {
-  console.log("ganeti-htools is not installed: apt-get install ganeti-htools");
-  process.exitCode = 1;
-} else {
-  try {
-    console.log("nodes  what                           ours CPU s   theirs CPU s      ratio   goal    score ours / theirs     ok");
-    for (const nodes of counts.length > 0 ? counts : [20, 80, 200]) placement(nodes);
-    console.log(`JSON ${JSON.stringify(results)}`);
-  } finally {
-    rmSync(folder, { recursive: true });
-  }
+if (!existsSync(HAIL)) installPackages(["ganeti-htools"]);
+try {
+  console.log("nodes  what                           ours CPU s   theirs CPU s      ratio   goal    score ours / theirs     ok");
+  for (const nodes of counts.length > 0 ? counts : [20, 80, 200]) placement(nodes);
+  console.log(`JSON ${JSON.stringify(results)}`);
+} finally {
+  rmSync(folder, { recursive: true });
 }
 
 /** VMs of flavours; nodes that they fill by some 60 %. */

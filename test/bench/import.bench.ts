@@ -6,6 +6,7 @@
  * It runs dist/roost. The disk has this host's programs as data, and the page cache is warm. Both results are flushed, and roost's time includes
  * the CLI and the manifest's checksum.
  */
+// @smoke --data-mib 8 --size-gib 1 --rounds 1
 import "../support/real/private-network.ts";
 import { execFile, spawn } from "node:child_process";
 import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";

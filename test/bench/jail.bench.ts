@@ -3,6 +3,7 @@
  *
  * `npm run bench -- jail [RUNS]`, as root.
  */
+// @smoke 3
 import { mkdtempDisposable, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { AnyConfinement } from "../../src/base/process/jail.ts";

@@ -2,6 +2,7 @@
  * Requests per second through a load balancer, beside a hand-configured HAProxy in a guest of the same host and network. Needs root.
  * `--quick` runs one short round.
  */
+// @smoke --quick
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { LoadBalancerService } from "../../src/agent/edge/load-balancer.ts";

@@ -2,6 +2,7 @@
  * The whole `roost vm migrate --wait` of a Linux guest with 1 GiB of non-zero memory, beside a bare TLS relay and QEMU's own TLS. Needs root.
  * Arguments: the size in MiB, and the number of rounds.
  */
+// @smoke 32 1
 import { globSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";

@@ -2,6 +2,7 @@
  * A node's reconcile with 1,000 leases and 100 nodes, a firewall change with 1,000 VMs and 100 firewalls, and TCP over roost's VXLAN beside a bare VXLAN bridge. Needs root.
  * Hosts and guests are network namespaces: an emulated guest would be slower than either network, and hide the difference.
  */
+// @smoke reconcile
 import { NetworkReconciler } from "../../src/agent/network/networks.ts";
 import { desiredNetworks } from "../../src/agent/network/reconcile.ts";
 import { systemClock } from "../../src/base/clock.ts";

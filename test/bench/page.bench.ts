@@ -2,6 +2,7 @@
  * The web page in Chromium over a large cluster in memory: `page [NODES] [VMS] [FOLDER for pictures]`, 1,000 and 10,000 by default. "agent" is the
  * longest time for which the thread that serves the page stood still, "page" the same of the browser.
  */
+// @smoke 20 100
 import "../support/real/private-network.ts";
 import { loadavg } from "node:os";
 import { join } from "node:path";

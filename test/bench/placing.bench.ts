@@ -5,6 +5,7 @@
  * fsync, tables), the scheduler's loop and the API over a unix socket; the simulated nodes are rows, and no agent starts
  * anything: a VM counts when its placement is applied on the node that was asked.
  */
+// @smoke 100 50 100
 import { type ChildProcess, fork } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

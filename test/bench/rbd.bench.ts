@@ -3,6 +3,7 @@
  *
  * `npm run bench -- rbd [ROUNDS] [MIB]`, as root. The two alternate, and their medians are compared. Without KVM, emulation hides small differences.
  */
+// @smoke 1 16
 import { randomUUID } from "node:crypto";
 import { copyFile, readFile, rm, writeFile } from "node:fs/promises";
 import { loadavg } from "node:os";

@@ -3,6 +3,7 @@
  *
  * `npm run bench -- rebalance [SEEDS] [DAYS]` prints the table in docs/explanation/rebalancing.md.
  */
+// @smoke 1 1
 import { formatTable } from "../../src/cli/output/format.ts";
 import { mean } from "../../src/model/placement/load.ts";
 import {

@@ -8,6 +8,7 @@
  * Nodes say that they have 64 CPUs, as a machine with hundreds of VMs has, because recoveries have no more slots than that;
  * ROOST_SIMULATED_CPUS=2 shows what two mean.
  */
+// @smoke 5
 import { loadavg } from "node:os";
 import { join } from "node:path";
 import { listDirProcesses } from "../../scripts/lab/processes.ts";

@@ -1,4 +1,5 @@
 /** The scheduler: decisions per CPU-second, packing of batches, consolidation, memory. Sections: speed quality nodes consolidate single memory. Ends with a table of goals, and the same as JSON. */
+// @smoke single
 import { seededRandom } from "../../src/base/random.ts";
 import { computeUsage } from "../../src/model/placement/capacity.ts";
 import { checkPlacement } from "../../src/model/placement/constraints.ts";

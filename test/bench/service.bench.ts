@@ -3,6 +3,7 @@
  *
  * `npm run bench -- service [VMS] [ROUNDS]`. Both are timed from the request until no task is open, and they take turns.
  */
+// @smoke 3 1
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers/promises";

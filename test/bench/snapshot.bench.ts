@@ -3,6 +3,7 @@
  *
  * `npm run bench -- snapshot [CLONES]`, as root. One lab node, with a pool on an XFS loop device and a disk that holds 256 MiB.
  */
+// @smoke 2
 import { loadavg } from "node:os";
 import { join } from "node:path";
 import { bootSector } from "../../scripts/guest/boot-sector.ts";

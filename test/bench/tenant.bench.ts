@@ -5,6 +5,8 @@
  *
  * It fails if a block exceeds the limit, if a tenant's method has no case, or if a case is refused.
  */
+// Three times the goal, because CPU time also grows when other tests share the cores. That still finds work that is quadratic.
+// @smoke --limit-ms 300
 import { parseArgs } from "node:util";
 import { desiredNetworks } from "../../src/agent/network/reconcile.ts";
 import { supportsDryRun } from "../../src/api/methods.ts";

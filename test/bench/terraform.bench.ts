@@ -1,4 +1,5 @@
 /** Time of `tofu plan` over 200 simulated VMs (or the number given as the argument). The goal is 5 s. */
+// @smoke 5
 import { opentofuMissing, Workspace } from "../support/real/opentofu.ts";
 import "../support/real/private-network.ts";
 import { Hosts } from "../support/real/loopback-hosts.ts";

@@ -1,4 +1,5 @@
 /** The random tester's speed, in steps for each second of CPU time: `npm run bench -- tester [RUNS]`. */
+// @smoke 1
 import "../tester/platform/loader.ts";
 
 const { explore } = await import("../tester/tester.ts");

@@ -41,7 +41,9 @@ t.test("the command that repeats a task exists", (t) => {
 
 t.test("the commands of the tests that do not run by default exist", (t) => {
   const unknown: string[] = [];
-  for (const file of globSync(["test/**/*.{long,emulated}.test.ts", "test/{e2e,bench}/**/*.ts", "scripts/lab/*.ts"], { cwd: ROOT })) {
+  for (const file of globSync(["test/**/*.{long.test,emulated.test,soak}.ts", "test/{e2e,bench}/**/*.ts", "scripts/lab/*.ts"], {
+    cwd: ROOT,
+  })) {
     // Joins argument lists into lines, with X for each variable.
     const text = readFileSync(join(ROOT, file), "utf8")
       .replaceAll(/\$\{[^{}]*\}/g, "X")

@@ -104,7 +104,8 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
     await old.release?.();
   });
 
-  t.test("a lost response leads to no second instance", { skip: fixture.loseNextLaunchResponse === undefined }, async (t) => {
+  const skip = fixture.loseNextLaunchResponse === undefined && "the fixture cannot lose a response";
+  t.test("a lost response leads to no second instance", { skip }, async (t) => {
     const clusterId = randomUUID();
     const spec = newSpec();
     fixture.loseNextLaunchResponse?.();

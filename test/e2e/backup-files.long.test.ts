@@ -1,4 +1,5 @@
 /** Single files from a backup and a snapshot, through libguestfs: with the CLI, and in a browser. */
+import "./guestfs-packages.ts";
 import "../support/real/private-network.ts";
 import { execFileSync, spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -52,10 +53,8 @@ upload large /boot/large
 sync
 `;
 
-const isInstalled = spawnSync("sh", ["-c", "perl -MSys::Guestfs -e1 && guestfish --version && ls /boot/vmlinu*"]).status === 0;
-
 t.setTimeout(900_000);
-t.test("files", { skip: isInstalled ? await labSkipReason() : "needs libguestfs-perl, guestfish and a kernel package" }, async (t) => {
+t.test("files", { skip: await labSkipReason() }, async (t) => {
   await writeUiBundle("dist");
   const cluster = await clusterForTest(t, "files", 2);
   const { base, sharedDir } = cluster.lab;

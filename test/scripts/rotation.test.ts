@@ -1,29 +1,35 @@
-import { globSync } from "node:fs";
-import { join } from "node:path";
 import t from "tap";
-import { BENCHMARKS, EXCLUDED_BENCHMARKS, EXCLUDED_TESTS, LONG_TESTS, OVER_BUDGET_TESTS } from "../../scripts/tests/rotation-list.ts";
+import { toEntry } from "../../scripts/tests/catalog.ts";
+import type { Result } from "../../scripts/tests/ledger.ts";
 import { BUDGET_SECONDS, chooseRotation } from "../../scripts/tests/rotation.ts";
 
-function listNames(directory: string, suffix: string): string[] {
-  const files = globSync(`**/*${suffix}`, { cwd: join(import.meta.dirname, directory) });
-  return files.map((file) => file.slice(0, -suffix.length)).toSorted();
+type History = Record<string, [seconds: number, passedOn?: string]>;
+
+function choose(history: History, treeKey = "tree"): string[] {
+  const results = Object.entries(history).map(([name, [seconds, passedOn]]): Result => {
+    return { name, key: "old", outcome: passedOn === undefined ? "failed" : "passed", seconds, ...(passedOn && { passedOn }) };
+  });
+  const entries = [...Object.keys(history), "new.long.test.ts"].map((name) => toEntry(name, ""));
+  return chooseRotation(entries, new Map(results.map((result) => [result.name, result])), treeKey).map(({ name }) => name);
 }
 
-t.test("scripts/tests/rotation-list.ts lists every long test and every benchmark once", async (t) => {
-  const tests = [...Object.keys(LONG_TESTS), ...Object.keys(OVER_BUDGET_TESTS), ...Object.values(EXCLUDED_TESTS).flat()];
-  t.same(tests.toSorted(), listNames("..", ".long.test.ts"));
-  t.same([...Object.keys(BENCHMARKS), ...Object.values(EXCLUDED_BENCHMARKS).flat()].toSorted(), listNames("../bench", ".bench.ts"));
+t.test("it takes what passed longest ago and fits the budget", async (t) => {
+  const history: History = {
+    "newest.long.test.ts": [20, "2026-03-05"],
+    "oldest.long.test.ts": [BUDGET_SECONDS - 30, "2026-03-01"],
+    "too-long.long.test.ts": [31, "2026-03-02"],
+    "small.bench.ts": [15, "2026-03-03"],
+  };
+  t.same(choose(history), ["oldest.long.test.ts", "small.bench.ts"]);
 });
 
-t.test("every choice is repeatable, fits the budget and has both kinds, and every candidate gets its turn", async (t) => {
-  const choices = Array.from({ length: 500 }, (_, i) => chooseRotation(String(i)));
-  t.strictSame(chooseRotation("7"), choices[7]);
-  t.ok(choices.every((choice) => choice.reduce((sum, { seconds }) => sum + seconds, 0) <= BUDGET_SECONDS));
-  for (const suffix of [".long.test.ts", ".bench.ts"]) t.ok(choices.every((choice) => choice.some(({ file }) => file.endsWith(suffix))));
-  const chosen = new Set(choices.flat().map(({ file }) => file));
-  t.same(
-    chooseRotation("all").filter(({ file }) => !chosen.has(file)),
-    [],
-    "none is too long to be chosen",
-  );
+t.test("it never takes an emulated test, a test of the default run, or one that has never passed", async (t) => {
+  t.same(choose({ "a.emulated.test.ts": [1, "2026-03-01"], "b.real.test.ts": [1, "2026-03-01"], "c.long.test.ts": [1] }), []);
+});
+
+t.test("the tree decides among the files of one day", async (t) => {
+  const history: History = Object.fromEntries(["a", "b", "c"].map((name) => [`${name}.long.test.ts`, [BUDGET_SECONDS, "2026-03-01"]]));
+  const choices = Array.from({ length: 50 }, (_, i) => choose(history, String(i)));
+  t.same(choose(history, "7"), choices[7]);
+  t.same([...new Set(choices.flat())].toSorted(), Object.keys(history));
 });

@@ -30,9 +30,9 @@ t.test("only idle jobs run beside an exclusive one, and then every core is used"
 });
 
 t.test("a file names its lane", async (t) => {
-  t.equal(parseLane("/** A test. */\n"), "shared");
-  t.equal(parseLane("/** A test. */\n// @lane exclusive: measures time\n"), "exclusive");
-  t.throws(() => parseLane("// @lane alone"), /unknown lane alone/);
+  t.equal(parseLane("/** A test. */\n", "shared"), "shared");
+  t.equal(parseLane("/** A test. */\n// @lane exclusive: measures time\n", "shared"), "exclusive");
+  t.throws(() => parseLane("// @lane alone", "shared"), /unknown lane alone/);
 });
 
 t.test("a file is slow if it says so, or runs in the background", async (t) => {

@@ -1,6 +1,6 @@
 import t from "tap";
 import { type Outcome, runCommand } from "../../scripts/tests/command.ts";
-import { summaryLine, failedAssertions, type TestVerdict, getTier, judgeTest, filterFailureOutput } from "../../scripts/tests/tally.ts";
+import { summaryLine, failedAssertions, type TestVerdict, judgeTest, filterFailureOutput } from "../../scripts/tests/tally.ts";
 
 const outcome = (stdout: string, ending = "exit 0"): Outcome => ({ stdout, stderr: "", ending, tookMs: 1 });
 
@@ -56,16 +56,6 @@ t.test("the innermost failed assertions are listed by name", (t) => {
   const inner = "    ok 1 - x\n    not ok 2 - y # time=3.1ms\n    not ok 3 - z\nnot ok 1 - a # time=4ms\n";
   t.same(failedAssertions(`${inner}not ok 2 - threw before any assertion\n`), ["y", "z", "threw before any assertion"]);
   t.same(failedAssertions("ok 1 - x\n"), []);
-  t.end();
-});
-
-t.test("the real tier is recognized by directory or file name", (t) => {
-  t.equal(getTier("test/e2e/failover.test.ts"), "real");
-  t.equal(getTier("test/lab/nodes.test.ts"), "real");
-  t.equal(getTier("test/hypervisor/libvirt.real.test.ts"), "real");
-  t.equal(getTier("test/hypervisor/libvirt.test.ts"), "fast");
-  t.equal(getTier("test/e2e/failover.long.test.ts"), "long");
-  t.equal(getTier("test/e2e/failover.emulated.test.ts"), "emulated");
   t.end();
 });
 

@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { run } from "../../../scripts/lab/run.ts";
+import { installPackages } from "../../support/real/packages.ts";
 import { flags, type Member, type Members } from "./members.ts";
 
 const execute = promisify(execFile);
@@ -41,19 +42,7 @@ export interface LoadResult {
 
 /** Installs what is missing (as root) and builds the load generator; gives its path. */
 export async function prepare(): Promise<string> {
-  const asked = await execute("dpkg-query", ["-W", "-f=${Package} ${db:Status-Status}\n", ...PACKAGES]).catch((thrown: unknown) => ({
-    stdout: String((thrown as { stdout?: string }).stdout ?? ""),
-  }));
-  const missing = PACKAGES.filter((name) => !asked.stdout.includes(`${name} installed`));
-  if (missing.length > 0) {
-    process.stdout.write(`installing ${missing.join(" ")}\n`);
-    const install = ["apt-get", "install", "-y", "-q", "--no-install-recommends", ...missing];
-    const options = { timeoutMs: 600_000, env: { DEBIAN_FRONTEND: "noninteractive" } };
-    await run(install, options).catch(async () => {
-      await run(["apt-get", "update", "-q"], options);
-      await run(install, options);
-    });
-  }
+  installPackages(PACKAGES);
   const folder = join(tmpdir(), "roost-bench-etcd-build");
   mkdirSync(folder, { recursive: true });
   const binary = join(folder, "load");

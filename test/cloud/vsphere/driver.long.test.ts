@@ -1,4 +1,5 @@
 /** The vSphere cloud driver, against VMware's simulator behind a strict proxy. */
+import "../../support/vsphere/vcsim.ts";
 import "../../support/real/private-network.ts";
 import { randomBytes, randomUUID } from "node:crypto";
 import t, { type Test } from "tap";
@@ -12,12 +13,11 @@ import type { CloudSpec, CloudVm } from "../../../src/model/cloud/cloud.ts";
 import { cloudContract, newInstanceSpec } from "../../contract/cloud.ts";
 import { IDLE_CONTEXT } from "../../support/fakes/cloud-context.ts";
 import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
-import { vcsimMissing } from "../../support/vsphere/vcsim.ts";
 
 t.setTimeout(900_000);
 
 for (const kind of ["esx", "vcenter"] as const)
-  await t.test(kind, { skip: vcsimMissing, timeout: 600_000 }, async (t) => {
+  await t.test(kind, { timeout: 600_000 }, async (t) => {
     const host = await StrictHost.start(kind);
     t.teardown(() => host.stop());
     const rows: CloudVm[] = [];

@@ -1,4 +1,5 @@
 /** `roost vm import --source`, with a real agent, the real CLI and VMware's simulator. */
+import { CREDENTIALS } from "../../support/vsphere/vcsim.ts";
 import "../../support/real/private-network.ts";
 import { execFileSync } from "node:child_process";
 import { readdir, readFile, writeFile } from "node:fs/promises";
@@ -8,11 +9,10 @@ import type { InspectCloudResponse__Output } from "../../../src/gen/roost/v1/clo
 import { setPower } from "../../../src/cloud/vsphere/inventory.ts";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
 import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
-import { CREDENTIALS, vcsimMissing } from "../../support/vsphere/vcsim.ts";
 
 t.setTimeout(900_000);
 
-t.test("imports from vCenter", { skip: vcsimMissing, timeout: 800_000 }, async (t) => {
+t.test("imports from vCenter", { timeout: 800_000 }, async (t) => {
   const [vcenter, hosts] = [await StrictHost.start("vcenter"), await Hosts.create()];
   t.teardown(() => hosts.close().then(() => vcenter.stop()));
   const n1 = await hosts.add("n1");

@@ -1,4 +1,5 @@
 /** A team leaves VMware, with a real agent, the real CLI and VMware's simulator. */
+import { CREDENTIALS } from "../../support/vsphere/vcsim.ts";
 import "../../support/real/private-network.ts";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -10,11 +11,10 @@ import type { InspectCloudResponse__Output } from "../../../src/gen/roost/v1/clo
 import type { Vm__Output } from "../../../src/gen/roost/v1/vm.ts";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
 import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
-import { CREDENTIALS, vcsimMissing } from "../../support/vsphere/vcsim.ts";
 
 t.setTimeout(900_000);
 
-t.test("VMs are adopted, driven, created and moved home", { skip: vcsimMissing, timeout: 800_000 }, async (t) => {
+t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, async (t) => {
   const [vcenter, hosts] = [await StrictHost.start("vcenter"), await Hosts.create()];
   t.teardown(() => hosts.close().then(() => vcenter.stop()));
   const n1 = await hosts.add("n1");

@@ -1,4 +1,5 @@
 /** The vSphere client, against VMware's simulator behind a strict proxy. */
+import "../../support/vsphere/vcsim.ts";
 import "../../support/real/private-network.ts";
 import { buffer } from "node:stream/consumers";
 import t from "tap";
@@ -8,12 +9,11 @@ import { describeVm } from "../../../src/cloud/vsphere/hardware.ts";
 import { findVms, readInventory, setPower, shutDown } from "../../../src/cloud/vsphere/inventory.ts";
 import { formatArgument, type ManagedObject, SoapSession } from "../../../src/cloud/vsphere/soap.ts";
 import { DISK_BYTES, LEASE_TIMEOUT_MS, StrictHost } from "../../support/vsphere/strict-host.ts";
-import { vcsimMissing } from "../../support/vsphere/vcsim.ts";
 
 t.setTimeout(900_000);
 
 for (const kind of ["esx", "vcenter"] as const)
-  await t.test(kind, { skip: vcsimMissing, timeout: 600_000 }, async (t) => {
+  await t.test(kind, { timeout: 600_000 }, async (t) => {
     const host = await StrictHost.start(kind);
     t.teardown(() => host.stop());
     const { cloud: source } = host;

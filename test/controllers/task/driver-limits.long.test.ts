@@ -97,7 +97,10 @@ t.test("concurrency limits", { skip: motoMissing || seaweedfsMissing }, async (t
 
   /** Creates VMs named PREFIX-VDC-N. Those for a cloud are too large for the host. */
   const deploy = async (prefix: string, vdcs: readonly string[], count: number, cloud?: string): Promise<void> => {
-    const shape = cloud === undefined ? { memoryMib: 16, disks: [] } : { memoryMib: 272, clouds: [cloud], disks: [{ image: "base" }] };
+    const shape =
+      cloud === undefined
+        ? { hypervisor: "fake", memoryMib: 16, disks: [] }
+        : { memoryMib: 272, clouds: [cloud], disks: [{ image: "base" }] };
     const definitions = vdcs.flatMap((vdc) =>
       Array.from({ length: count }, (_, i) => ({ name: `${prefix}-${vdc}-${i}`, vdc, cpus: 1, noNics: true, ...shape })),
     );
@@ -226,7 +229,13 @@ t.test("concurrency limits", { skip: motoMissing || seaweedfsMissing }, async (t
     await configure({});
     const keys = `--access-key-id roost --secret-access-key-file ${await saveFile("s3", s3.location.secretAccessKey)}`;
     await roost(`backup store create offsite --s3 http://127.0.0.1:8334/backups/store ${keys}`);
-    const definitions = [0, 1, 2, 3].map((i) => ({ name: `old${i}`, cpus: 1, memoryMib: 16, disks: [{ image: "base" }] }));
+    const definitions = [0, 1, 2, 3].map((i) => ({
+      name: `old${i}`,
+      hypervisor: "fake",
+      cpus: 1,
+      memoryMib: 16,
+      disks: [{ image: "base" }],
+    }));
     await api.call("VmService", "CreateVm", { definitions }, LIMITS);
     await untilIdle();
     await roost("vm stop --all --force --yes --wait");

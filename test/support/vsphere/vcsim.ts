@@ -1,10 +1,14 @@
-/** VMware's own simulator of ESXi and vCenter. Its first build takes a minute. */
+/**
+ * VMware's own simulator of ESXi and vCenter. Its first build takes a minute. Import this module before private-network.ts, because installing
+ * its source needs the network.
+ */
 import { execFileSync, spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { CHECKOUT } from "../../../scripts/lab/paths.ts";
+import { installPackages } from "../real/packages.ts";
 
 const SOURCE = join(import.meta.dirname, "vcsim.go");
 const GOPATH = "/usr/share/gocode";
@@ -12,11 +16,7 @@ const PROGRAM = join(CHECKOUT, ".lab", `vcsim-${createHash("sha256").update(read
 
 export const CREDENTIALS = { username: "root", password: "p<w&d" };
 
-/** For tap's `skip` option. */
-export const vcsimMissing =
-  !existsSync(PROGRAM) &&
-  !existsSync(join(GOPATH, "src/github.com/vmware/govmomi")) &&
-  "needs the Debian packages golang-go and golang-github-vmware-govmomi-dev";
+if (!existsSync(PROGRAM)) installPackages(["golang-go", "golang-github-vmware-govmomi-dev"]);
 
 /** It serves plain HTTP. */
 export async function startVcsim(kind: "esx" | "vcenter"): Promise<{ address: string; stop(): Promise<void> }> {

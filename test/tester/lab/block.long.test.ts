@@ -1,4 +1,3 @@
-import { loopSkipReason } from "../../support/loop/storage.ts";
 import { testLab } from "./suite.ts";
 
-await testLab("block", loopSkipReason());
+await testLab("block");

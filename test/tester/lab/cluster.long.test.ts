@@ -1,4 +1,3 @@
-import { cephMissing } from "../../support/real/ceph.ts";
 import { testLab } from "./suite.ts";
 
-await testLab("cluster", cephMissing);
+await testLab("cluster");

@@ -1,17 +1,22 @@
-/** The random tester's share of the long tier. A failure may not replay, so keep its transcript. */
+/** The random tester's share of the long tier: one fixed script, on each kind of shared pool. */
 import t from "tap";
+import { loopSkipReason } from "../../support/loop/storage.ts";
+import { cephMissing } from "../../support/real/ceph.ts";
 import { labSkipReason } from "../../support/real/lab.ts";
-import { explore, formatOutcome, type Outcome, readScript, replay } from "../tester.ts";
+import { formatOutcome, type Outcome, readScript, replay } from "../tester.ts";
 import { openLab, type SharedPool } from "./testbed.ts";
 
-const STEPS = 100;
-
-function report(outcome: Outcome): object {
+export function describeOutcome(outcome: Outcome): object {
   return { script: formatOutcome(outcome), transcript: outcome.transcript.slice(-200).join("\n") };
 }
 
+export async function getSkipReason(shared: SharedPool): Promise<string | false> {
+  const reasons: Record<SharedPool, string | false> = { dir: false, ceph: cephMissing, cluster: cephMissing, block: loopSkipReason() };
+  return reasons[shared] || (await labSkipReason());
+}
+
 export async function testLab(shared: SharedPool, skip: string | false = false): Promise<void> {
-  const options = { skip: skip || (await labSkipReason()) };
+  const options = { skip: skip || (await getSkipReason(shared)) };
   await t.test("every kind of copy and move keeps what real guests have written", options, async (t) => {
     const { seed, script } = readScript(new URL("tour.txt", import.meta.url));
     const outcome = await replay(openLab(shared), seed, script);
@@ -19,18 +24,11 @@ export async function testLab(shared: SharedPool, skip: string | false = false):
       0,
       outcome.transcript.findIndex((line) => line.endsWith(" repair")),
     );
-    t.equal(outcome.violation, null, "no promise is broken", report(outcome));
+    t.equal(outcome.violation, null, "no promise is broken", describeOutcome(outcome));
     t.same(
       tour.filter((line) => /\[exit \d+\]$/.test(line)),
       [],
       "no command fails",
     );
-  });
-
-  await t.test("a random script breaks no promise", options, async (t) => {
-    const seed = Number(process.env["ROOST_SEED"] ?? 1);
-    t.comment(`seed ${seed}`);
-    const outcome = await explore(openLab(shared), seed, STEPS);
-    t.equal(outcome.violation, null, "no promise is broken", report(outcome));
   });
 }

@@ -1,0 +1,64 @@
+/**
+ * Identifies the files that a result was obtained with. It reads the working tree, so uncommitted changes count, and a commit or a rebase that
+ * changes no content keeps all results.
+ *
+ * The prose and the ledger are left out. So are the other test files, which lets you repair one test without losing the results of the rest.
+ */
+import { spawnSync } from "node:child_process";
+import { hash } from "node:crypto";
+import { lstatSync, readFileSync, readlinkSync } from "node:fs";
+import { dirname, join } from "node:path";
+import type { Entry } from "./catalog.ts";
+import { LEDGER_PATH } from "./ledger.ts";
+
+const PROSE = /^docs\/|\.md$/;
+const TEST_FILE = /\.(test|bench|soak)\.ts$/;
+const KEY_LENGTH = 12;
+
+export class Tree {
+  /** Covers all test files too. */
+  readonly key: string;
+  readonly #root: string;
+  readonly #hashByPath: ReadonlyMap<string, string>;
+  readonly #keyWithoutTests: string;
+
+  /** Returns null outside a Git repository, where nothing says which files belong to the tree. */
+  static read(root: string): Tree | null {
+    const words = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
+    const { status, stdout } = spawnSync("git", words, { cwd: root, encoding: "utf8", maxBuffer: Infinity });
+    if (status !== 0) return null;
+    const paths = stdout.split("\0").filter((path) => path !== "" && !PROSE.test(path) && !path.startsWith(LEDGER_PATH));
+    const hashByPath = new Map<string, string>();
+    for (const path of paths.toSorted()) {
+      const content = readContent(join(root, path));
+      if (content !== null) hashByPath.set(path, hash("sha256", content));
+    }
+    return new Tree(root, hashByPath);
+  }
+
+  private constructor(root: string, hashByPath: ReadonlyMap<string, string>) {
+    this.#root = root;
+    this.#hashByPath = hashByPath;
+    this.key = toKey([...hashByPath]);
+    this.#keyWithoutTests = toKey([...hashByPath].filter(([path]) => !TEST_FILE.test(path)));
+  }
+
+  /** A result counts for as long as this stays the same. */
+  getKey({ name, kind }: Pick<Entry, "name" | "kind">): string {
+    if (kind === "check") return this.key;
+    const imports = readFileSync(join(this.#root, name), "utf8").matchAll(/"(\.[^"]*\.test\.ts)"/g);
+    const paths = [name, ...Array.from(imports, ([, path = ""]) => join(dirname(name), path))];
+    return toKey([this.#keyWithoutTests, paths.map((path) => this.#hashByPath.get(path))]);
+  }
+}
+
+function toKey(parts: unknown): string {
+  return hash("sha256", JSON.stringify(parts)).slice(0, KEY_LENGTH);
+}
+
+/** Returns null for a file that Git knows, but that has been deleted. */
+function readContent(path: string): Buffer | string | null {
+  const stats = lstatSync(path, { throwIfNoEntry: false });
+  if (stats?.isSymbolicLink() === true) return readlinkSync(path);
+  return stats?.isFile() === true ? readFileSync(path) : null;
+}

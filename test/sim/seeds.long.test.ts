@@ -1,5 +1,0 @@
-/** The Raft and HA simulations with many more seeds than CI has time for. */
-// @lane background
-process.env["ROOST_SEEDS"] ??= "400";
-await import("./replica/simulation.test.ts");
-await import("./ha/simulation.test.ts");
