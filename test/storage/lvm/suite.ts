@@ -77,6 +77,9 @@ const attach = async (pool: StoragePool, name: string): Promise<string> =>
 export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awaited<ReturnType<typeof bootSanLab>>): Promise<void> {
   const step = (name: string, body: (t: Test) => Promise<void>) => t.test(name, SLOW, body);
   const isHealthy = ({ warnings }: PoolStatus): boolean => warnings?.map(({ what }) => what).join() === transport.warnings.join();
+  /** The status alone does not show it, because a pool may still return one from before the eviction. */
+  const untilRejoined = ({ pool, machine }: typeof a): Promise<void> =>
+    until(pool, async (status) => isHealthy(status) && (await machine.run(transport.countHosts)) === "2");
 
   await step("a LUN with a file system is left alone", async (t) => {
     await a.machine.must(`mkswap -f ${transport.disk}`);
@@ -103,7 +106,7 @@ export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awa
     t.match(await late, { message: /lvcreate exited/ });
     t.match(await a.machine.must("dmesg | grep -i 'reservation conflict'"), "WRITE");
     b.members.failed = [];
-    await until(a.pool);
+    await untilRejoined(a);
     t.equal(await a.machine.must(`head -c 4 ${await attach(a.pool, "first.raw")}`), "kept");
     t.notMatch(await b.machine.must("vgck && lvs"), "late");
   });
@@ -152,7 +155,7 @@ export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awa
     await b.machine.must(write(3));
     await san.cutPaths(a.machine, 0);
     t.match(await a.machine.run(`${transport.endQueueing}; wait $late; cat /late`), /failed|Could not/);
-    await until(a.pool, isHealthy);
+    await untilRejoined(a);
     t.notMatch(await a.machine.run(`${write(2)}; exec 7<&-`), "wrote", "nor after the host has rejoined");
     t.notMatch(await b.machine.must(`qemu-io -t none -f raw -c 'read -P 3 0 4k' ${path}`), "failed");
     await b.pool.detach({ owner: "vm-db", generation: 2 });
@@ -181,12 +184,13 @@ export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awa
     await storageFenceContract(t, {
       open: openEmpty,
       async connect(at, { generation }) {
-        const { machine, pool } = generation === 5 ? b : a;
+        const node = generation === 5 ? b : a;
+        const { machine } = node;
         const descriptor = await machine.must(`exec {fd}<>${formatDiskAddress(at)} && echo $fd`);
         opened.push(() => machine.must(`exec ${descriptor}>&-`));
         return async () => {
           // An eviction also interrupts the node's other guests, until it has rejoined.
-          await until(pool, async (status) => isHealthy(status) && (await machine.run(transport.countHosts)) === "2");
+          await untilRejoined(node);
           return (await machine.run(`dd if=/dev/zero bs=4k count=1 oflag=direct >&${descriptor}`)).includes("1+0 records out");
         };
       },
