@@ -2,7 +2,13 @@
 export class EventQueue {
   private heap: { at: number; order: number; action: () => void }[] = [];
   private order = 0;
+  private needsTurn = true;
   now = 0;
+
+  /** An action calls this if it has done nothing, such as a cancelled timer. It saves a turn of the event loop. */
+  skipTurn(): void {
+    this.needsTurn = false;
+  }
 
   after(delay: number, action: () => void): void {
     const { heap } = this;
@@ -21,8 +27,9 @@ export class EventQueue {
     while (this.heap.length > 0 && this.heap[0]!.at <= end) {
       const next = this.pop();
       this.now = next.at;
+      this.needsTurn = true;
       next.action();
-      await turn();
+      if (this.needsTurn) await turn();
       if (done()) return;
     }
     this.now = end;

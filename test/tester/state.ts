@@ -29,6 +29,9 @@ interface Survivor {
 
 export type Rebuild = Parameters<typeof rebuild> extends [State, ...infer Rest] ? [Survivor, ...Rest] : never;
 
+/** The check of the row order copies the whole state. So it takes every user's command, but only one in this many of the others. */
+const ROW_ORDER_INTERVAL = 8;
+
 export class WatchedState {
   readonly view = new State();
   readonly watchers: Watcher[] = [];
@@ -69,7 +72,8 @@ export class WatchedState {
   #apply(entry: CommittedEntry): void {
     const envelope = entry.data === null ? null : decodeEnvelope(entry.data);
     const listeners = envelope === null ? [] : this.watchers.map((watch) => watch(envelope));
-    const compare = envelope && applyReversed(this.view, envelope, entry);
+    const isSampled = envelope !== null && (envelope.actor.startsWith("user:") || entry.index % ROW_ORDER_INTERVAL === 0);
+    const compare = isSampled ? applyReversed(this.view, envelope, entry) : null;
     const { position, changes, events, outcomes } = applyBatch(this.view, this.#position, [entry], {
       onDigestRequest: () => {},
       log: silentLogger,

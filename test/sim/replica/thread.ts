@@ -28,7 +28,7 @@ export class SimThread {
   after(delayMs: number, action: () => void): () => void {
     let cancelled = false;
     this.#queue.after(Math.max(0, delayMs), () => {
-      if (cancelled || this.dead) return;
+      if (cancelled || this.dead) return this.#queue.skipTurn();
       this.run(() => {
         if (!cancelled) action();
       });

@@ -3,6 +3,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import type { BlockVolume } from "../../../src/storage/block/catalog.ts";
+import { memoize } from "../memoize.ts";
 
 /** Put it first on the PATH. */
 export const LOOP_BIN = join(import.meta.dirname, "bin");
@@ -13,9 +14,12 @@ export function loopSkipReason(): string | false {
   return !isUsable && "needs root, loop devices and xfsprogs";
 }
 
+/** The random tester reads the same few catalogs after every step. */
+const parseCatalogBody = memoize((body) => (JSON.parse(body) as { volumes: [string, BlockVolume][] }).volumes, 64);
+
 export function parseVolumes(catalog: Buffer): Map<string, BlockVolume> {
   const [, body = ""] = catalog.toString("latin1", 0, 2 ** 20).split("\n");
-  return new Map((JSON.parse(body) as { volumes: [string, BlockVolume][] }).volumes);
+  return new Map(parseCatalogBody(body));
 }
 
 /** By device. */

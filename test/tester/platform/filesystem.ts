@@ -18,7 +18,12 @@ const ERRORS = {
 };
 
 export function systemError(code: keyof typeof ERRORS, path: string): NodeJS.ErrnoException {
-  return Object.assign(new Error(`${code}: ${ERRORS[code]}, '${path}'`), {
+  // Most of these errors are expected, and a stack trace costs more than the call that failed.
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
+  const error = new Error(`${code}: ${ERRORS[code]}, '${path}'`);
+  Error.stackTraceLimit = stackTraceLimit;
+  return Object.assign(error, {
     code,
     errno: -constants.errno[code],
     path,

@@ -7,7 +7,11 @@
 import { readFileSync } from "node:fs";
 import { createRequire, registerHooks } from "node:module";
 import { fileURLToPath } from "node:url";
+import { setFlagsFromString } from "node:v8";
 import { applyMutation } from "../mutations.ts";
+
+// Nearly all of a run's objects die young. V8 reads `--min-semi-space-size` only at its start, but this reaches the largest size in one step.
+setFlagsFromString("--semi-space-growth-factor=64");
 
 const SRC = new URL("../../../src/", import.meta.url).href;
 const SHIM = "stand-in:";

@@ -1,5 +1,6 @@
 /** IDs and secrets follow from the seed. Key pairs and module-level secrets do not, but nothing depends on their value. */
 import * as real from "node:crypto";
+import { memoize } from "../../../support/memoize.ts";
 import { currentProcess, findProcess } from "../kernel.ts";
 
 export function randomBytes(count: number): Buffer {
@@ -22,3 +23,10 @@ export const argon2: typeof real.argon2 = (_algorithm, { message, nonce, tagLeng
   const hash = real.hkdfSync("sha256", message as Uint8Array, nonce as Uint8Array, "", tagLength);
   currentProcess().after(50, () => callback(null, Buffer.from(hash)));
 };
+
+const parseCertificate = memoize((pem) => new real.X509Certificate(pem), 64);
+
+/** Each agent parses the same few certificates again and again. */
+export const X509Certificate = new Proxy(real.X509Certificate, {
+  construct: (Real, [source]: [string | Buffer]) => (typeof source === "string" ? parseCertificate(source) : new Real(source)),
+});
