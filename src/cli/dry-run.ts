@@ -103,13 +103,18 @@ export class DryRun implements ActiveDryRun {
   readonly #realIo: Io;
   readonly #results: DryRunResult[] = [];
   #active: { format: ReturnType<typeof parseFormat>; hasOwnPreview: boolean } | null = null;
+  #hasPrinted = false;
 
   constructor(io: Io, handlers: Handlers) {
     this.#realIo = io;
     this.io = {
       ...io,
       dryRun: () => (this.#active === null ? null : this),
-      out: (text) => (this.#active?.hasOwnPreview === false ? undefined : io.out(text)),
+      out: (text) => {
+        if (this.#active?.hasOwnPreview === false) return;
+        this.#hasPrinted ||= text.trim() !== "";
+        io.out(text);
+      },
       err: (text) => (this.#isNarration(text) ? undefined : io.err(text)),
       writeFile: async (path, text) => (this.#active === null ? await io.writeFile(path, text) : this.#noteSkipped(`write ${path}`)),
       deleteFile: async (path) => (this.#active === null ? await io.deleteFile(path) : this.#noteSkipped(`delete ${path}`)),
@@ -169,9 +174,13 @@ export class DryRun implements ActiveDryRun {
     };
   }
 
-  /** Prints what the command would have done. Does nothing outside a dry run, or after a failure that left nothing to report. */
+  /**
+   * Prints what the command would have done, unless it has printed its own preview. So a preview that is cut short is not silent. Does nothing outside a
+   * dry run, or after a failure that left nothing to report.
+   */
   async report(exitCode: number): Promise<void> {
-    if (this.#active === null || this.#active.hasOwnPreview || (exitCode !== EXIT.ok && this.#results.length === 0)) return;
+    if (this.#active === null || (exitCode !== EXIT.ok && this.#results.length === 0)) return;
+    if (this.#active.hasOwnPreview && (this.#hasPrinted || exitCode !== EXIT.ok || this.#results.length === 0)) return;
     const { format } = this.#active;
     if (!isHumanFormat(format)) return await printValue(this.#realIo, format, this.#results);
     const lines = this.#results.flatMap(({ summary, effects, losses, cost }) => [

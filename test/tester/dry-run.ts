@@ -3,6 +3,7 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Event } from "../../src/state/outcome.ts";
+import { isExcused } from "./excuses.ts";
 import { FOREIGN_DISK } from "./foreign-disks.ts";
 import { type CommandResult, NODES, type Testbed } from "./testbed.ts";
 
@@ -61,9 +62,11 @@ export function findUnnamedLoss({ out, err }: CommandResult, before: Inventory, 
 }
 
 /** @param events those that the real command emitted */
-export function checkSentences(words: readonly string[], { out, err }: CommandResult, events: readonly Event[]): string | null {
-  // These commands print a longer preview of their own.
-  if (!err.includes("Dry run: nothing was changed.") || /^(vm import|storage (init|recover|disk add))/.test(words.join(" "))) return null;
+export function checkSentences(words: readonly string[], { code, out, err }: CommandResult, events: readonly Event[]): string | null {
+  if (code === EXIT.ok && (out + err).trim() === "") return "the dry run printed nothing";
+  // Other commands have a preview of their own, such as a diff.
+  if (!err.includes("Dry run: nothing was changed.")) return null;
+  if (isExcused("preview of the cluster storage", /^storage (init|recover|disk add)/.test(words.join(" ")))) return null;
   const [first = ""] = out.split("\n");
   if (first === "Nothing would change")
     return events.length === 0 ? null : `the dry run promised no change, but ${events[0]?.kind} followed`;

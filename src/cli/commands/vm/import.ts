@@ -3,6 +3,7 @@ import { resolve } from "node:path";
 import { Option } from "commander";
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import { ignore } from "../../../base/failures.ts";
+import { formatList } from "../../../base/text/words.ts";
 import type { ImportPlan__Output, ImportVmResponse, ImportVmResponse__Output } from "../../../gen/roost/v1/import.ts";
 import { PLAN_SECTIONS } from "../../../model/import/source.ts";
 import { resolveTarget } from "../../client/context.ts";
@@ -84,9 +85,16 @@ async function printResponse(io: Io, format: Format, response: ImportVmResponse_
   await printValue(io, format, jsonEncoder("ImportVmResponse")(response));
 }
 
-async function printPlans(io: Io, format: Format, response: ImportVmResponse__Output): Promise<void> {
-  const text = response.plans.map((plan) => formatPlan(plan, ["kept", "changed", "lost", "blockers"])).join("\n");
-  await printResponse(io, format, response, text);
+/** Worded to follow "would". */
+function summarizePlans(plans: readonly ImportPlan__Output[], { moveHome = false }: ImportVmRequest): string {
+  const names = formatList(plans.map(({ definition }) => (definition?.name ? `VM ${definition.name}` : "the VM")));
+  const action = moveHome ? `move ${names} to the hosts` : `import ${names}`;
+  return plans.some(({ blockers }) => blockers.length > 0) ? `refuse to ${action}` : action;
+}
+
+async function printPlans(io: Io, format: Format, request: ImportVmRequest, response: ImportVmResponse__Output): Promise<void> {
+  const details = response.plans.map((plan) => formatPlan(plan, ["kept", "changed", "lost", "blockers"])).join("\n");
+  await printResponse(io, format, response, `Would ${summarizePlans(response.plans, request)}\n${details}`);
   io.err("Dry run: nothing was changed.\n");
   if (response.plans.some(({ blockers }) => blockers.length > 0)) throw new Exit(EXIT.precondition);
 }
@@ -155,10 +163,11 @@ async function runImport(io: Io, command: RoostCommand, handlers: Handlers, requ
   if (options.dryRun === true) {
     const local = isLocal ? await readLocal() : null;
     const format = command.outputFormat();
-    const planOnline = async (session: Session): Promise<void> => await printPlans(io, format, await validate(session, request, local));
+    const planOnline = async (session: Session): Promise<void> =>
+      await printPlans(io, format, request, await validate(session, request, local));
     return await withSession(io, command, planOnline).catch(async (thrown: unknown) => {
       if (local === null || !["unavailable", "timeout"].includes(asRoostError(thrown).fault.kind)) throw thrown;
-      await printPlans(io, format, await planOffline(local, request));
+      await printPlans(io, format, request, await planOffline(local, request));
     });
   }
   await withSession(io, command, async (given) => {
