@@ -223,9 +223,7 @@ function listVmLosses(tx: Transaction, before: Vm, after: Vm | null, command: Co
 function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: Command): Loss[] {
   // An adopted VM that is abandoned stays in its cloud.
   if (vm.instance?.isAdopted === true && command.type === "cloud.abandon") return [];
-  // An instance has a disk even if its definition lists none.
-  if (vm.instance !== undefined)
-    return [deleted(`${vm.id}/instance`, `the disk of VM ${vm.definition.name}, because a cloud has no trash`)];
+  if (vm.instance !== undefined) return listInstanceLosses(tx, vm);
   const isKept = after?.desired.keepDisks === true || tx.get("trash", vm.id) !== undefined;
   // A guest may have sealed the keys of these volumes in its TPM.
   const isTpmNeeded = command.type === "vm.desire" && command.keepVolumes === true;
@@ -237,6 +235,15 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
       action: `overwrite ${save} with ${describeDisk(vm, target)}`,
     })),
     ...listDisks(tx, vm).map((disk) => (isTpmState(disk) && isTpmNeeded ? dropTpm(vm, disk) : dropDisk(tx, vm, disk, isKept))),
+  ];
+}
+
+/** An instance has a disk even if its definition lists none. The rows of its snapshots go only later, when the cloud has deleted it. */
+function listInstanceLosses(tx: Transaction, { id, definition }: Vm): Loss[] {
+  const snapshots = tx.rows("snapshots", ({ source, inCloud }) => source.id === id && inCloud !== undefined);
+  return [
+    deleted(`${id}/instance`, `the disk of VM ${definition.name}, because a cloud has no trash`),
+    ...snapshots.map((snapshot) => deleted(snapshot.id, describeSnapshot(snapshot))),
   ];
 }
 
