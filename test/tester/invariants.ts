@@ -1,13 +1,16 @@
 /** Promises that hold after every command. The data itself is judged by data-model.ts. */
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
-import { isInternalVolume } from "../../src/model/volume/volume.ts";
+import { findOwnerId, isInternalVolume, type Volume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../src/state/tables.ts";
+import { isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
-import type { Watcher } from "./state.ts";
+import type { Accepted, Watcher } from "./state.ts";
 
 type Fail = (violation: string) => void;
+
+const MAX_NVRAM_BYTES = 1.5 * 2 ** 20;
 
 /** Each is an operator in the vdc of the same name. */
 export const TENANTS = ["alice", "bob"] as const;
@@ -59,13 +62,35 @@ function watchTenants(view: State, fail: Fail): Watcher {
           if (owner !== user) fail(`tenants: ${command.type} by ${user} changed ${table} ${key}, which belongs to ${owner}`);
         }
       const quota: Record<string, number | undefined> = { ...view.vdcs.get(user)?.quota };
-      // A rollback or restore may exceed the quota by what it replaces, now or earlier.
-      if (changes.some((change) => change.table === "tasks" && change.row?.copy?.disks.some(({ replaces }) => replaces !== undefined)))
-        quota["diskBytes"] = (quota["diskBytes"] ?? Infinity) + before["diskBytes"]!;
-      for (const [what, used] of Object.entries(measure(user)))
-        if (used > (quota[what] ?? Infinity) && used > before[what]!) fail(`quota: ${command.type} gave ${user} ${used} ${what}`);
+      for (const [what, used] of Object.entries(measure(user))) {
+        const limit = Math.max(quota[what] ?? Infinity, before[what]!);
+        if (used <= limit) continue;
+        if (!isExcused("replacement over the quota", what === "diskBytes" && used <= limit + sumReplacedBytes(view, user, changes)))
+          fail(`quota: ${command.type} gave ${user} ${used} ${what}`);
+      }
     };
   };
+}
+
+/** The size of what a rollback or restore replaces, and of the files that a move back leaves in the trash. Zero for other commands. */
+function sumReplacedBytes(view: View, vdc: string, changes: Accepted["changes"]): number {
+  const tasks = changes.flatMap(({ table, row }) => (table === "tasks" ? (row ?? []) : []));
+  const replacedIds = tasks.flatMap(({ copy }) => copy?.disks.flatMap(({ replaces }) => replaces ?? []) ?? []);
+  const isMove = tasks.some(({ action }) => action === "move-disks" || action === "live-move-disks");
+  const isReplaced = ({ id, removed, role }: Volume): boolean =>
+    replacedIds.includes(id) || (isMove && removed !== undefined && role.kind === "copy");
+  const replaced = [...view.volumes.values()].filter((volume) => volume.vdc === vdc && isReplaced(volume));
+  // UEFI and TPM state has a size only once it has been copied.
+  const nvramBytes = replacedIds.length > 0 ? MAX_NVRAM_BYTES : 0;
+  return replaced.reduce((sum, { sizeBytes }) => sum + (sizeBytes ?? 0), nvramBytes);
+}
+
+/** The most versions that the trash has of one of the VM's disks: from rollbacks and restores, or from moves. */
+export function countTrashedVersions({ snapshots, volumes }: View, vmId: string): number {
+  const replaced = [...snapshots.values()].filter(({ inTrash, source }) => inTrash === true && source.id === vmId);
+  const moved = [...volumes.values()].filter(({ removed, lastVmId }) => removed !== undefined && lastVmId === vmId);
+  const byDisk = Map.groupBy(moved, (volume) => findOwnerId(volume, "copy") ?? volume.id);
+  return Math.max(replaced.length, ...[...byDisk.values()].map(({ length }) => length));
 }
 
 /** Returns a name that the tenant was shown although it belongs to somebody else. */

@@ -11,10 +11,11 @@ import { isStorageClean } from "./cluster-storage.ts";
 import { DataModel } from "./data-model.ts";
 import { asState } from "../../src/api/lookup.ts";
 import { checkSentences, compareRefusals, findUnnamedLoss, takeInventory } from "./dry-run.ts";
+import { isExcused } from "./excuses.ts";
 import { FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
-import { findLeak, INVARIANTS, isTenant, TENANTS } from "./invariants.ts";
+import { countTrashedVersions, findLeak, INVARIANTS, isTenant, TENANTS } from "./invariants.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
 import { checkProtection, stageDisaster } from "./protection.ts";
 import { RestoreChoices } from "./restore-choice.ts";
@@ -315,9 +316,10 @@ export class Run {
     const { code, err } = await this.#finish(this.#start(undo));
     if (!wasHealthy || automaticCommands !== this.#automaticCommands) return;
     this.checked.add("undo");
-    // After a move, the old files are in the trash, where they count toward the quota.
-    const isOverQuota = undo.words[1] === "move-disks" && err.includes("quota exceeded");
-    if (REFUSALS.includes(code) && this.isHealthy && !isOverQuota) this.fail(`needless refusal: roost ${undo.words.join(" ")}: ${err}`);
+    if (!REFUSALS.includes(code) || !this.isHealthy) return;
+    const vm = [...this.view.vms.values()].find(({ definition }) => undo.words.includes(definition.name));
+    if (isExcused("undo over the quota", err.includes("quota exceeded") && countTrashedVersions(this.view, vm?.id ?? "") >= 2)) return;
+    this.fail(`needless refusal: roost ${undo.words.join(" ")}: ${err}`);
   }
 
   async #checkOverlap(invocations: readonly Invocation[]): Promise<void> {

@@ -6,7 +6,8 @@ import { exhausted, invalid } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
 import { listExceededQuotas, UsageByVdc, type Vdc, getVdcName, type VdcUsage, ZERO_USAGE } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
-import type { Volume } from "../../model/volume/volume.ts";
+import { isNvram } from "../../model/volume/nvram.ts";
+import { findOwnerId, type Volume } from "../../model/volume/volume.ts";
 import { Table } from "../table.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -31,7 +32,8 @@ export function requireQuotas(tx: Transaction): void {
   const moreDefinitionBytes = more.all().reduce((sum, [, { definitionBytes }]) => sum + definitionBytes, 0);
   // Large user data counts toward the same quota, but has its own cluster-wide limit.
   for (const change of changes) if (change.table === "userData") state.userData.count(more, change.key, change.row);
-  for (const [name, usage] of more.all()) requireQuota(tx.get("vdcs", name), usage, getUsage(tx, name));
+  for (const [name, usage] of more.all())
+    requireQuota(tx.get("vdcs", name), isPlainReturn(tx, name) ? { ...usage, diskBytes: 0 } : usage, getUsage(tx, name));
   requireDefinitionSpace(moreDefinitionBytes, state.definitionsBytes());
   requireFairShares(tx, changes);
 }
@@ -52,21 +54,69 @@ function requireKnownSize(tx: Transaction, volume: Volume): void {
 }
 
 /**
- * A rollback or restore keeps what it replaces in the trash. If that counted against it, a vdc could have snapshots and backups that it cannot
- * return to. So it may exceed the quota by the disks that are being replaced, and by the latest that each VM or volume has in the trash, which
- * leaves space to undo it. For any other request, they all count.
+ * True for a rollback or restore that makes no disk larger, of a VM or volume that has at most one earlier version in the trash. No disk quota
+ * refuses that, even if the vdc is over it already. Otherwise a vdc could have snapshots and backups that it cannot return to.
  */
+function isPlainReturn(tx: Transaction, vdc: string): boolean {
+  const [task, ...others] = listNewReplacements(tx, vdc);
+  if (task === undefined || others.length > 0) return false;
+  const getSize = (volumeId = ""): number => tx.get("volumes", volumeId)?.sizeBytes ?? 0;
+  // UEFI and TPM state is small, and has no size until it has been copied.
+  const disks = task.copy!.disks.filter(({ target = "" }) => !isNvram({ target }));
+  if (disks.some(({ volumeId, replaces }) => getSize(volumeId) > getSize(replaces))) return false;
+  const sourceId = getReplacedId(task);
+  const trashed = tx.rows("snapshots", (row) => row.source.id === sourceId && isUndoSnapshot(row));
+  const earlier = tx.rows("tasks", (other) => other.id !== task.id && isReplacing(other, vdc) && getReplacedId(other) === sourceId);
+  return trashed.length + earlier.length <= 1;
+}
+
+function isReplacing(task: Task, vdc: string): boolean {
+  return task.vdc === vdc && task.endedAtMs === null && task.copy?.disks.some(({ replaces }) => replaces !== undefined) === true;
+}
+
+function listNewReplacements(tx: Transaction, vdc: string): Task[] {
+  return tx.writtenRows("tasks").filter((task) => isReplacing(task, vdc) && !tx.state.tasks.has(task.id));
+}
+
+/** The ID of the VM or volume that a rollback or restore changes. */
+function getReplacedId({ copy }: Task): string | undefined {
+  return copy?.destination.kind === "vm" ? copy.destination.vmId : copy?.disks[0]?.replaces;
+}
+
+/** Everything in the trash counts, except against the request that takes a change back. */
 function getUsage(tx: Transaction, vdc: string): VdcUsage {
   const used = getUsageAfterPurges(tx, vdc);
-  const isReplacing = (task: Task): boolean =>
-    task.vdc === vdc && task.endedAtMs === null && task.copy?.disks.some(({ replaces }) => replaces !== undefined) === true;
-  const created = tx.writtenRows("tasks").filter((task) => isReplacing(task) && !tx.state.tasks.has(task.id));
-  if (created.length === 0) return used;
-  const replaced = tx.rows("tasks", isReplacing).flatMap(({ copy }) => copy!.disks.flatMap(({ replaces }) => replaces ?? []));
+  const ids = [...listReplacedVolumes(tx, vdc), ...listFilesMovedFrom(tx, vdc)];
+  return { ...used, diskBytes: ids.reduce((bytes, id) => bytes - (tx.get("volumes", id)?.sizeBytes ?? 0), used.diskBytes) };
+}
+
+/**
+ * A rollback or restore keeps what it replaces in the trash. So it may exceed the quota by the disks that are being replaced, and by the latest
+ * that each VM or volume has in the trash, which leaves space to undo it.
+ */
+function listReplacedVolumes(tx: Transaction, vdc: string): string[] {
+  if (listNewReplacements(tx, vdc).length === 0) return [];
+  const open = tx.rows("tasks", (task) => isReplacing(task, vdc));
+  const replaced = open.flatMap(({ copy }) => copy!.disks.flatMap(({ replaces }) => replaces ?? []));
   const trashed = tx.rows("snapshots", (row) => row.vdc === vdc && isUndoSnapshot(row)).toSorted((a, b) => a.createdAtMs - b.createdAtMs);
   const latest = [...new Map(trashed.map((row) => [row.source.id, row])).values()];
-  const ids = [...replaced, ...latest.flatMap(({ disks }) => disks.map(({ volumeId }) => volumeId))];
-  return { ...used, diskBytes: ids.reduce((bytes, id) => bytes - (tx.get("volumes", id)?.sizeBytes ?? 0), used.diskBytes) };
+  return [...replaced, ...latest.flatMap(({ disks }) => disks.map(({ volumeId }) => volumeId))];
+}
+
+/** A disk that moves back may exceed the quota by one file that it has left in that pool's trash. */
+function listFilesMovedFrom(tx: Transaction, vdc: string): string[] {
+  const copies = tx
+    .writtenRows("volumes")
+    .filter(({ id, vdc: owner, sizeBytes }) => owner === vdc && sizeBytes !== null && !tx.state.volumes.has(id));
+  return copies.flatMap((copy) => {
+    const diskId = findOwnerId(copy, "copy");
+    if (diskId === undefined) return [];
+    const left = tx.rows(
+      "volumes",
+      (old) => findOwnerId(old, "copy") === diskId && old.removed !== undefined && old.pool === copy.pool && old.vdc === vdc,
+    );
+    return left.toSorted((a, b) => (b.sizeBytes ?? 0) - (a.sizeBytes ?? 0))[0]?.id ?? [];
+  });
 }
 
 /** A schedule purges expired snapshots to make space for its next one, and cannot wait until their files are gone. */
