@@ -114,7 +114,6 @@ export function buildPackage({ binary, folder, quick }: { binary: string; folder
   add("/usr/share/man/man1/roost.1", manPage(version, ask));
   execFileSync("gzip", ["-9n", join(tree, "/usr/share/man/man1/roost.1")]);
   add("/etc/roost/config.yaml", configTemplate());
-  add("/usr/share/roost/apparmor/swtpm", readFileSync(join(ROOT, "scripts", "package", "swtpm.apparmor")));
   add("/usr/lib/roost/xen.py", readFileSync(join(ROOT, "examples", "plugins", "xen.py")), 0o755);
   add("/usr/share/doc/roost/copyright", `${readFileSync(join(ROOT, "LICENSE"), "utf8")}\n${ask("licenses")}`);
   const docs = readDocs();
