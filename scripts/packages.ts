@@ -47,6 +47,7 @@ export const CEPH_PACKAGES: Readonly<Record<string, string>> = {
 const PACKAGES: Readonly<Record<string, string>> = {
   ...LAB_PACKAGES,
   ...CEPH_PACKAGES,
+  binutils: "assembles the smallest test guests",
   lzop: "unpacks Proxmox VE backups",
   tgt: "the iSCSI target",
   "tgt-rbd": "iSCSI LUNs on Ceph",

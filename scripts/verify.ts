@@ -96,8 +96,9 @@ async function run(entries: readonly Entry[]): Promise<number> {
   const report = new Report(ROOT);
   // The other runs are for the time while you edit, when the tree never stays the same.
   const recorder = tree !== null && (options.all || isDefaultRun) ? new Recorder(ROOT, tree, catalog) : null;
-  // Also after Ctrl-C.
+  if (recorder !== null) dropTestVariables();
   process.on("exit", () => recorder?.flush());
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(1));
   const runner = new Runner(ROOT, report, recorder);
   if (options.all) await runRemaining(entries, runner, recorder);
   else await runner.run(entries);
@@ -105,6 +106,13 @@ async function run(entries: readonly Entry[]): Promise<number> {
   if (recorder?.hasTreeChanged === true) report.note("the tree changed during the run, so the results since then were not recorded");
   if (options.all) report.note(formatStatus(readStatuses(entries)));
   return report.finish();
+}
+
+/** These choose seeds, sizes, subtests or another binary. A recorded result must mean the same on every machine. */
+function dropTestVariables(): void {
+  const names = Object.keys(process.env).filter((name) => /^(ROOST|TESTER|TAP)_/.test(name));
+  for (const name of names) delete process.env[name];
+  if (names.length > 0) console.log(`ignoring ${names.join(", ")}, because this run is recorded`);
 }
 
 async function runRemaining(entries: readonly Entry[], runner: Runner, recorder: Recorder | null): Promise<void> {

@@ -14,6 +14,7 @@ import { createStoragePort, freeSubnet, networkNames, setStorageLink } from "./n
 import { LabNode, type QemuProcess } from "./node.ts";
 import type { Progress } from "./paths.ts";
 import { startReaper, stopReaper } from "./reaper.ts";
+import { run } from "./run.ts";
 
 export { waitFor } from "./wait.ts";
 export { LabNode } from "./node.ts";
@@ -194,9 +195,16 @@ export class Lab {
   /** Removes all processes, namespaces, networks and files. */
   async down(): Promise<void> {
     await this.#ground.tearDown(this.#record.places);
+    await unmountBelow(this.base);
     await rm(this.base, { recursive: true, force: true, maxRetries: 3 });
     stopReaper(this.base);
   }
+}
+
+/** Some drills give the nodes file systems of their own. */
+async function unmountBelow(base: string): Promise<void> {
+  const mountPoints = (await readFile("/proc/self/mounts", "utf8")).split("\n").map((line) => line.split(" ")[1] ?? "");
+  for (const path of mountPoints.toReversed()) if (path.startsWith(`${base}/`)) await run(["umount", "--lazy", path]);
 }
 
 /** Loopback nodes share an address, so each gets three consecutive ports (API, peers, web UI) from a range derived from the base directory. */

@@ -38,17 +38,17 @@ export function listEntries(root: string): Entry[] {
 }
 
 export function toEntry(file: string, source: string): Entry {
-  const tier = getTier(file);
+  const tier = getTier(file, source);
   const lane = parseLane(source, tier === "fast" || tier === "real" ? "shared" : "exclusive");
   const entry = { name: file, tier, lane, isSlow: isSlow(source) };
-  if (tier !== "bench") return { ...entry, kind: "test", command: ["node", file] };
+  if (!file.endsWith(".bench.ts")) return { ...entry, kind: "test", command: ["node", file] };
   // A line such as `// @smoke --rounds 1` has the arguments that make the benchmark as small as it can be.
   const args = /^\/\/ @smoke (.+)$/m.exec(source)?.[1]?.split(" ") ?? [];
   return { ...entry, kind: "benchmark", command: ["node", file, ...args] };
 }
 
-function getTier(file: string): Tier {
-  if (file.endsWith(".bench.ts")) return "bench";
+function getTier(file: string, source: string): Tier {
+  if (file.endsWith(".bench.ts")) return /^\/\/ @emulated$/m.test(source) ? "emulated" : "bench";
   if (file.endsWith(".long.test.ts")) return "long";
   if (file.endsWith(".emulated.test.ts")) return "emulated";
   return /^test\/(e2e|lab)\//.test(file) || file.endsWith(".real.test.ts") ? "real" : "fast";

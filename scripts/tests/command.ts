@@ -19,53 +19,48 @@ export interface CommandOptions {
 /** How many characters to retain from the end of each stream, where the error usually is. */
 const KEPT = 50_000_000;
 
-/** The running process groups, which are killed when this process is terminated. */
-const running = new Set<number>();
-
-for (const signal of ["SIGINT", "SIGTERM"] as const) {
-  process.once(signal, () => {
-    for (const group of running) killGroup(group);
-    process.exit(1);
-  });
-}
+/**
+ * Runs its arguments, and leaves a process in their group that kills the group once descriptor 3 is closed. So nothing outlives the command, or the
+ * process that started it, even after `kill -9`.
+ */
+const WITH_WATCHDOG = '( (read -r _ <&3; kill -KILL 0) >/dev/null 2>&1 & ); exec "$@" 3<&-';
 
 /** Never rejects: whatever happens to the command is its outcome. */
 export function runCommand(command: readonly string[], options: CommandOptions): Promise<Outcome> {
   const startedMs = performance.now();
   const { promise, resolve } = Promise.withResolvers<Outcome>();
   // Use a separate process group, so that a timeout also kills the test's guests and daemons.
-  const child = spawn(command[0] ?? "", command.slice(1), {
+  const child = spawn("/bin/sh", ["-c", WITH_WATCHDOG, "sh", ...command], {
     cwd: options.cwd,
     env: options.env,
     detached: true,
-    stdio: ["ignore", "pipe", "pipe"],
+    stdio: ["ignore", "pipe", "pipe", "pipe"],
   });
+  const killGroup = (): void => void child.stdio[3]?.destroy();
   const text = { stdout: "", stderr: "" };
   for (const stream of ["stdout", "stderr"] as const) {
-    child[stream].setEncoding("utf8");
-    child[stream].on("data", (chunk: string) => {
+    child[stream]!.setEncoding("utf8");
+    child[stream]!.on("data", (chunk: string) => {
       text[stream] += chunk;
       if (text[stream].length > 2 * KEPT) text[stream] = text[stream].slice(-KEPT);
     });
   }
-  const group = child.pid;
-  if (group !== undefined) running.add(group);
   let timedOut = false;
   const timer = setTimeout(() => {
     timedOut = true;
-    if (group !== undefined) killGroup(group);
+    killGroup();
   }, options.timeoutMs);
   const end = (ending: string): void => {
     clearTimeout(timer);
-    if (group !== undefined) running.delete(group);
     resolve({ ending, ...text, tookMs: performance.now() - startedMs });
   };
   child.on("error", (error) => end(`cannot start: ${error.message}`));
   // Output can arrive after "exit", but a leftover daemon may hold the pipes open forever. So "exit" starts a short grace period.
   child.on("exit", () => {
+    killGroup();
     setTimeout(() => {
-      child.stdout.destroy();
-      child.stderr.destroy();
+      child.stdout?.destroy();
+      child.stderr?.destroy();
     }, 2000).unref();
   });
   child.on("close", (code, signal) => {
@@ -73,13 +68,4 @@ export function runCommand(command: readonly string[], options: CommandOptions):
     else end(signal === null ? `exit ${code ?? 1}` : `killed by ${signal}`);
   });
   return promise;
-}
-
-function killGroup(group: number): void {
-  try {
-    process.kill(-group, "SIGKILL");
-  } catch (error) {
-    // The group has already exited.
-    if (!(error instanceof Error && "code" in error && error.code === "ESRCH")) throw error;
-  }
 }

@@ -1,6 +1,7 @@
 /** The latest result of each check, test file and benchmark. It is committed, so that anyone can see what has passed, and on which tree. */
 import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { isReviewedSkip } from "./reviewed-skips.ts";
 
 /** One `Result` on each line, sorted by name. */
 export const LEDGER_PATH = "test/ledger.jsonl";
@@ -12,8 +13,8 @@ export interface Result {
   /** `flaky` is a pass that needed a retry: the file had failed before with the same key. */
   outcome: "passed" | "flaky" | "failed";
   seconds: number;
-  /** The day of its last pass with any key, such as `2026-03-01`. */
-  passedOn?: string;
+  /** With any key, and without a skip that has not been reviewed. Only such a run says how long the file takes. `day` is like `2026-03-01`. */
+  lastPass?: { day: string; seconds: number };
   /** `name (reason)` of each test that did not run. */
   skips?: string[];
 }
@@ -56,20 +57,22 @@ export function updateLedger(root: string, attempts: readonly Attempt[], names: 
   const results = names.toSorted().flatMap((name) => ledger.get(name) ?? []);
   const path = join(root, LEDGER_PATH);
   // A run may be killed at any moment.
-  writeFileSync(`${path}.tmp`, results.map((result) => `${JSON.stringify(result)}\n`).join(""));
-  renameSync(`${path}.tmp`, path);
+  const partial = `${path}.${process.pid}`;
+  writeFileSync(partial, results.map((result) => `${JSON.stringify(result)}\n`).join(""));
+  renameSync(partial, path);
 }
 
 function toResult({ name, key, hasPassed, isRetry, seconds, day, skips }: Attempt, previous: Result | undefined): Result {
   const hasFailedBefore = isRetry || (previous?.key === key && previous.outcome !== "passed");
   const outcome = !hasPassed ? "failed" : hasFailedBefore ? "flaky" : "passed";
-  const passedOn = hasPassed ? day : previous?.passedOn;
+  const isComplete = hasPassed && skips.every((skip) => isReviewedSkip(name, skip));
+  const lastPass = isComplete ? { day, seconds: Math.ceil(seconds) } : previous?.lastPass;
   return {
     name,
     key,
     outcome,
     seconds: Math.ceil(seconds),
-    ...(passedOn !== undefined && { passedOn }),
+    ...(lastPass !== undefined && { lastPass }),
     ...(skips.length > 0 && { skips: [...skips] }),
   };
 }

@@ -4,14 +4,13 @@ import { type Attempt, updateLedger } from "./ledger.ts";
 import { Tree } from "./tree.ts";
 
 /** Reading the tree takes a fraction of a second, which is too much after each of several hundred fast files. */
-const FLUSH_INTERVAL_MS = 20_000;
+const FLUSH_DELAY_MS = 15_000;
 
 export class Recorder {
   readonly #root: string;
   readonly #tree: Tree;
   readonly #keyByName: ReadonlyMap<string, string>;
   #unsaved: Attempt[] = [];
-  #flushedMs = -Infinity;
   #hasTreeChanged = false;
 
   /** @param entries the whole catalog */
@@ -28,14 +27,13 @@ export class Recorder {
 
   add(attempt: Omit<Attempt, "key" | "day">): void {
     const day = new Date().toISOString().slice(0, "YYYY-MM-DD".length);
+    if (this.#unsaved.length === 0) setTimeout(() => this.flush(), FLUSH_DELAY_MS).unref();
     this.#unsaved.push({ ...attempt, key: this.#keyByName.get(attempt.name)!, day });
-    if (performance.now() - this.#flushedMs >= FLUSH_INTERVAL_MS) this.flush();
   }
 
   flush(): void {
     const attempts = this.#unsaved.splice(0);
     if (attempts.length === 0) return;
-    this.#flushedMs = performance.now();
     this.#hasTreeChanged ||= Tree.read(this.#root)?.key !== this.#tree.key;
     if (!this.#hasTreeChanged) updateLedger(this.#root, attempts, [...this.#keyByName.keys()]);
   }

@@ -11,9 +11,9 @@ export const BUDGET_SECONDS = 150;
  */
 export function chooseRotation(entries: readonly Entry[], ledger: Ledger, treeKey: string): Entry[] {
   const candidates = entries.flatMap((entry) => {
-    const { passedOn, seconds = 0 } = ledger.get(entry.name) ?? {};
-    if ((entry.tier !== "long" && entry.tier !== "bench") || passedOn === undefined) return [];
-    return { entry, seconds, rank: `${passedOn} ${hash("sha256", `${treeKey} ${entry.name}`)}` };
+    const lastPass = ledger.get(entry.name)?.lastPass;
+    if ((entry.tier !== "long" && entry.tier !== "bench") || lastPass === undefined) return [];
+    return { entry, seconds: lastPass.seconds, rank: `${lastPass.day} ${hash("sha256", `${treeKey} ${entry.name}`)}` };
   });
   const chosen: Entry[] = [];
   let leftSeconds = BUDGET_SECONDS;

@@ -26,7 +26,7 @@ export function getStatus(entry: Entry, ledger: Ledger, tree: Pick<Tree, "getKey
   return { entry, standing: isIncomplete ? "skipped" : result.outcome, result };
 }
 
-export function listUnreviewedSkips({ name, skips = [] }: Result): string[] {
+function listUnreviewedSkips({ name, skips = [] }: Result): string[] {
   return skips.filter((skip) => !isReviewedSkip(name, skip));
 }
 
@@ -34,11 +34,9 @@ export function hasPassed({ standing }: EntryStatus): boolean {
   return standing === "passed" || standing === "flaky";
 }
 
-/** A failed or skipped run says nothing about how long a pass takes, so that is assumed to be the tier's limit. */
+/** A file that has never passed is assumed to take as long as its tier allows, except that most fast ones take a second or two. */
 export function estimateSeconds({ entry, result }: EntryStatus): number {
-  const isMeasured = result !== undefined && result.outcome !== "failed" && listUnreviewedSkips(result).length === 0;
-  // Most fast files take a second or two.
-  return isMeasured ? result.seconds : entry.tier === "fast" ? 10 : MAX_SECONDS[entry.tier];
+  return result?.lastPass?.seconds ?? (entry.tier === "fast" ? 10 : MAX_SECONDS[entry.tier]);
 }
 
 /**
@@ -54,7 +52,7 @@ export function planRemainingWork(statuses: readonly EntryStatus[]): EntryStatus
 }
 
 function getPassDay({ result }: EntryStatus): string {
-  return result?.passedOn ?? "";
+  return result?.lastPass?.day ?? "";
 }
 
 /** A table with a row for each tier, and then each file that needs attention. */

@@ -14,10 +14,11 @@ export interface TestVerdict {
   reason: string | undefined;
 }
 
-/** A check or a benchmark is one test, which passes if it exits with 0. */
-export function judgeExit({ ending }: Outcome): TestVerdict {
-  if (ending === "exit 0") return { tally: { passed: 1, failed: 0 }, skipped: [], reason: undefined };
-  return { tally: { passed: 0, failed: 1 }, skipped: [], reason: ending };
+/** A check or a benchmark is one test, which passes if it exits with 0. One that cannot run here prints `ok 1 - NAME # SKIP REASON`. */
+export function judgeExit({ stdout, ending }: Outcome): TestVerdict {
+  if (ending !== "exit 0") return { tally: { passed: 0, failed: 1 }, skipped: [], reason: ending };
+  const skipped = listSkips(stdout);
+  return { tally: { passed: skipped.length === 0 ? 1 : 0, failed: 0 }, skipped, reason: undefined };
 }
 
 /**
@@ -43,10 +44,14 @@ export function judgeTest({ stdout, ending }: Outcome): TestVerdict {
   return { tally: { passed: passed === 0 && assertions.passed > 0 ? 1 : passed, failed: 0 }, skipped, reason: undefined };
 }
 
-/** Skipped subtests and assertions. */
+/** Skipped subtests and assertions. A subtest that returns before its first assertion is one too, although tap calls it ok. */
 function listSkips(stdout: string): string[] {
   const matches = stdout.matchAll(/^ *(?:not )?ok \d+(?: - (.*?))? # (?:SKIP|TODO)\b *(.*)$/gm);
-  return [...matches].map(([, name = "unnamed", reason]) => `${name} (${reason || "no reason given"})`);
+  const empty = stdout.matchAll(/^ +1\.\.0\n(?: *(?:#.*)?\n)* *ok \d+ - (.*) # time=\S+$/gm);
+  return [
+    ...Array.from(matches, ([, name = "unnamed", reason]) => `${name} (${reason || "no reason given"})`),
+    ...Array.from(empty, ([, name]) => `${name} (asserted nothing)`),
+  ];
 }
 
 /** Counts of assertions, from tap's last comment: `# { total: 9, pass: 8, fail: 1 }`. */

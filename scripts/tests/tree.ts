@@ -11,7 +11,10 @@ import { dirname, join } from "node:path";
 import type { Entry } from "./catalog.ts";
 import { LEDGER_PATH } from "./ledger.ts";
 
-const PROSE = /^docs\/|\.md$/;
+/** Not all of `docs/`, which also has files that are used as they are, such as the rules for Prometheus. */
+const PROSE = /\.md$|^docs\/images\//;
+/** Like the checks, it reads all other test files. */
+const TIDY = "test/tidy.test.ts";
 const TEST_FILE = /\.(test|bench|soak)\.ts$/;
 const KEY_LENGTH = 12;
 
@@ -45,7 +48,7 @@ export class Tree {
 
   /** A result counts for as long as this stays the same. */
   getKey({ name, kind }: Pick<Entry, "name" | "kind">): string {
-    if (kind === "check") return this.key;
+    if (kind === "check" || name === TIDY) return this.key;
     const imports = readFileSync(join(this.#root, name), "utf8").matchAll(/"(\.[^"]*\.test\.ts)"/g);
     const paths = [name, ...Array.from(imports, ([, path = ""]) => join(dirname(name), path))];
     return toKey([this.#keyWithoutTests, paths.map((path) => this.#hashByPath.get(path))]);

@@ -32,7 +32,10 @@ async function measure(what: string, runs: number, run: () => Promise<unknown>):
   process.stdout.write(`${VMS} VMs, ${what}: ${seconds.toSorted((a, b) => a - b)[runs >> 1]!.toFixed(1)} s\n`);
 }
 
-if (opentofuMissing) throw new Error(`this benchmark ${opentofuMissing}`);
+if (opentofuMissing) {
+  console.log(`ok 1 - tofu plan # SKIP ${opentofuMissing}`);
+  process.exit(0);
+}
 const hosts = await Hosts.create();
 try {
   const host = await hosts.add("n1");

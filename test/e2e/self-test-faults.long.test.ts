@@ -9,6 +9,7 @@ import type { LabNode } from "../../scripts/lab/lab.ts";
 import { clusterForTest } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { listFailures, runSelfTest, takeInventory } from "./self-test.ts";
+import { installPackages } from "../support/real/packages.ts";
 
 const filterInput = (node: LabNode, rules: string): Promise<string> =>
   node.must(["nft", `table inet broken { chain input { type filter hook input priority -50; ${rules}; }; }`]);
@@ -45,6 +46,7 @@ t.test("roost cluster test in a broken lab", { skip: await labSkipReason() }, as
     await n1.must(["mount", "--bind", "-o", "ro", store, store]);
     await cluster.must(["node", "fencing", "set", "n2", "--agent", "fence_missing", "--unchecked"]);
     const shim = join(lab.base, "bad-host.so");
+    installPackages(["gcc", "libc6-dev"]);
     execFileSync("cc", ["-shared", "-fPIC", "-o", shim, join(import.meta.dirname, "..", "fixtures", "bad-host.c")]);
     await n3.stopAgent();
     await n3.startAgent(agentCommand(n3.place, { kind: "again" }, { env: { LD_PRELOAD: shim } }));

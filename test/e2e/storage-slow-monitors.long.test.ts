@@ -1,6 +1,5 @@
 /** A node fails while every fsync of the monitors takes 600 ms. With the usual timeouts, they would never finish an election. */
 import { execFileSync } from "node:child_process";
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
@@ -11,15 +10,17 @@ import { getCephDir, initStorage } from "../support/real/cluster-storage.ts";
 import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { startWriter } from "../support/real/storage-writer.ts";
+import { installPackages } from "../support/real/packages.ts";
 
 const FSYNC_MS = 600;
-const skip = cephMissing || (!existsSync("/usr/bin/gcc") && "gcc is not installed") || (await labSkipReason());
+const skip = cephMissing || (await labSkipReason());
 
 t.setTimeout(600_000);
 t.test("a failover works on slow system disks", { skip }, async (t) => {
   const cluster = await clusterForTest(t, "slow-mon");
   const { nodes, sharedDir } = cluster.lab;
   const library = join(sharedDir, "slow-fsync.so");
+  installPackages(["gcc", "libc6-dev"]);
   execFileSync("gcc", ["-shared", "-fPIC", "-o", library, join(import.meta.dirname, "../support/real/slow-fsync.c")]);
   for (const node of nodes) {
     // The node has its own mount namespace, so this changes nothing on the machine.

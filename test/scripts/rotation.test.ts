@@ -1,13 +1,20 @@
 import t from "tap";
-import { toEntry } from "../../scripts/tests/catalog.ts";
-import type { Result } from "../../scripts/tests/ledger.ts";
+import { CHECKOUT } from "../../scripts/lab/paths.ts";
+import { listEntries, toEntry } from "../../scripts/tests/catalog.ts";
+import { readLedger, type Result } from "../../scripts/tests/ledger.ts";
 import { BUDGET_SECONDS, chooseRotation } from "../../scripts/tests/rotation.ts";
 
 type History = Record<string, [seconds: number, passedOn?: string]>;
 
 function choose(history: History, treeKey = "tree"): string[] {
   const results = Object.entries(history).map(([name, [seconds, passedOn]]): Result => {
-    return { name, key: "old", outcome: passedOn === undefined ? "failed" : "passed", seconds, ...(passedOn && { passedOn }) };
+    return {
+      name,
+      key: "old",
+      outcome: passedOn === undefined ? "failed" : "passed",
+      seconds,
+      ...(passedOn && { lastPass: { day: passedOn, seconds } }),
+    };
   });
   const entries = [...Object.keys(history), "new.long.test.ts"].map((name) => toEntry(name, ""));
   return chooseRotation(entries, new Map(results.map((result) => [result.name, result])), treeKey).map(({ name }) => name);
@@ -32,4 +39,8 @@ t.test("the tree decides among the files of one day", async (t) => {
   const choices = Array.from({ length: 50 }, (_, i) => choose(history, String(i)));
   t.same(choose(history, "7"), choices[7]);
   t.same([...new Set(choices.flat())].toSorted(), Object.keys(history));
+});
+
+t.test("the committed ledger gives it something to choose", async (t) => {
+  t.not(chooseRotation(listEntries(CHECKOUT), readLedger(CHECKOUT), "tree").length, 0);
 });

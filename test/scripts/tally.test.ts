@@ -22,6 +22,8 @@ t.test("subtests are counted, assertions are not, and skips are named", async (t
   t.strictSame(await judge(source), { tally: { passed: 3, failed: 1 }, skipped: ["sealing (no TPM)"], reason: "1 of 4 failed" });
   const emptyPlan = await judge(`t.test("boot", async (t) => t.plan(0, "not root"));`);
   t.strictSame(emptyPlan, { tally: { passed: 0, failed: 0 }, skipped: ["boot (not root)"], reason: undefined });
+  const early = await judge(`t.pass(); t.test("probe", async (t) => t.comment("no QEMU"));`);
+  t.same(early.skipped, ["probe (asserted nothing)"]);
 });
 
 t.test("a test file is good only if it ended well and asserted something", (t) => {
@@ -71,5 +73,5 @@ t.test("each way in which a command can end is distinguished", async (t) => {
   t.equal((await run("process.exit(3)")).ending, "exit 3");
   t.equal((await run("process.kill(process.pid, 'SIGKILL')")).ending, "killed by SIGKILL");
   t.equal((await run("setInterval(() => {}, 1000)", 300)).ending, "timed out after 0.3 s");
-  t.match((await runCommand(["no-such-program"], { cwd: ".", env: {}, timeoutMs: 1000 })).ending, /^cannot start/);
+  t.match((await runCommand(["no-such-program"], { cwd: ".", env: {}, timeoutMs: 1000 })).ending, "exit 127");
 });

@@ -6,6 +6,7 @@ import { appendFileSync, cpSync, existsSync, mkdirSync, readFileSync, rmSync, sy
 import { dirname, join } from "node:path";
 import t, { type Test } from "tap";
 import { CHECKOUT } from "../../scripts/lab/paths.ts";
+import { isAlive, readProcess } from "../../scripts/lab/processes.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LEDGER_PATH, readLedger } from "../../scripts/tests/ledger.ts";
 
@@ -52,7 +53,7 @@ t.test("a result lasts until a file changes that could affect it", async (t) => 
   t.match(repository.verify("--status"), { code: 1, out: /3 of 3 have not passed/ });
   t.match(repository.verify("--all"), { code: 0, out: /\n3 passed, 0 failed\n$/ });
   repository.write("README.md", "prose");
-  repository.write("docs/picture.png", "prose");
+  repository.write("docs/images/picture.png", "prose");
   t.match(repository.verify("--status"), { code: 0, out: /all 3 have passed on this tree/ });
   repository.write("test/a.test.ts", `${PASS} // edited`);
   t.same(repository.verify("--all").ran.toSorted(), ["a", "c"], "a test file affects itself and its importers");
@@ -77,6 +78,7 @@ t.test("a skip is not a pass", async (t) => {
   repository.verify("--all");
   t.match(repository.verify("--status"), { code: 1, out: /^skipped: test\/a.test.ts: a \(needs Ceph\)$/m });
   t.same(repository.verify("--all").ran, ["a"], "it runs again");
+  t.equal(readLedger(repository.root).get("test/a.test.ts")?.lastPass, undefined, "and its duration is still unknown");
   const reviewed = { file: "test/a.test.ts", test: "a", why: "" };
   appendFileSync(join(repository.root, "scripts/tests/reviewed-skips.ts"), `REVIEWED_SKIPS.push(${JSON.stringify(reviewed)});`);
   repository.verify("--all");
@@ -85,7 +87,8 @@ t.test("a skip is not a pass", async (t) => {
 
 t.test("a run starts nothing that would not end in time", async (t) => {
   const repository = new Repository(t, { "test/a.test.ts": PASS, "test/b.test.ts": PASS });
-  repository.write(LEDGER_PATH, `${JSON.stringify({ name: "test/a.test.ts", key: "old", outcome: "passed", seconds: 601 })}\n`);
+  const lastPass = { day: "2026-03-01", seconds: 601 };
+  repository.write(LEDGER_PATH, `${JSON.stringify({ name: "test/a.test.ts", key: "old", outcome: "failed", seconds: 1, lastPass })}\n`);
   t.same(repository.verify("--all", "--minutes", "10").ran, ["b"]);
   t.match(repository.verify("--all", "--minutes", "soon"), { code: 2, out: /`--minutes` expects a positive number/ });
 });
@@ -118,4 +121,21 @@ t.test("a file that is gone loses its line, and a damaged line is named", async 
   t.notMatch(readFileSync(join(repository.root, LEDGER_PATH), "utf8"), "gone");
   appendFileSync(join(repository.root, LEDGER_PATH), "<<<<<<< HEAD\n");
   t.match(repository.verify("--status"), { code: 1, out: /test\/ledger.jsonl:2 is not valid JSON/ });
+});
+
+t.test("a recorded run ignores the variables that make a test smaller", async (t) => {
+  const repository = new Repository(t, { "test/a.test.ts": `if (process.env.ROOST_SEEDS === undefined) ${FAIL} ${PASS}` });
+  const options = { cwd: repository.root, env: { ...process.env, ROOST_SEEDS: "1" } };
+  t.equal(spawnSync(process.execPath, toWords([]), options).status, 0);
+  t.equal(spawnSync(process.execPath, toWords(["--all"]), options).status, 1);
+});
+
+t.test("a test does not outlive a run that is killed", async (t) => {
+  const hang = `import { writeFileSync } from "node:fs"; writeFileSync("pid.flag", String(process.pid)); setInterval(() => {}, 1000);`;
+  const { root } = new Repository(t, { "test/a.test.ts": hang });
+  const run = spawn(process.execPath, toWords([]), { cwd: root, stdio: "ignore" });
+  const path = join(root, "pid.flag");
+  const test = await waitFor("the test to start", () => existsSync(path) && readProcess(Number(readFileSync(path, "utf8"))), 60_000);
+  run.kill("SIGKILL");
+  await t.resolves(waitFor("the test to end", () => !isAlive(test.pid, test.startTicks), 20_000));
 });

@@ -44,17 +44,17 @@ void t.test("if no probe guest runs at all, the probe fails with the emulator's 
   await t.rejects(probe(join(folder, "missing")), /No such file/);
 });
 
-void t.test("the probe's boot sector is valid, and QEMU runs it", async (t) => {
+void t.test("the probe's boot sector is valid", async (t) => {
   const sector = bootSector();
   t.equal(sector.length, 512);
   t.strictSame([...sector.subarray(510)], [0x55, 0xaa]);
   // The code loads the text's address, 0x7c00 + 34, as an immediate at offset 5.
   t.equal(Buffer.from(sector).indexOf("roost-probe-ok"), (sector[5] ?? 0) + 256 * (sector[6] ?? 0) - 0x7c00);
-  const emulatorPath = "/usr/bin/qemu-system-x86_64";
-  if (!existsSync(emulatorPath)) {
-    console.log(`# probe of the real machine skipped: no ${emulatorPath}`);
-    return;
-  }
+});
+
+const emulatorPath = "/usr/bin/qemu-system-x86_64";
+
+void t.test("QEMU runs the probe's boot sector", { skip: !existsSync(emulatorPath) && "QEMU is not installed" }, async (t) => {
   const result = await probe(emulatorPath);
   t.comment(result.reason);
   t.match(result, { kvm: Boolean, reason: /with emulation/ });
