@@ -1,4 +1,5 @@
 /** Runs the commands and programs of docs/how-to/grpc.md against a real agent. */
+// @lane shared
 import "./grpc-packages.ts";
 import "../support/real/private-network.ts";
 import { cp, mkdir, readFile, symlink, writeFile } from "node:fs/promises";

@@ -1,3 +1,4 @@
 /** Every page of the web UI, both on a desktop and on a phone. */
+// @lane shared
 process.env["ROOST_LOOKS"] = "all";
 await import("./page-accessibility.real.test.ts");

@@ -2,6 +2,7 @@
  * Every form of the web page, in a real browser over a cluster in memory. Each is opened by its button, says what would happen
  * without doing it, and then does the same as the `roost` command and the YAML that it shows.
  */
+// @lane shared
 import "../support/real/private-network.ts";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";

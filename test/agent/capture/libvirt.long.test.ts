@@ -1,4 +1,5 @@
 /** Captures of real guests under faults, and with UEFI and TPM state. */
+// @lane shared
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

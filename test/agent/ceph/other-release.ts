@@ -1,9 +1,14 @@
 /** Runs the Ceph of another Debian release. The test must have a mount namespace of its own. */
-import { mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
+import { ensureUnpacked } from "../../../scripts/lab/alternate-release.ts";
+import { cephMissing } from "../../support/real/ceph.ts";
 import { shell } from "./loop-devices.ts";
+
+const CEPH_PACKAGES = ["ceph-mon", "ceph-mgr", "ceph-osd"];
+const PACKAGES = { trixie: CEPH_PACKAGES, sid: [...CEPH_PACKAGES, "qemu-utils", "qemu-block-extra"] };
 
 /** Python stands for the bindings that the coordinator uses. */
 const PROGRAMS = [
@@ -18,6 +23,19 @@ const PROGRAMS = [
   "monmaptool",
   "python3",
 ];
+
+/** Starts the test again in a mount namespace of its own, unless it has one. @returns why it cannot run here, or false */
+export function enterMountNamespace(): string | false {
+  const reason = cephMissing || ((process.getuid?.() !== 0 || !existsSync("/usr/bin/mmdebstrap")) && "needs root and mmdebstrap");
+  if (reason !== false || process.argv.includes("--unshared")) return reason;
+  const words = ["unshare", "--mount", process.execPath, ...process.execArgv, process.argv[1]!, "--unshared"];
+  return process.execve!("/usr/bin/unshare", words, process.env);
+}
+
+/** Returns the root of its files. The first call downloads them. */
+export function unpackCeph(t: Test, release: keyof typeof PACKAGES): Promise<string> {
+  return ensureUnpacked("Ceph", release, PACKAGES[release], (line) => t.comment(line));
+}
 
 /** Replaces the programs by renaming, as dpkg does, but in an overlay. Each new one runs with `root`'s /usr, and so with its own plugins. */
 export function installPrograms(root: string, more: readonly string[] = []): void {

@@ -1,4 +1,5 @@
 /** The vSphere cloud driver, against VMware's simulator behind a strict proxy. */
+// @lane shared
 import "../../support/vsphere/vcsim.ts";
 import "../../support/real/private-network.ts";
 import { randomBytes, randomUUID } from "node:crypto";

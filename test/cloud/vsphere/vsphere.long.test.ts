@@ -1,4 +1,5 @@
 /** The vSphere client, against VMware's simulator behind a strict proxy. */
+// @lane shared
 import "../../support/vsphere/vcsim.ts";
 import "../../support/real/private-network.ts";
 import { buffer } from "node:stream/consumers";

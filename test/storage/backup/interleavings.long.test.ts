@@ -1,3 +1,4 @@
+// @lane shared
 import t from "tap";
 import { exploreInterleavings, SCENARIOS } from "./interleavings.ts";
 

@@ -1,4 +1,5 @@
 /** The backup store on SeaweedFS. */
+// @lane shared
 import { seaweedfsMissing, startSeaweedfs } from "../../support/real/seaweedfs.ts";
 import "../../support/real/private-network.ts";
 import t from "tap";

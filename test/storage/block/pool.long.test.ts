@@ -1,4 +1,5 @@
 /** The pool contract on loop devices. */
+// @lane shared
 import { randomUUID } from "node:crypto";
 import t from "tap";
 import { poolContract } from "../../contract/pool.ts";

@@ -1,4 +1,5 @@
 /** Every format in and out, whole and truncated, with the real qemu-img. */
+// @lane shared
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";

@@ -1,4 +1,5 @@
 /** Forged images, archives and backups, with the real programs. */
+// @lane shared
 import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,5 @@
 /** What the `rbd` driver does beyond the contracts. */
+// @lane shared
 import t from "tap";
 import { sleep } from "../../../src/base/async/timeout.ts";
 import type { AttachRequest, StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
