@@ -1,4 +1,5 @@
 /** Unpacks packages from another Debian release into a separate directory, without installing them. */
+import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -11,7 +12,7 @@ import { run } from "./run.ts";
  */
 export async function ensureUnpacked(name: string, release: string, packages: readonly string[], progress: Progress): Promise<string> {
   if (!/^[a-z]+$/.test(release)) throw new Error(`${release} is not the name of a Debian release, such as trixie`);
-  const root = join(CHECKOUT, ".lab", `${name.toLowerCase()}-${release}`);
+  const root = join(CHECKOUT, ".lab", `${name.toLowerCase()}-${release}-${hash("sha256", packages.join()).slice(0, 8)}`);
   if (existsSync(root)) return root;
   progress(`unpacking ${name} from Debian ${release} (first run only)`);
   const partial = `${root}.tmp`;

@@ -1,5 +1,5 @@
-/** Runs the Ceph of another Debian release. The test must have a mount namespace of its own. */
-import { existsSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+/** Runs the Ceph of another Debian release, in a mount namespace whose /usr is that release's. The programs' jails inherit it. */
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
@@ -7,22 +7,9 @@ import { ensureUnpacked } from "../../../scripts/lab/alternate-release.ts";
 import { cephMissing } from "../../support/real/ceph.ts";
 import { shell } from "./loop-devices.ts";
 
-const CEPH_PACKAGES = ["ceph-mon", "ceph-mgr", "ceph-osd"];
-const PACKAGES = { trixie: CEPH_PACKAGES, sid: [...CEPH_PACKAGES, "qemu-utils", "qemu-block-extra"] };
-
-/** Python stands for the bindings that the coordinator uses. */
-const PROGRAMS = [
-  "ceph-authtool",
-  "ceph-mon",
-  "ceph-mgr",
-  "ceph-osd",
-  "ceph-bluestore-tool",
-  "ceph-monstore-tool",
-  "ceph-objectstore-tool",
-  "crushtool",
-  "monmaptool",
-  "python3",
-];
+const DAEMONS = ["ceph-mon", "ceph-mgr", "ceph-osd"];
+/** What the jail, the agent and the tests run besides Ceph. */
+const TOOLS = "coreutils dash mount perl-base procps util-linux qemu-utils qemu-block-extra".split(" ");
 
 /** Starts the test again in a mount namespace of its own, unless it has one. @returns why it cannot run here, or false */
 export function enterMountNamespace(): string | false {
@@ -32,28 +19,31 @@ export function enterMountNamespace(): string | false {
   return process.execve!("/usr/bin/unshare", words, process.env);
 }
 
-/** Returns the root of its files. The first call downloads them. */
-export function unpackCeph(t: Test, release: keyof typeof PACKAGES): Promise<string> {
-  return ensureUnpacked("Ceph", release, PACKAGES[release], (line) => t.comment(line));
+/** Returns the root of its files. The first call downloads them, which works only before `installRelease`. */
+export function unpackCeph(t: Test, release: "trixie" | "sid"): Promise<string> {
+  return ensureUnpacked("Ceph", release, [...DAEMONS, ...TOOLS], (line) => t.comment(line));
 }
 
-/** Replaces the programs by renaming, as dpkg does, but in an overlay. Each new one runs with `root`'s /usr, and so with its own plugins. */
-export function installPrograms(root: string, more: readonly string[] = []): void {
-  for (const name of [...PROGRAMS, ...more]) {
-    const path = `/usr/bin/${name}`;
-    const script = `#!/bin/sh\nexec unshare --mount sh -c 'mount --bind "$0/usr" /usr && exec "$@"' "${root}" ${path} "$@"\n`;
-    writeFileSync(`${path}.new`, script, { mode: 0o755 });
-    renameSync(`${path}.new`, path);
-  }
+/** Every program that starts from now on is that of the release. Those that are running keep their files. */
+export function installRelease(root: string): void {
+  shell(`mount --bind -o ro ${root}/usr /usr`);
 }
 
-/** Keeps changes to /usr/bin from the host. Call it before a daemon starts, so that the daemon sees its program replaced. */
-export function overlayPrograms(t: Test): void {
+/**
+ * Call it before the daemons start. The function that it returns installs a release as dpkg would, so that the running daemons also see their
+ * programs deleted. An overlay keeps that from the host.
+ */
+export function prepareUpgrade(t: Test): (root: string) => void {
   const dir = mkdtempSync(join(tmpdir(), "roost-overlay-"));
-  shell(`mount -t tmpfs tmpfs ${dir}; mkdir ${dir}/upper ${dir}/work
-    mount -t overlay -o lowerdir=/usr/bin,upperdir=${dir}/upper,workdir=${dir}/work overlay /usr/bin`);
+  shell(`mount -t tmpfs tmpfs ${dir}; mkdir ${dir}/upper ${dir}/work ${dir}/bin
+    mount -t overlay -o lowerdir=/usr/bin,upperdir=${dir}/upper,workdir=${dir}/work overlay ${dir}/bin
+    mount --bind ${dir}/bin /usr/bin`);
   t.teardown(() => {
-    shell(`umount --lazy /usr/bin ${dir}`);
+    shell(`umount --lazy ${dir}`);
     rmSync(dir, { recursive: true });
   });
+  return (root) => {
+    installRelease(root);
+    for (const name of DAEMONS) rmSync(join(dir, "bin", name));
+  };
 }

@@ -1,17 +1,14 @@
 /**
- * Upgrades three nodes from Debian 12's Ceph to Debian 13's while a client writes. The nodes share one /usr/bin, so their packages change at the
+ * Upgrades three nodes from Debian 12's Ceph to Debian 13's while a client writes. The nodes share one /usr, so their packages change at the
  * same moment. The writer keeps the old libraries, as a running VM does.
  */
 import { execFileSync, spawn } from "node:child_process";
-import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import t from "tap";
-import { ensureUnpacked } from "../../../scripts/lab/alternate-release.ts";
 import { run } from "../../../scripts/lab/run.ts";
 import { CEPH_POOL } from "../../../src/model/pool/storage-policy.ts";
-import { cephMissing } from "../../support/real/ceph.ts";
 import { startLocalCluster } from "./local-cluster.ts";
-import { installPrograms, overlayPrograms } from "./other-release.ts";
+import { enterMountNamespace, prepareUpgrade, unpackCeph } from "./other-release.ts";
 
 const CONNECT = `
 import itertools, sys, time, rados, rbd
@@ -35,27 +32,13 @@ with rbd.Image(pool, "blocks", read_only=True) as image:
     print([number for number in range(int(sys.argv[2])) if image.read(number * SIZE, SIZE) != block(number)])
 `;
 
-const missing =
-  cephMissing ||
-  ((process.getuid?.() !== 0 || !existsSync("/usr/bin/mmdebstrap")) && "needs root and mmdebstrap") ||
-  (!execFileSync("ceph-osd", ["--version"], { encoding: "utf8" }).includes("pacific") && "needs Debian 12's Ceph");
-if (!missing && !process.argv.includes("--unshared"))
-  process.execve!(
-    "/usr/bin/unshare",
-    ["unshare", "--mount", process.execPath, ...process.execArgv, import.meta.filename, "--unshared"],
-    process.env,
-  );
+const skip =
+  enterMountNamespace() || (!execFileSync("ceph-osd", ["--version"], { encoding: "utf8" }).includes("pacific") && "needs Debian 12's Ceph");
 
 t.setTimeout(1_500_000);
-let [root, skip] = ["", missing];
-try {
-  if (!skip) root = await ensureUnpacked("Ceph", "trixie", ["ceph-mon", "ceph-mgr", "ceph-osd"], (line) => t.comment(line));
-} catch (error) {
-  skip = `cannot download Debian 13's Ceph: ${String(error).replaceAll("\n", " ")}`;
-}
-
 await t.test("an upgrade from Ceph 16 to 18 loses no acknowledged write", { skip, timeout: 900_000 }, async (t) => {
-  overlayPrograms(t);
+  const root = await unpackCeph(t, "trixie");
+  const upgradeTo = prepareUpgrade(t);
   const { admin, node, hosts, until, isClean } = await startLocalCluster(t);
   const query = <T>(prefix: string): Promise<T> => admin.client()!.query<T>({ prefix });
   const readRequiredRelease = async (): Promise<string> => (await query<{ require_osd_release: string }>("osd dump")).require_osd_release;
@@ -79,7 +62,7 @@ await t.test("an upgrade from Ceph 16 to 18 loses no acknowledged write", { skip
   createInterface(writer.stdout).on("line", (line) => (written = Number(line)));
   await until("the first writes", () => written >= 20);
 
-  installPrograms(root);
+  upgradeTo(root);
   admin.close();
   /** The counts of upgraded monitors and OSDs, in the order in which they appeared. */
   const steps = new Set<string>();

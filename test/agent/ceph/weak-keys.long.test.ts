@@ -4,7 +4,7 @@ import { findCeph } from "../../../src/model/ceph/ceph.ts";
 import { describeKeyWork } from "../../../src/model/ceph/keys.ts";
 import { storageFindings } from "../../../src/model/health/ceph.ts";
 import { startLocalCluster } from "./local-cluster.ts";
-import { enterMountNamespace, installPrograms, overlayPrograms, unpackCeph } from "./other-release.ts";
+import { enterMountNamespace, installRelease, unpackCeph } from "./other-release.ts";
 
 const skip = enterMountNamespace();
 
@@ -12,14 +12,13 @@ t.setTimeout(1_200_000);
 t.test("an upgraded cluster replaces its weak keys, as in docs/how-to/storage-disks.md", { skip, timeout: 1_200_000 }, async (t) => {
   const older = await unpackCeph(t, "trixie");
   const newer = await unpackCeph(t, "sid");
-  overlayPrograms(t);
-  installPrograms(older);
+  installRelease(older);
   const { state, store, admin, ask, hosts, until, isClean, rebuild, loseMonitors } = await startLocalCluster(t);
   const listChecks = (): string[] => findCeph(state)!.status!.checks.flatMap(({ code }) => /^AUTH_INSECURE_(.*)/.exec(code)?.[1] ?? []);
   const set = (name: string): Promise<unknown> => admin.client()!.command({ prefix: "mon set", name, value: "aes256k" });
   await until("the storage to form", isClean, 180_000);
   for (const { kill } of hosts) await kill();
-  installPrograms(newer);
+  installRelease(newer);
   admin.close();
   await until("the warnings", () => listChecks().includes("SERVICE_KEY_TYPE") && isClean(), 180_000);
   t.match(storageFindings(state, store.nowMs), { length: 1, 0: { severity: "error", do: /storage-disks/ } }, "they are one finding");
