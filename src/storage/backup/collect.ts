@@ -177,8 +177,21 @@ class Collector {
         const lease = await readLease(this.#repository, key);
         if (this.#startMs - modifiedMs < WRITER_SILENCE_MS)
           this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
-        return lease?.roots;
-      }, "wait for the running backups and restores to finish, or for 24 hours if the node of one has failed");
+        if (lease?.isReader !== true) return lease?.roots;
+        await this.#markReadable(lease.roots);
+        return [];
+      }, "wait for the running backups to finish, or for 24 hours if the node of one has failed");
+  }
+
+  /**
+   * While a damaged backup exists, its manifest stops the collection. Once it has been deleted, the lease of a reader that has crashed must not do
+   * the same for another day.
+   */
+  async #markReadable(roots: readonly DiskRoot[]): Promise<void> {
+    for (const root of roots)
+      await this.#markDisk(root).catch((error: unknown) => {
+        if (!isDamage(error)) throw error;
+      });
   }
 
   /**

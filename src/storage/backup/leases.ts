@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { RoostError, unavailable } from "../../base/errors.ts";
 import { ignore, settled } from "../../base/failures.ts";
-import { list, nullable, number, objectSchema, text, wholeNumber } from "../../base/schema.ts";
+import { flag, list, nullable, number, objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
 import { listAll, type ObjectInfo } from "./backends/backend.ts";
 import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, isValidRoot, MAX_DOCUMENT_BYTES, PREFIX } from "./format.ts";
 import { isDamage, type Repository } from "./repository.ts";
@@ -17,12 +17,15 @@ export interface LeaseDocument {
   roots: DiskRoot[];
   /** Chunks that were written since this time, by the store's clock, should be kept. That saves a running backup from writing them again. */
   writingSinceMs: number | null;
+  /** Its roots are those of a backup that is being read. */
+  isReader?: boolean;
 }
 
 const leaseSchema = objectSchema<LeaseDocument>({
   nodeId: text,
   roots: list(objectSchema<DiskRoot>({ sizeBytes: wholeNumber, index: text })),
   writingSinceMs: nullable(number),
+  isReader: optional(flag),
 });
 
 export class Lease {
@@ -32,12 +35,13 @@ export class Lease {
   #renewal: NodeJS.Timeout | undefined;
   #lastWrite: Promise<unknown> = Promise.resolve();
 
-  constructor(repository: Repository, roots: readonly DiskRoot[]) {
+  constructor(repository: Repository, roots: readonly DiskRoot[], { isReader = false } = {}) {
     this.#repository = repository;
     this.#document = {
       nodeId: repository.nodeId,
       roots: roots.map(({ sizeBytes, index }) => ({ sizeBytes, index })),
       writingSinceMs: null,
+      ...(isReader && { isReader }),
     };
   }
 

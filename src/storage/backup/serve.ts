@@ -75,7 +75,7 @@ export async function serveDisk(repository: Repository, backupId: string, target
     return disk;
   };
   const disk = await findDisk();
-  const lease = new Lease(repository, [disk]);
+  const lease = new Lease(repository, [disk], { isReader: true });
   try {
     // A restore must work from a store that is full or read-only. Then only the manifest protects the chunks, until a renewal succeeds.
     await lease.write().catch(ignore("RoostError"));

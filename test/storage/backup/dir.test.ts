@@ -11,7 +11,7 @@ import type { NbdAddress } from "../../../src/model/volume/disk.ts";
 import { DirBackend, hasHungCalls } from "../../../src/storage/backup/backends/dir.ts";
 import { Codec } from "../../../src/storage/backup/codec.ts";
 import { collectGarbage } from "../../../src/storage/backup/collect.ts";
-import { MAX_BACKUP_DISK_BYTES, type StoredManifest } from "../../../src/storage/backup/format.ts";
+import { MAX_BACKUP_DISK_BYTES, type StoredManifest, toChunkKey } from "../../../src/storage/backup/format.ts";
 import { probeStore } from "../../../src/storage/backup/header.ts";
 import { Repository } from "../../../src/storage/backup/repository.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
@@ -39,6 +39,21 @@ await t.test("a store that is unmounted while it is open does not look empty, an
   await t.rejects(backend.put("backups/b1", [Buffer.from("x")]), missing);
   await t.rejects(backend.remove("backups/b1"), missing);
   t.same(await readdir(path), []);
+});
+
+await t.test("a reader that never ends does not keep a deleted, damaged backup from being collected", async (t) => {
+  const dir = await createTempDir(t);
+  const path = join(dir, "store");
+  const store = await openBackupStore({ location: { kind: "dir", path }, key: null }, CREATE);
+  t.teardown(() => store.close());
+  await backUp(store, "b1", await serveBuffer(t, dir, createPattern("data")));
+  await store.serve("b1", "vda", join(dir, "reader"));
+  const repository = await Repository.open(new DirBackend(path), null, CREATE);
+  const [disk] = (await repository.readManifest("b1"))!.disks;
+  await rm(join(path, toChunkKey(disk!.index)));
+  await t.rejects(store.collectGarbage([], {}), { fault: { kind: "damaged" } }, "its manifest still stops the collection");
+  await store.delete("b1");
+  t.match(await store.collectGarbage([], {}), { usedBytes: 0 });
 });
 
 await t.test("blocks outside a disk's data ranges are not read", async (t) => {
