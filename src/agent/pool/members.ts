@@ -13,6 +13,8 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
   const view = (): View => store.view();
   /** Nodes that were not in the current state either, as after a restore. Other unknown ones may have joined while this one was cut off. */
   const forgotten = new Set<string>();
+  /** The volumes that this process has seen in the state. It never sees a state from before a restore. */
+  const seen = new Set<string>();
   const hasPool = ({ info }: Node): boolean => info?.pools.some((status) => status.poolId === poolId && !status.available) !== true;
   const isSettled = (vm: Vm | undefined): boolean => (vm?.state === "running" || vm?.state === "paused") && !vm.migration && !vm.plugging;
   return {
@@ -34,14 +36,16 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
       ...(view().tasksByNode.get(nodeId) ?? []),
       ...[...(view().claimsByNode.get(nodeId) ?? [])].filter((id) => !isSettled(view().vms.get(id))),
     ],
+    noteInUse: (name) => void seen.add(name),
     async listDeleted(names) {
       const listUnknown = ({ cluster, pools, volumes }: View): string[] => {
-        // A restored state also lacks the volumes that were created after its backup.
-        if (names.length === 0 || cluster?.generation !== 1) return [];
+        if (names.length === 0) return [];
         const unknown = new Set(names);
-        for (const { pool, file } of volumes.values()) if (pool === pools.get(poolId)?.name) unknown.delete(file);
-        return [...unknown];
+        for (const { pool, file } of volumes.values()) if (pool === pools.get(poolId)?.name && unknown.delete(file)) seen.add(file);
+        // A restored state also lacks the volumes that were created after its backup.
+        return [...unknown].filter((name) => cluster?.generation === 1 || seen.has(name));
       };
+      for (const name of seen.difference(new Set(names))) seen.delete(name);
       if (listUnknown(view()).length === 0) return [];
       return await store.read({ timeoutMs: READ_TIMEOUT_MS }).then(listUnknown, ignore(ANY_OPERATIONAL, []));
     },

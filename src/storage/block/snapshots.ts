@@ -48,6 +48,7 @@ export function createSnapshots(devices: Devices, thin: ThinDevices): Required<P
             await thin.clone(device, scratch.device);
             const clone = { device: scratch.device, format, sizeBytes };
             taken = { clone, base: checkpoint && keepCheckpoint(catalog, name, checkpoint, clone) };
+            devices.options.members?.noteInUse(name);
           }),
         async open() {
           assert(taken !== undefined, "a snapshot is taken before it is opened");

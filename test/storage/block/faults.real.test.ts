@@ -26,6 +26,7 @@ async function setUp(t: Test, shared: boolean) {
     isRemoved: () => false,
     hasEnded: () => false,
     listWork: () => [],
+    noteInUse: () => {},
     listDeleted: async (names) => [...names],
   };
   const openOn = (nodeId: string, options: Partial<ResolvedOpenOptions> = {}): Promise<StoragePool> =>
