@@ -71,7 +71,8 @@ function inPlaceFindings(view: View): Finding[] {
   const vms = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !isExempt(vm) && vm.definition.disks.some(isOmittedDisk));
   if (vms.length === 0) return [];
   const what = `backups leave out the disks of ${formatVms(vms)} that are used in place (\`clone: false\`)`;
-  const todo = "take the disks over (see `roost protection`), or back them up with another tool and give the VMs the label backup=none";
+  const [name] = vms.map(({ definition }) => definition.name).toSorted();
+  const todo = `take the disks over (see \`roost protection\`), or back them up with another tool and label the VMs, as in \`roost vm set ${name} --label backup=none\``;
   return [{ code: "backup-incomplete", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 
@@ -141,7 +142,7 @@ function failureFindings(view: View, store: BackupStoreRow, nowMs: number): Find
   const [latest] = failures.toSorted(compareBackups);
   if (latest === undefined) return [];
   const what = `the last backup of ${formatVms([...new Set(failures.map(({ vm }) => vm))])} failed: ${formatText(latest.message)}`;
-  const todo = `see \`roost task show ${latest.taskId}\`; fix the cause, then run \`roost backup create ${latest.vm.definition.name}\``;
+  const todo = `see \`roost task show ${latest.taskId}\`; fix the cause, then run \`roost backup create ${latest.vm.definition.name} --store ${store.name}\``;
   const scope = toScope(failures);
   return [{ code: "backup-failed", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo, scope }];
 }
@@ -167,14 +168,22 @@ function formatBackups(view: View, backups: readonly VmBackup[]): string {
   return `${formatCount(backups.length, "backup")} of ${formatList([...names].toSorted())}`;
 }
 
+/** A backup cannot be deleted while it is attached. */
+function formatDeletion(view: View, { id }: VmBackup): string {
+  const readers = [...view.vms.values()].filter(({ backupDisks = [] }) => backupDisks.some(({ backupId }) => backupId === id));
+  const detach = readers.map(({ definition }) => `\`roost backup detach ${definition.name}\``).toSorted();
+  return formatList([...detach, `\`roost backup delete ${id} --now\``]);
+}
+
 function damageFindings(view: View, store: BackupStoreRow): Finding[] {
   const damaged = [...view.vmBackups.values()].filter(
     (backup) => backup.storeId === store.id && backup.damaged !== undefined && backup.missing !== true,
   );
   if (damaged.length === 0) return [];
   const what = `${formatBackups(view, damaged)} cannot be restored in full`;
-  const todo =
-    "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself for its second store; otherwise back up the VMs again, which repairs the data that they still have; delete the backups that stay damaged";
+  const repair =
+    "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself for its second store; otherwise back up the VMs again, which repairs the data that they still have";
+  const todo = `${repair}; delete the backups that stay damaged, as in ${formatDeletion(view, damaged.toSorted(compareBackups).at(-1)!)}`;
   const scope = { vmIds: damaged.map(({ vmId }) => vmId) };
   return [{ code: "backup-damaged", severity: "error", where: "cluster", subject: `backup store ${store.name}`, what, do: todo, scope }];
 }

@@ -103,7 +103,11 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
       detached.filter(({ vmId }) => vmId === vm.id),
       ({ isUnreadable }) => (isUnreadable ? "unreadable" : "held"),
     );
-    if (unreadable !== undefined) add("unreadable-disk", describeUnreadable(unreadable), "check the storage and the node's kernel log");
+    if (unreadable !== undefined) {
+      // Stopping the VM would also close the disks that only QEMU holds.
+      const giveUp = disks.length > 0 ? "" : `; if the data is lost, run \`roost vm stop ${name} --force\`, and restore a backup`;
+      add("unreadable-disk", describeUnreadable(unreadable), `check the storage and the node's kernel log${giveUp}`);
+    }
     const wait =
       vm.diskMove?.rescued !== undefined &&
       `roost is saving the data; do not stop the VM, and wait with \`roost task watch ${vm.diskMove.taskId}\``;

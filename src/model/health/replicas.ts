@@ -43,7 +43,7 @@ function listReplicationProblems(view: View): Finding[] {
   if (first === undefined) return [];
   const names = formatList(problems.map(({ name }) => name));
   const what = `${names} cannot fail over automatically${problems.length > 1 ? `; for ${first.name}` : ""}: ${first.problem}`;
-  const todo = `check the replica and its node with \`roost vm show ${first.name}\`; if syncs take too long, raise \`--max-loss\`; see \`roost docs replicas\``;
+  const todo = `check the replica and its node with \`roost vm show ${first.name}\`; if syncs take too long, raise \`--max-loss\`; to do without it, run \`roost vm set ${first.name} --max-loss off\`; see \`roost docs replicas\``;
   return [{ code: "replica", severity: "warning", where: "cluster", subject: "disk replicas", what, do: todo, scope: toScope(problems) }];
 }
 
