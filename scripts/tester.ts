@@ -11,6 +11,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { excuseCounts } from "../test/tester/excuses.ts";
 import type { SharedPool } from "../test/tester/lab/testbed.ts";
 import type { Outcome } from "../test/tester/tester.ts";
 
@@ -74,6 +75,7 @@ finish();
 
 function finish(): never {
   if (files.length === 0 && values.lab === undefined) console.log(`never accepted: ${[...missing].join(" ")}`);
+  console.log(`excused: ${[...excuseCounts].map(([excuse, count]) => `${excuse} (${count})`).join(", ") || "nothing"}`);
   const { user, system } = process.cpuUsage();
   console.log(`${total.runs} runs, ${total.steps} steps, ${total.failures} failed, ${Math.round((user + system) / 1e6)} CPU seconds`);
   // A connection to a lab node that was cut off would keep this process alive.

@@ -10,6 +10,7 @@ import { isOmittedDisk, isOwnDisk } from "../../src/model/volume/own-disk.ts";
 import { diskVolumeId, findOwnerId, isInternalVolume, type Volume, volumeNodeId, volumeReference } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
+import { isExcused } from "./excuses.ts";
 import type { Accepted, Watcher } from "./state.ts";
 import { DISK_FILE } from "./testbed.ts";
 import { getOriginalId, isCopy } from "../../src/model/backup/backup.ts";
@@ -100,6 +101,9 @@ export class DataModel {
   #giveUp(volumeId: string): void {
     this.#givenUp.add(volumeId);
     this.#set(volumeId, undefined);
+    // By rule 2, a copy that is being made may hold what is left, even if its VM is stopped.
+    for (const { readSource, seen } of this.#copies)
+      for (const [target, now] of readSource()) if (now === undefined && seen.has(target)) seen.set(target, undefined);
   }
 
   readonly watch: Watcher = (envelope) => {
@@ -240,9 +244,9 @@ export class DataModel {
         const id = listBackups().find((one) => !earlier.includes(one));
         earlier = listBackups();
         if (task?.state !== "done" || id === undefined) return task?.endedAtMs === null ? undefined : null;
-        // A disk that has been added or removed since the request may be missing, as if it were blank.
         for (const [target, held] of seen)
-          if (!requested.has(target) || !this.#listDisks(vmId).has(target)) seen.set(target, unite(held, new Set([""])));
+          if (isExcused("disk that changed during a backup", !requested.has(target) || !this.#listDisks(vmId).has(target)))
+            seen.set(target, unite(held, new Set([""])));
         this.#backups.set(id, seen);
         // Only a restore shows which disks it has.
         return null;
@@ -329,7 +333,8 @@ export class DataModel {
   }
 
   #listDisksDroppedWithConsent({ command, acceptedLosses = [] }: Envelope): string[] {
-    const mayGo = (id: string): boolean => acceptedLosses.length > 0 || this.destroyed.has(id);
+    const mayGo = (id: string): boolean =>
+      acceptedLosses.length > 0 || isExcused("lost disk that a rollback drops", this.destroyed.has(id));
     const listOthers = (vmId: string, kept: readonly { target: string }[]): string[] =>
       [...this.#listDisks(vmId)].flatMap(([target, id]) => (kept.some((disk) => disk.target === target) || !mayGo(id) ? [] : id));
     if (command.type === "restore.start" && command.into.kind === "vm") return listOthers(command.into.vmId, command.disks);

@@ -53,10 +53,9 @@ export function findUnnamedLoss({ out, err }: CommandResult, before: Inventory, 
     // A VM takes its disks with it.
     const isImplied = key.includes(" ") && what.startsWith("disk") && !after.has(key.split(" ")[0]!);
     const isUndeleted = key.endsWith(" false") && after.has(key.replace(/false$/, "true"));
-    // A guest without a boot ID has only just started or arrived.
     const isUnknown = what.endsWith("stopped") && (key.endsWith(" ") || after.has(key.replace(/\S+$/, "")));
-    if (!after.has(key) && !isUnknown && !isImplied && !isUndeleted && !names.some((name) => (out + err).includes(name)))
-      return `${what}, but the dry run said only: ${out}`;
+    if (after.has(key) || isImplied || isUndeleted || names.some((name) => (out + err).includes(name))) continue;
+    if (!isExcused("guest without a boot ID", isUnknown)) return `${what}, but the dry run said only: ${out}`;
   }
   return null;
 }

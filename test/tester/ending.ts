@@ -8,6 +8,7 @@ import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import { MARKER_NAME } from "../../src/storage/dir/pool-marker.ts";
 import { isStorageClean, listRepairs } from "./cluster-storage.ts";
+import { isExcused } from "./excuses.ts";
 import { FOREIGN_DISK } from "./foreign-disks.ts";
 import { NODES } from "./testbed.ts";
 import { TENANTS } from "./invariants.ts";
@@ -23,26 +24,15 @@ import { checkRestored } from "../../src/model/backup/dependencies.ts";
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
 const RESCUE_MS = 660_000;
+/** For each finding. One that covers several VMs changes with each that is put right, and then starts again. */
 const REMEDY_ROUNDS = 6;
+const MAX_REMEDY_ROUNDS = 40;
 /** A finding may clear by itself, at a controller's next attempt. */
 const RETRY_MS = 60_000;
 const DISK_START_MS = 20_000;
 /** Each attempt may itself take seconds. */
 const READ_LIMIT_MS = 10_000;
-/** Findings whose remedy is not a command that can be run as it is printed. They must still clear once their subject is deleted. */
-const MANUAL_FINDINGS = new Set([
-  "backup-damaged",
-  "backup-failed",
-  "backup-incomplete",
-  "backup-test",
-  "degraded",
-  "not-protected",
-  "not-serving",
-  "replica",
-  "unreadable-disk",
-  "vm-failed",
-]);
-/** An interrupted upload can be resumed for a day, and is then deleted. */
+const OUTSIDE_SUBJECT = /^(load balancer|certificate|VPN peer|receiver|host device) /;
 const UPLOAD = /^\.roost-upload\./;
 /** Some things can be deleted only after others. */
 const DELETE_ROUNDS = 4;
@@ -140,6 +130,8 @@ async function endFaults(run: Run): Promise<void> {
     if (await run.waitUntil(isReported, RETRY_MS)) await run.roost(`pool take-over fast --node ${name} --yes`);
   }
   await healStorage(run);
+  // Until its next check, a node still calls a pool full, and rightly gets no VM that needs it.
+  await run.waitUntil(() => run.arePoolsUsable, RETRY_MS);
   await settle(run);
 }
 
@@ -204,7 +196,8 @@ async function restoreBackups(run: Run): Promise<void> {
     const { code, err } = await run.roost(
       `restore ${run.view.vms.get(vmId)?.definition.name ?? vmName} --backup ${id} --name restored${i} --pool shared --skip-missing --wait`,
     );
-    if (code !== EXIT.ok && (isVerified || isOk(id))) run.fail(`backup: ${id} is called ok, but does not restore: ${err}`);
+    if (code === EXIT.ok || isExcused("failure over a damaged chunk", run.retention.hasDamage && !isVerified && !isOk(id))) continue;
+    run.fail(`backup: ${id} is called ok, but does not restore: ${err}`);
   }
   await settle(run);
 }
@@ -218,21 +211,37 @@ interface Finding {
 
 async function listFindings(run: Run): Promise<Finding[]> {
   const { findings } = JSON.parse((await run.roost("doctor -o json")).out) as { findings: Finding[] };
-  // The tester keeps no keys, and cannot wait until the lease of a reader that crashed has expired.
-  return findings.filter(({ code, hint }) => code !== "key-unconfirmed" && !(code === "backup-store" && hint.includes("24 hours")));
+  return findings.filter(({ code }) => !isExcused("unconfirmed key", code === "key-unconfirmed"));
 }
 
-/** Neither the TPM's state nor a disk that still lacks data from its backup can be copied. Failed attempts may have made the node wait for up to ten minutes. */
+/** Failed attempts may have made the node wait for up to ten minutes. */
 async function awaitRescues(run: Run): Promise<void> {
+  const canBeRescued = ({ subject, message }: Finding): boolean => {
+    const vm = [...run.view.vms.values()].find(({ definition }) => subject === `vm ${definition.name}`);
+    const isRestoring = vm !== undefined && checkRestored(run.view, vm) !== null;
+    return !isExcused("disk that cannot be rescued", isRestoring || !/\b[vsh]d[a-z] \(/.test(message));
+  };
   for (let waitedMs = 0; run.violation === null; waitedMs += RETRY_MS) {
-    const restoring = [...run.view.vms.values()].filter((vm) => checkRestored(run.view, vm) !== null);
-    const held = (await listFindings(run))
-      .filter(({ subject }) => !restoring.some(({ definition }) => subject === `vm ${definition.name}`))
-      .find(({ code, message }) => code === "detached-disk" && /\b[vsh]d[a-z] \(/.test(message));
+    const held = (await listFindings(run)).find((finding) => finding.code === "detached-disk" && canBeRescued(finding));
     if (held === undefined) return;
     if (waitedMs > RESCUE_MS) return run.fail(`stuck: nothing saves ${held.subject}: ${held.message}`);
     await run.step(`wait ${RETRY_MS}`);
   }
+}
+
+/** The commands that a finding suggests, with the blanks filled in that its reader would know how to fill. */
+function listRemedies({ code, subject, message, hint }: Finding): string[] {
+  const [firstVm] = subject.split(/[, ]/);
+  return listHints(`${hint} ${message}`).map((command) => {
+    if (code === "not-protected") return command.replace(" VM ", ` ${firstVm} `).replace("POOL", "shared");
+    // The cause of a failed test is that nothing shows the boot.
+    return command.startsWith("backup test ") ? `${command} --pattern booted` : command;
+  });
+}
+
+function isAboutOutside({ code, subject, message }: Finding): boolean {
+  const isOutside = OUTSIDE_SUBJECT.test(subject) || message.startsWith("a firewall of ");
+  return isExcused("finding about the outside world", (code === "degraded" || code === "not-serving") && isOutside);
 }
 
 /** Runs a command that each finding suggests, and in the next round another one, until none is left. One finding may wait for another. */
@@ -246,26 +255,32 @@ async function followRemedies(run: Run): Promise<void> {
     const changes = hints
       .flatMap((hint) => tryFillHint(hint, pick))
       .filter((command) => isChange(command) || command.startsWith("doctor --fix"));
-    const isDone = changes.length === 0 || (await run.acceptAnyLoss(`${changes[turn % changes.length]} --yes`)).code === EXIT.ok;
-    await settle(run);
-    return isDone;
-  };
-  for (let round = 0; run.violation === null; round++) {
-    for (const { id, damaged } of run.view.vmBackups.values())
-      if (damaged !== undefined) await run.roost(`backup delete ${id} --now --yes`);
-    await settle(run);
-    const all = await listFindings(run);
-    // Nothing else helps until somebody has decided what happens to a failed disk, or to a damaged backup that a VM still uses.
-    const undecided = all.flatMap(({ code, subject }) => (code === "unreadable-disk" || code === "backup-damaged" ? subject : []));
-    const findings = all.filter(({ code, subject }) => !MANUAL_FINDINGS.has(code) && !undecided.includes(subject));
-    if (findings.length === 0) return;
-    for (const { code, subject, message, hint } of findings) {
-      if (round === REMEDY_ROUNDS) return run.fail(`finding ${code}: nothing helps ${subject}: ${message}; ${hint}`);
-      // If the remedy is refused, its error may say what to do first.
-      const remedies = listHints(`${hint} ${message}`);
-      if (!(await followOne(remedies, round)) && (await followOne(run.hints, round >> 1))) await followOne(remedies, round);
+    for (const command of changes[turn % changes.length]?.split(" && roost ") ?? []) {
+      const { code } = await run.acceptAnyLoss(`${command} --yes`);
+      await settle(run);
+      if (code !== EXIT.ok) return false;
     }
-    if (round >= REMEDY_ROUNDS - 2) await run.step(`wait ${RETRY_MS}`);
+    return true;
+  };
+  const attempts = new Map<string, number>();
+  for (let round = 0; run.violation === null; round++) {
+    await settle(run);
+    const findings = (await listFindings(run)).filter((finding) => !isAboutOutside(finding));
+    if (findings.length === 0) return;
+    let isStubborn = false;
+    for (const finding of findings) {
+      const { code, subject, message, hint } = finding;
+      const remedies = listRemedies(finding);
+      const key = [code, subject, ...remedies.filter(isChange)].join();
+      const attempt = attempts.get(key) ?? 0;
+      attempts.set(key, attempt + 1);
+      if (attempt === REMEDY_ROUNDS || round === MAX_REMEDY_ROUNDS)
+        return run.fail(`finding ${code}: nothing helps ${subject}: ${message}; ${hint}`);
+      // If the remedy is refused, its error may say what to do first.
+      if (!(await followOne(remedies, attempt)) && (await followOne(run.hints, attempt >> 1))) await followOne(remedies, attempt);
+      isStubborn ||= attempt >= REMEDY_ROUNDS - 2;
+    }
+    if (isStubborn) await run.step(`wait ${RETRY_MS}`);
   }
 }
 
@@ -303,12 +318,11 @@ async function checkLeftovers(run: Run): Promise<void> {
     await deleteEverything(run);
     for (const { code, message } of await listFindings(run)) run.fail(`finding ${code}: it outlives what it was about: ${message}`);
   }
-  // After a recovery, generation marks are kept for good, because they protect what the state may not know of.
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
-    UPLOAD.test(file) ||
     FOREIGN_DISK.test(file) ||
-    (view.cluster?.recoveredAtMs !== undefined && file.includes(".generation-"));
+    isExcused("interrupted upload", UPLOAD.test(file)) ||
+    isExcused("generation mark after a recovery", view.cluster?.recoveredAtMs !== undefined && file.includes(".generation-"));
   const listLeftFiles = (): string[] =>
     NODES.flatMap((node) =>
       (["local", "shared"] as const).flatMap((pool) =>

@@ -5,11 +5,55 @@
  * A check that is skipped because the cluster is busy or has a fault is not an excuse. `Run.checked` makes sure that each still reaches a verdict.
  */
 export const EXCUSES = {
+  // Commands and tasks.
+  "failure over a lost file": "A task may fail because a fault has destroyed a file that it needs. Only its node can know that.",
+  "failure over a damaged chunk":
+    "Nobody can know of a damaged chunk before it is read. Once it has been, the backup must be called damaged.",
+  "failure in a broken pool":
+    "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
+  "restore test without a pattern": "A simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
+  "task that waits for a user":
+    "A VM that fits nowhere stays pending, and a service waits for a member that it may not touch. Both say so.",
+  "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
+  "rolling reboot that stops": "It stops at a VM that cannot be live-migrated, and says so (docs/how-to/rolling-reboot.md).",
+  "restore from a store that was not scanned":
+    "Until a store has been scanned, roost cannot know which backup is the newest, so it refuses.",
+
+  // Dry runs.
+  "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
+  "guest without a boot ID": "A real guest that has only just started or arrived has not told the tester whether it was restarted.",
+
+  // Tenants, quotas and protection.
   "undo over the quota":
     "An undo keeps what it replaces in the trash. With two earlier versions there, the quota applies, or a tenant could fill a pool by going back and forth.",
   "replacement over the quota":
     "A rollback, a restore, or a move back may exceed the disk quota by what it leaves in the trash (docs/how-to/quotas.md).",
-  "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
+  "policy that names a tenant's VM":
+    "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
+  "removal from before the protection":
+    "Deletion protection refuses requests. It does not take back one that was accepted earlier (docs/how-to/delete-vms.md).",
+  "update with consent": "A user has accepted the downtime of this update. That covers only the members that it replaces.",
+  "update of a role that was down": "Nobody is asked about the downtime of a role that has no running member.",
+
+  // Data.
+  "disk that changed during a backup":
+    "A backup has the disks that the VM had at some instant, so one that was added or removed meanwhile may be missing.",
+  "lost disk that a rollback drops": "A disk whose file a fault has destroyed has nothing to put into the trash.",
+  "only copy closed by a fence":
+    "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/data-loss.md).",
+  "source of a live migration":
+    "Its old files are in the trash only until the guest runs on the target (docs/reference/automatic-deletions.md).",
+  "expired snapshot that makes space":
+    "A schedule purges its expired snapshots if a limit would refuse the next (docs/reference/automatic-deletions.md).",
+  "disk that cannot be rescued":
+    "A disk that still lacks data from its backup cannot be copied, and neither can UEFI or TPM state (docs/explanation/data-loss.md).",
+
+  // The ending.
+  "unconfirmed key": "The remedy is to store the key outside the cluster, which is not a command.",
+  "finding about the outside world":
+    "Simulated networks carry no packets and hosts have no devices, so no command helps. It must clear with its subject.",
+  "interrupted upload": "It can be resumed for a day, and is then deleted.",
+  "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;
 
 export type Excuse = keyof typeof EXCUSES;

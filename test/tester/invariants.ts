@@ -1,10 +1,13 @@
 /** Promises that hold after every command. The data itself is judged by data-model.ts. */
+import { isDeepStrictEqual } from "node:util";
+import type { Policy } from "../../src/model/placement/policy.ts";
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
 import { findOwnerId, isInternalVolume, type Volume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
+import type { Vm } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../src/state/tables.ts";
-import { isExcused } from "./excuses.ts";
+import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
 
@@ -48,6 +51,17 @@ function watchTenants(view: State, fail: Fail): Watcher {
       networks: networks.length,
     };
   };
+  const isMembershipChange = (before: Policy | undefined, after: Policy | null, vdc: string): boolean => {
+    if (before === undefined || after === null) return false;
+    const moved = [...new Set(before.members).symmetricDifference(new Set(after.members))];
+    const isDeletedOrBack = (id: string): boolean => {
+      const vm = view.vms.get(id) ?? view.trash.get(id)?.vm;
+      const isLive = view.vms.get(id)?.desired.deleted === false;
+      return (vm === undefined || findVdc(vm) === vdc) && isLive === after.members.includes(id);
+    };
+    const isRestSame = isDeepStrictEqual({ ...before, members: [], revision: 0 }, { ...after, members: [], revision: 0 });
+    return isExcused("policy that names a tenant's VM", moved.length > 0 && moved.every(isDeletedOrBack) && isRestSame);
+  };
   return ({ actor, command }) => {
     const user = /^user:(\w+)/.exec(actor)?.[1] ?? "";
     if (!isTenant(user)) return;
@@ -56,11 +70,14 @@ function watchTenants(view: State, fail: Fail): Watcher {
       [...view.rows()].flatMap(({ table, key, row }) => (UNOWNED_TABLES.has(table) ? [] : [[`${table} ${key}`, row] as const])),
     );
     return ({ changes }) => {
-      for (const { table, key, row } of changes.filter((change) => !UNOWNED_TABLES.has(change.table)))
-        for (const version of [rows.get(`${table} ${key}`), row]) {
+      for (const { table, key, row } of changes.filter((change) => !UNOWNED_TABLES.has(change.table))) {
+        const old = rows.get(`${table} ${key}`);
+        if (table === "policies" && isMembershipChange(old as Policy | undefined, row, user)) continue;
+        for (const version of [old, row]) {
           const owner = version ? (findVdc(version as object) ?? "the cluster") : user;
           if (owner !== user) fail(`tenants: ${command.type} by ${user} changed ${table} ${key}, which belongs to ${owner}`);
         }
+      }
       const quota: Record<string, number | undefined> = { ...view.vdcs.get(user)?.quota };
       for (const [what, used] of Object.entries(measure(user))) {
         const limit = Math.max(quota[what] ?? Infinity, before[what]!);
@@ -128,8 +145,11 @@ function watchInstances(view: View, fail: Fail): Watcher {
 
 /** A VM with deletion protection stays, and so do its disks. */
 function watchProtection(view: View, fail: Fail): Watcher {
+  const isProtected = (vmId: string | null): boolean => view.vms.get(vmId ?? "")?.definition.protected === true;
+  /** By VM, the volumes that were on their way out when it was last protected. */
+  const leaving = new Map<string, string[]>();
   return ({ command }) => {
-    const isProtected = (vmId: string | null): boolean => view.vms.get(vmId ?? "")?.definition.protected === true;
+    const unprotected = [...view.vms.keys()].filter((id) => !isProtected(id));
     const guarded = [...view.volumes.values()].filter(
       ({ vmId, state, role }) => isProtected(vmId) && state === "ready" && role.kind === "disk",
     );
@@ -138,38 +158,62 @@ function watchProtection(view: View, fail: Fail): Watcher {
         const now = view.volumes.get(id);
         const isGone =
           now === undefined || now.removed !== undefined || now.state === "deleting" || view.vms.get(vmId!)?.desired.deleted !== false;
-        if (isGone) fail(`protection: ${command.type} removed ${file} from a protected VM`);
+        if (isGone && !isExcused("removal from before the protection", leaving.get(vmId!)?.includes(id) === true))
+          fail(`protection: ${command.type} removed ${file} from a protected VM`);
       }
+      for (const id of unprotected) if (isProtected(id)) leaving.set(id, listLeavingVolumes(view, view.vms.get(id)!));
     };
   };
 }
 
+/** Those that a pending change, or an unfinished rollback or restore, will remove. */
+function listLeavingVolumes({ tasks, volumes }: View, { id, definition, nextDefinition }: Vm): string[] {
+  const copies = [...tasks.values()].flatMap(({ copy, endedAtMs }) =>
+    endedAtMs === null && copy?.destination.kind === "vm" && copy.destination.vmId === id ? copy.destination : [],
+  );
+  const futures = [nextDefinition ?? definition, ...copies];
+  const isKept = (volumeId: string): boolean => futures.every(({ disks }) => disks.some((disk) => disk.volumeId === volumeId));
+  return [...volumes.values()].flatMap((volume) =>
+    volume.vmId === id && !isInternalVolume(volume) && !isKept(volume.id) ? volume.id : [],
+  );
+}
+
 /** The service controller never removes the last running member of a role that should have one, unless a user has accepted that. */
 function watchServices(view: View, fail: Fail): Watcher {
-  const listServed = (): string[] =>
-    [...view.services.values()].flatMap((service) =>
-      listMembers(view, service).flatMap((vm) => {
+  /** The digests of the running members, by `SERVICE/ROLE`. */
+  const listServed = (): Map<string, string[]> => {
+    const served = new Map<string, string[]>();
+    for (const service of view.services.values())
+      for (const vm of listMembers(view, service)) {
+        const role = `${service.name}/${vm.member.role}`;
         const isWanted = service.power === "on" && (service.counts[vm.member.role] ?? 0) > 0;
-        return isWanted && isStaying(vm) && vm.state === "running" && vm.desired.power === "on" ? `${service.name}/${vm.member.role}` : [];
-      }),
-    );
-  const consenting = new Set<string>();
+        if (isWanted && isStaying(vm) && vm.state === "running" && vm.desired.power === "on")
+          served.set(role, [...(served.get(role) ?? []), vm.member.digest]);
+      }
+    return served;
+  };
+  /** By `SERVICE/ROLE`, the update that may cause downtime. It ends with the next one. */
+  const updates = new Map<string, { digest: string; excuse: Excuse }>();
   return ({ command, acceptedLosses = [] }) => {
-    if (command.type === "service.apply") {
-      // Nobody is asked about the downtime of a service that is down already.
-      const served = listServed();
-      const down = [...view.services.values()].filter(({ name }) => !served.some((role) => role.startsWith(`${name}/`)));
-      return ({ changes }) => {
-        for (const { table, row } of changes)
-          if (table === "services" && row !== null && (acceptedLosses.length > 0 || down.some(({ id }) => id === row.id)))
-            consenting.add(row.name);
-      };
-    }
-    if (command.type !== "service.step") return;
+    if (command.type !== "service.apply" && command.type !== "service.step") return;
     const before = listServed();
+    if (command.type === "service.apply")
+      return () => {
+        for (const { name, digest } of command.spec.roles) {
+          const role = `${command.spec.name}/${name}`;
+          if (acceptedLosses.length > 0) updates.set(role, { digest, excuse: "update with consent" });
+          else if (!before.has(role)) updates.set(role, { digest, excuse: "update of a role that was down" });
+          else if (updates.get(role)?.digest !== digest) updates.delete(role);
+        }
+      };
     return () => {
-      const role = before.find((name) => !listServed().includes(name) && !consenting.has(name.split("/")[0]!));
-      if (role !== undefined) fail(`service: the controller removed the last running member of ${role}`);
+      const after = listServed();
+      for (const [role, digests] of before) {
+        if (after.has(role)) continue;
+        const update = updates.get(role);
+        if (update === undefined || !isExcused(update.excuse, !digests.includes(update.digest)))
+          fail(`service: the controller removed the last running member of ${role}`);
+      }
     };
   };
 }

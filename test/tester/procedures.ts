@@ -5,6 +5,7 @@
 import { EXIT } from "../../src/cli/exit.ts";
 import { getBootIds } from "../../src/model/cluster/shutdown.ts";
 import type { View } from "../../src/model/view.ts";
+import { isExcused } from "./excuses.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 
@@ -60,7 +61,8 @@ const PROCEDURES = {
     const hasEnded = (): boolean => run.view.cluster!.reboot?.state !== "running";
     if (!(await run.waitUntil(hasEnded, 4 * RETURN_LIMIT_MS))) return run.fail("stuck: the rolling reboot does not end");
     const { state, problem = "" } = run.view.cluster!.reboot!;
-    if (state === "stopped" && !/cannot leave|migrate back|still has/.test(problem)) return run.fail(`stuck: ${problem}`);
+    if (state === "stopped" && !isExcused("rolling reboot that stops", /cannot leave|migrate back|still has/.test(problem)))
+      return run.fail(`stuck: ${problem}`);
     if (state === "done" && Object.entries(getBootIds(run.view)).some(([id, boot]) => boots[id] === boot))
       return run.fail("stuck: a host has not rebooted");
     await areBack();

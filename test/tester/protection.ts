@@ -8,6 +8,7 @@ import type { Aspect } from "../../src/model/protection/aspects.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import { listVmVolumes } from "./data-model.ts";
+import { isExcused } from "./excuses.ts";
 import { TENANTS } from "./invariants.ts";
 import type { Run } from "./run.ts";
 import { PATHS } from "./testbed.ts";
@@ -153,9 +154,8 @@ async function loseDisksAndRestore(run: Run, { id: vmId, definition: { name } }:
   const copy = `survivor${run.view.index}`;
   const { code, err } = await run.roost(`restore ${name} --backup ${id} --name ${copy} --pool shared --skip-missing --wait`);
   if (code === EXIT.ok) return;
-  // Nobody can know of a damaged chunk before it is read. Once it has been, the claim must end.
-  const isExcused = run.retention.hasDamage && run.view.vmBackups.get(id)?.damaged !== undefined;
-  if (!isExcused) run.fail(`false green: ${aspect} of VM ${name} was ok, but backup ${id} does not restore: ${err}`);
+  if (!isExcused("failure over a damaged chunk", run.retention.hasDamage && run.view.vmBackups.get(id)?.damaged !== undefined))
+    run.fail(`false green: ${aspect} of VM ${name} was ok, but backup ${id} does not restore: ${err}`);
 }
 
 /** The step `disaster KIND`. */

@@ -6,6 +6,7 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { compareBackups, getOriginalId, isIntact, type VmBackup } from "../../src/model/backup/backup.ts";
 import { listStoreNodes } from "../../src/model/backup/store.ts";
 import type { View } from "../../src/model/view.ts";
+import { isExcused } from "./excuses.ts";
 import type { FaultName } from "./faults.ts";
 import type { Watcher } from "./state.ts";
 import type { CommandResult } from "./testbed.ts";
@@ -82,7 +83,8 @@ export class RestoreChoices {
         const problem = checkTaken(taken, currentIds.get(name), listOfName(name));
         if (problem !== null) fail(`took ${taken.id}, ${problem}`);
       }
-      if (code === EXIT.ok || this.#restored.length > 0 || !/backup store/.test(err) || /not been scanned/.test(err)) return;
+      if (code === EXIT.ok || this.#restored.length > 0 || !/backup store/.test(err)) return;
+      if (isExcused("restore from a store that was not scanned", /not been scanned/.test(err))) return;
       const copy = findReachableCopy(listOfName(subject), (storeId) => readable.includes(storeId) && this.#canRead(storeId));
       if (copy !== undefined) fail(`failed, although ${copy.id} is the newest and can be read: ${err}`);
     };

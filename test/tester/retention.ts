@@ -9,6 +9,7 @@ import { getSettings } from "../../src/model/placement/constraints.ts";
 import type { Snapshot } from "../../src/model/snapshot/snapshot.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Envelope } from "../../src/state/commands.ts";
+import { isExcused } from "./excuses.ts";
 import type { Accepted, Watcher } from "./state.ts";
 
 const MAX_USUAL_EXPIRIES = 4;
@@ -169,7 +170,7 @@ export class RetentionModel {
       if (current.has(what)) continue;
       this.#trash.delete(what);
       const backupId = what.replace("backup ", "");
-      if (!isAutomatic || isExcused(command.type, what) || this.#purged.has(backupId) || this.#view.vmBackups.has(backupId)) continue;
+      if (!isAutomatic || mayLeaveEarly(command.type, what) || this.#purged.has(backupId) || this.#view.vmBackups.has(backupId)) continue;
       this.#requireNoHold(envelope, what);
       if (nowMs - entry.enteredMs < entry.keepMs - TOLERANCE_MS)
         this.#fail(`data loss: ${command.type} deleted ${what} after only ${Math.round(nowMs - entry.enteredMs)} ms in the trash`);
@@ -245,9 +246,9 @@ function listTrash({ trash, volumes, snapshots, backupTrash }: View): Set<string
   ]);
 }
 
-/** What may leave the trash early, as docs/reference/automatic-deletions.md says. */
-function isExcused(commandType: string, what: string): boolean {
-  // The source files of a live migration are there only until the target reports that the guest is running.
-  if (commandType === "vm.report") return what.startsWith("volume ");
-  return commandType === "schedule.step" && what.startsWith("expired snapshot ");
+function mayLeaveEarly(commandType: string, what: string): boolean {
+  return (
+    isExcused("source of a live migration", commandType === "vm.report" && what.startsWith("volume ")) ||
+    isExcused("expired snapshot that makes space", commandType === "schedule.step" && what.startsWith("expired snapshot "))
+  );
 }

@@ -3,6 +3,7 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { APPLY_FAILED_MESSAGE } from "../../src/cluster/errors.ts";
 import { formatText } from "../../src/model/messages/format.ts";
 import type { NodeState } from "../../src/model/node/node.ts";
+import { getSpaceLevel } from "../../src/model/pool/pool.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { View } from "../../src/model/view.ts";
@@ -91,6 +92,10 @@ export function isStep(word: string): boolean {
   );
 }
 
+function describeError({ error }: Task): string {
+  return formatText(error?.message ?? "");
+}
+
 let currentRun: Run | undefined;
 
 /** The daemon would log these and go on. */
@@ -126,7 +131,6 @@ export class Run {
   #background: RunningCommand[] = [];
   #lossCode = "00000000";
   #lastTaskChangeMs = 0;
-  #hasHadFaults = false;
   #taskSteps = 0;
   #automaticCommands = 0;
   #userCommands = 0;
@@ -196,7 +200,6 @@ export class Run {
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);
       if (FAULTS[name].isInstant !== true) this.#restoreChoices.noteFault(name, args);
-      this.#hasHadFaults = true;
       this.retention.hasDamage ||= name === "damage-chunk";
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);
@@ -231,7 +234,9 @@ export class Run {
       const isHeld = stopRefusedAtMs !== undefined || state === "paused" || state === "suspended" || definition.protected === true;
       return isHeld || services.get(member?.serviceId ?? "")?.refusal !== undefined ? [member?.serviceId] : [];
     });
-    return [...tasks.values()].filter(({ endedAtMs, object }) => endedAtMs === null && !waiting.includes(object.id));
+    return [...tasks.values()].filter(
+      ({ endedAtMs, object }) => endedAtMs === null && !isExcused("task that waits for a user", waiting.includes(object.id)),
+    );
   }
 
   get areNodesUp(): boolean {
@@ -297,12 +302,17 @@ export class Run {
     else await this.#finish(this.#start(first));
   }
 
+  /** As the nodes have last reported. They notice the end of a fault only at their next check. */
+  get arePoolsUsable(): boolean {
+    return [...this.view.nodes.values()].every(
+      ({ state, info }) => state === "removed" || info?.pools.every((pool) => pool.available && getSpaceLevel(pool) !== "full"),
+    );
+  }
+
   /** Nothing is in progress, and no fault has left a trace that would justify a refusal. */
   get isHealthy(): boolean {
     const { nodes, vmBackups } = this.view;
-    const areNodesFine = [...nodes.values()].every(
-      ({ state, info }) => state === "removed" || (state === "ready" && info?.pools.every(({ available }) => available)),
-    );
+    const areNodesFine = [...nodes.values()].every(({ state }) => state === "removed" || state === "ready") && this.arePoolsUsable;
     const hasDamage = this.testbed.hasLostFiles || [...vmBackups.values()].some(({ damaged }) => damaged);
     const areStoresScanned = [...this.view.backupStores.values()].every(({ scannedAtMs }) => scannedAtMs !== undefined);
     return this.isIdle && areNodesFine && !hasDamage && areStoresScanned && isStorageClean(this.view);
@@ -367,15 +377,15 @@ export class Run {
     if (this.#userCommands !== userCommands) this.fail(`dry run: roost ${command.words.join(" ")} changed the state`);
     const oldTasks = new Set(this.view.tasks.keys());
     const isSameState = this.isIdle;
+    const werePoolsUsable = this.arePoolsUsable;
     const { index } = this.view;
     const real = await this.#finish(this.#start(command));
     const hasEnded = real.code === EXIT.ok && (await this.waitUntilIdle(DRY_RUN_LIMIT_MS));
     if (!isSameState || this.#automaticCommands !== automaticCommands) return;
     this.checked.add("dry run");
-    const failed = [...this.view.tasks.values()].find(
-      ({ id, state, action }) => !oldTasks.has(id) && state === "failed" && action !== "test-backup",
-    );
-    if (failed !== undefined && !this.#hasHadFaults) this.fail(`needless failure: roost ${command.words.join(" ")}: task ${failed.id}`);
+    for (const task of this.view.tasks.values())
+      if (!oldTasks.has(task.id) && task.state === "failed" && !this.#isFailureExcused(task, werePoolsUsable))
+        this.fail(`needless failure: roost ${command.words.join(" ")}: task ${task.id} (${task.action}): ${describeError(task)}`);
     const events = asState(this.view)
       .events.since(index + 1, Infinity)
       .filter(({ actor }) => actor.startsWith("user:"));
@@ -384,6 +394,20 @@ export class Run {
       checkSentences(command.words, dry, events) ??
       (hasEnded ? findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed)) : null);
     if (mismatch !== null) this.fail(`dry run: roost ${command.words.join(" ")}: ${mismatch}`);
+  }
+
+  /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
+  #isFailureExcused(task: Task, werePoolsUsable: boolean): boolean {
+    const message = describeError(task);
+    return (
+      isExcused(
+        "failure over a lost file",
+        this.testbed.hasLostFiles && /is missing|no longer exists|was deleted or replaced/.test(message),
+      ) ||
+      isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
+      isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
+      isExcused("restore test without a pattern", task.action === "test-backup")
+    );
   }
 
   /** Powers a node off. If nothing else is wrong, each VM that was called HA-protected must then run elsewhere. */
@@ -404,12 +428,9 @@ export class Run {
       vmIds.flatMap((id) => {
         const vm = this.view.vms.get(id);
         const isRunning = this.testbed.listGuests().some((guest) => guest.vmId === id && guest.isRunning);
-        return isRunning ||
-          vm === undefined ||
-          (!mustFit && vm.pendingReasons.length > 0) ||
-          [...this.view.schedules.values()].some(({ action, vmIds: ids }) => action === "stop" && ids.includes(id))
-          ? []
-          : vm.definition.name;
+        if (isRunning || vm === undefined) return [];
+        const isScheduled = [...this.view.schedules.values()].some(({ action, vmIds: ids }) => action === "stop" && ids.includes(id));
+        return isExcused("VM that need not come back", isScheduled || (!mustFit && vm.pendingReasons.length > 0)) ? [] : vm.definition.name;
       });
     if (!(await this.waitUntil(() => listMissing().length === 0, FAILOVER_LIMIT_MS)))
       this.fail(`failover: ${listMissing().join()} did not come back`);

@@ -3,6 +3,7 @@ import { defaultPoolPath } from "../../../src/storage/dir/allowed-paths.ts";
 import { hasFiles } from "../../../src/model/pool/pool.ts";
 import { type Volume, volumeName, volumeReference } from "../../../src/model/volume/volume.ts";
 import { listIdleVolumes, listGuestVolumes, toContent } from "../data-model.ts";
+import { isExcused } from "../excuses.ts";
 import { findVolumeNode } from "../faults.ts";
 import type { Inode } from "../platform/filesystem.ts";
 import { BLOCK_BYTES, Image, readBlocks } from "../platform/image.ts";
@@ -23,7 +24,7 @@ export class Guests {
   /** A drive keeps its volume until it is unplugged or moved, whatever happens to the VM's definition. */
   readonly #volumeIds = new WeakMap<Image, string>();
   readonly #known = new WeakSet<Qemu>();
-  /** The VMs for which a user has accepted a loss. */
+  /** The VMs for which a user has accepted a loss. That lasts only while they have unfinished tasks. */
   readonly #consents = new Set<string>();
   #writes = 0;
 
@@ -31,6 +32,11 @@ export class Guests {
     this.#deps = { simulation, view, model, fail };
     watch(({ acceptedLosses = [] }) => {
       for (const id of acceptedLosses) this.#consents.add(id.split("/")[0]!);
+      return () => {
+        for (const vmId of this.#consents)
+          if (![...view.tasks.values()].some(({ object, endedAtMs }) => object.id === vmId && endedAtMs === null))
+            this.#consents.delete(vmId);
+      };
     });
     this.#tick();
   }
@@ -143,7 +149,8 @@ export class Guests {
       ) ?? [];
     const vm = view.vms.get(vmId);
     const isFenced = vm?.claim?.generation !== generation || simulation.machines.some((other) => !simulation.isLinked(machine, other));
-    if (target !== undefined && wasStopped && !isFenced && !this.#consents.delete(vmId) && !vm.desired.deleted)
+    if (target === undefined || !wasStopped || isExcused("only copy closed by a fence", isFenced)) return;
+    if (!this.#consents.delete(vmId) && vm?.desired.deleted !== true)
       fail(`data loss: VM ${name} was stopped without consent while it held the only copy of ${target}`);
   }
 }
