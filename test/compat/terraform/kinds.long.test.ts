@@ -72,7 +72,7 @@ void t.test("resource kinds", { skip: opentofuMissing }, async (t) => {
     "load_balancer.web": "port = 81; vms = [roost_vm.a.name]",
     "receiver.hook": 'url = "http://127.0.0.1:9/hunter3"',
     "vpn_peer.laptop": 'vpn = roost_vpn.office.name; subnets = ["172.20.0.0/24"]',
-    "backup_store.nas": `${samples["backup_store.nas"]}; vdcs = ["shop"]`,
+    "backup_store.nas": `${samples["backup_store.nas"]}; vdcs = [roost_vdc.shop.name]`,
     "pool.fast": `path = "${hosts.root}/pool"; shared = true`,
   };
   const update = await space.apply(toConfig(changed));

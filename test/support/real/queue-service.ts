@@ -15,10 +15,10 @@ const SUBNET = "10.77.0.0/24";
 const FILE = `name: grid
 roles:
   head:
-    vm: {cpus: 1, memory: 16MiB, nics: [{network: grid}]}
+    vm: {hypervisor: fake, cpus: 1, memory: 16MiB, nics: [{network: grid}]}
     ready: {port: 9000, path: /ready}
   worker:
-    vm: {cpus: 1, memory: 16MiB, nics: [{network: grid}]}
+    vm: {hypervisor: fake, cpus: 1, memory: 16MiB, nics: [{network: grid}]}
     min: 0
     max: 20
     after: [head]
