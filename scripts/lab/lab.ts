@@ -9,12 +9,12 @@ import { precondition, RoostError } from "../../src/base/errors.ts";
 import type { LabBackend, LabNodeConfig } from "./backend.ts";
 import { ensureDebianRoot, getMachineRelease, parseRelease } from "./debian-root.ts";
 import { LoopbackBackend } from "./loopback.ts";
+import { unmountBelow } from "./mounts.ts";
 import { NamespaceBackend, checkNamespaces } from "./namespaces.ts";
 import { createStoragePort, freeSubnet, networkNames, setStorageLink } from "./network.ts";
 import { LabNode, type QemuProcess } from "./node.ts";
 import type { Progress } from "./paths.ts";
 import { startReaper, stopReaper } from "./reaper.ts";
-import { run } from "./run.ts";
 
 export { waitFor } from "./wait.ts";
 export { LabNode } from "./node.ts";
@@ -199,12 +199,6 @@ export class Lab {
     await rm(this.base, { recursive: true, force: true, maxRetries: 3 });
     stopReaper(this.base);
   }
-}
-
-/** Some drills give the nodes file systems of their own. */
-async function unmountBelow(base: string): Promise<void> {
-  const mountPoints = (await readFile("/proc/self/mounts", "utf8")).split("\n").map((line) => line.split(" ")[1] ?? "");
-  for (const path of mountPoints.toReversed()) if (path.startsWith(`${base}/`)) await run(["umount", "--lazy", path]);
 }
 
 /** Loopback nodes share an address, so each gets three consecutive ports (API, peers, web UI) from a range derived from the base directory. */

@@ -1,8 +1,10 @@
 /** The example plugins with real agents and a real guest. n1 has the simulated driver, and is where a wrong failover would put the VM. */
 // @lane shared
 import "../../support/real/private-network.ts";
+import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { chmod, cp, mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
 import { join } from "node:path";
 import t from "tap";
 import { killStaleProcess, readPidFile } from "../../../src/base/process/pid.ts";
@@ -26,17 +28,20 @@ t.test("the example plugins", { skip: isPossible ? false : "needs QEMU and a net
     await hosts.close();
   });
   await cp(join(import.meta.dirname, "../../../examples/plugins"), dir, { recursive: true });
-  // The transfer example handles every scheme that Python does, and file:// needs no server.
-  await writeFile(join(dir, "ftp-transfer.py"), (await readFile(join(dir, "ftp-transfer.py"), "utf8")).replace('["ftp"]', '["file"]'));
-  await writeFile(join(dir, "guest.raw"), guestDisk());
+  // Node has no FTP server, and the example handles every scheme that Python does. So its copy fetches ftp:// URLs over HTTP.
+  const source = await readFile(join(dir, "ftp-transfer.py"), "utf8");
+  await writeFile(join(dir, "ftp-transfer.py"), source.replace("urlopen(url,", 'urlopen(url.replace("ftp:", "http:"),'));
+  const server = createServer(({ url }, response) => (url === "/guest.raw" ? response.end(guestDisk()) : response.writeHead(404).end()));
+  t.teardown(() => void server.close());
+  await once(server.listen(8_021, "127.0.0.1"), "listening");
   const [qemu, probe, transfer] = [join(dir, "qemu.py"), join(dir, "gpu-probe.sh"), join(dir, "ftp-transfer.py")];
   for (const program of [qemu, probe, transfer]) await chmod(program, 0o755);
   await chmod(dir, 0o755);
-  const url = `file://${dir}/guest.raw`;
+  const url = "ftp://127.0.0.1:8021/guest.raw";
 
   await t.test("pass `roost driver test`", async (t) => {
     for (const words of [[qemu], [probe], [transfer, "--url", url]]) t.match(await n1.must("driver", "test", ...words), /^(passed .*\n)+$/);
-    t.match(await n1.roost("driver", "test", transfer, "--url", `${url}.missing`), { code: 1, out: /^failed .*No such file/ });
+    t.match(await n1.roost("driver", "test", transfer, "--url", `${url}.missing`), { code: 1, out: /^failed .*404/m });
   });
 
   const folders = ["--pool-dirs", hosts.root];
@@ -47,7 +52,7 @@ t.test("the example plugins", { skip: isPossible ? false : "needs QEMU and a net
   const untilState = (wanted: string): Promise<void> => n1.until(wanted, async () => (await show()).state === wanted, 120_000);
 
   await t.test("import an image, and boot it", async (t) => {
-    await n1.until("probed", async () => (await n1.must("driver", "list")).includes("file://"));
+    await n1.until("probed", async () => (await n1.must("driver", "list")).includes("ftp://"));
     t.match(await n1.must("driver", "list"), /n2 +script +compute +QEMU \S+ \(plugin qemu 1.0\) +ok\nn2 +gpu-probe.sh +probe +1.0 +ok/);
     await mkdir(join(hosts.root, "shared"));
     await n1.must("pool", "create", "shared", "--path", join(hosts.root, "shared"), "--shared");

@@ -5,6 +5,7 @@ import { mkdtemp, readdir, readFile, readlink, rm, writeFile } from "node:fs/pro
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { unmountBelow } from "../../../scripts/lab/mounts.ts";
 import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { daemonEnvironment } from "../../../src/base/process/environment.ts";
 import { findFreePorts } from "../free-ports.ts";
@@ -56,6 +57,7 @@ export class Hosts {
       if ((words.includes("keeper") || words.includes("daemon")) && words.some((word) => word.startsWith(`${this.root}/`)) && exe !== "")
         process.kill(Number(pid), "SIGKILL");
     }
+    await unmountBelow(this.root);
     await rm(this.root, { recursive: true, force: true, maxRetries: 5 });
   }
 }
