@@ -1,6 +1,6 @@
 /**
  * Faults of a cluster whose VMs are on the cluster storage. After each, no acknowledged write is missing, no VM ran twice, and Ceph is clean.
- * ROOST_SEED repeats a run, and ROOST_SCENARIOS selects scenarios, such as `outage,power-cut`.
+ * ROOST_SEED chooses other victims.
  */
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -15,9 +15,10 @@ import { type DrillResult, Judge } from "../support/drill/judge.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 
-const SEED = Number(process.env["ROOST_SEED"] ?? Date.now() % 1_000_000);
+const SEED = Number(process.env["ROOST_SEED"] ?? 1);
 const OUTAGE_MS = 20_000;
 const FILLER_MIB = 256;
+const TIMEOUT_MS = 1_200_000;
 
 type Scenario = (t: Test, cluster: DrillCluster, random: Random) => Promise<DrillResult>;
 
@@ -51,7 +52,7 @@ const outage = once(async (t, { lab, storage }) => {
   return [];
 });
 
-const SHARED_NETWORK: Record<string, Scenario> = {
+const SCENARIOS = {
   partition: drill("partition", 2),
   "leader-cut": drill("leader-cut", 1),
   pause: once(async (_, cluster, random) => {
@@ -104,35 +105,26 @@ const SHARED_NETWORK: Record<string, Scenario> = {
     await setLimits(0.85, 0.9, 0.95);
     return [];
   }),
-};
+} satisfies Record<string, Scenario>;
 
-const SEPARATE_NETWORK: Record<string, Scenario> = { "separate-outage": outage, "separate-partition": drill("partition", 1) };
-
-t.setTimeout(3_600_000);
-for (const [storageNetwork, all] of [
-  [false, SHARED_NETWORK],
-  [true, SEPARATE_NETWORK],
-] as const) {
-  const scenarios = Object.entries(all).filter(([name]) => process.env["ROOST_SCENARIOS"]?.split(",").includes(name) ?? true);
-  const skip = (scenarios.length === 0 && "not selected") || cephMissing || (await labSkipReason());
-  t.test(
-    `storage on ${storageNetwork ? "its own" : "the cluster"} network, ROOST_SEED=${SEED}`,
-    { skip, timeout: 1_800_000 },
-    async (t) => {
-      const base = `/tmp/roost-e2e-storage-faults-${process.pid}`;
-      const options = { base, nodes: 3, vmsPerNode: 1, smallDisks: false, settings: [], pool: "cluster", storageNetwork } as const;
-      const cluster = await DrillCluster.up({ ...options, log: (line) => t.comment(line) });
-      t.teardown(async () => {
-        if (!t.passing())
-          for (const node of cluster.lab.nodes)
-            t.comment(`${node.name}:\n${readFileSync(node.agentLogPath, "utf8").split("\n").slice(-60).join("\n")}`);
-        await cluster.down();
+/** Runs the scenarios one after another on one cluster. With `storageNetwork`, storage traffic has a network of its own. */
+export async function testStorageFaults(names: readonly (keyof typeof SCENARIOS)[], { storageNetwork = false } = {}): Promise<void> {
+  const skip = cephMissing || (await labSkipReason());
+  t.setTimeout(TIMEOUT_MS);
+  await t.test(`faults of the cluster storage, ROOST_SEED=${SEED}`, { skip, timeout: TIMEOUT_MS }, async (t) => {
+    const base = `/tmp/roost-e2e-storage-faults-${process.pid}`;
+    const options = { base, nodes: 3, vmsPerNode: 1, smallDisks: false, settings: [], pool: "cluster", storageNetwork } as const;
+    const cluster = await DrillCluster.up({ ...options, log: (line) => t.comment(line) });
+    t.teardown(async () => {
+      if (!t.passing())
+        for (const node of cluster.lab.nodes)
+          t.comment(`${node.name}:\n${readFileSync(node.agentLogPath, "utf8").split("\n").slice(-60).join("\n")}`);
+      await cluster.down();
+    });
+    for (const name of names)
+      await t.test(name, { timeout: 600_000 }, async (t) => {
+        const { overlaps, falseFailovers, unclear } = await SCENARIOS[name](t, cluster, seededRandom(SEED));
+        t.same({ overlaps, falseFailovers, unclear }, { overlaps: [], falseFailovers: [], unclear: [] });
       });
-      for (const [name, scenario] of scenarios)
-        await t.test(name, { timeout: 600_000 }, async (t) => {
-          const { overlaps, falseFailovers, unclear } = await scenario(t, cluster, seededRandom(SEED));
-          t.same({ overlaps, falseFailovers, unclear }, { overlaps: [], falseFailovers: [], unclear: [] });
-        });
-    },
-  );
+  });
 }

@@ -1,0 +1,3 @@
+import { testStorageFaults } from "./storage-faults.ts";
+
+await testStorageFaults(["pause", "stopped-agent", "full"]);
