@@ -352,6 +352,8 @@ export interface PoolMembers {
   hasEnded(holder: VolumeHolder): boolean;
   /** The IDs of the tasks and VMs that may be about to open a volume on this node. */
   listWork(): string[];
+  /** True if the holder is a VM that no longer has this volume, so that its node is about to release it. Absent: nobody waits for that. */
+  hasLeft?(name: string, holder: VolumeHolder): boolean;
   /** The cluster has just used this volume. So if the state lacks it later, it was deleted, and not forgotten in a restore. */
   noteInUse(name: string): void;
   /** Those of these volumes that the cluster has certainly deleted. */

@@ -36,6 +36,13 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
       ...(view().tasksByNode.get(nodeId) ?? []),
       ...[...(view().claimsByNode.get(nodeId) ?? [])].filter((id) => !isSettled(view().vms.get(id))),
     ],
+    hasLeft(name, { owner }) {
+      const { pools, volumes } = view();
+      const volume = [...volumes.values()].find(({ pool, file }) => file === name && pool === pools.get(poolId)?.name);
+      return (
+        volume !== undefined && volume.role.kind !== "in-place" && owner.startsWith(vmOwner("")) && owner !== vmOwner(volume.vmId ?? "")
+      );
+    },
     noteInUse: (name) => void seen.add(name),
     async listDeleted(names) {
       const listUnknown = ({ cluster, pools, volumes }: View): string[] => {

@@ -5,6 +5,7 @@
 import { hash, randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { SerialQueue } from "../../base/async/concurrency.ts";
+import { sleep } from "../../base/async/timeout.ts";
 import { conflict, notFound, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { MIB } from "../../base/units.ts";
@@ -18,6 +19,9 @@ import type { BlockStore, Sharing } from "./store.ts";
 
 /** A caller that is not a task has this long to open the device that it has asked for. */
 const OPEN_WITHIN_MS = 10_000;
+/** That time, and the interval between two checks of a pool. */
+const RELEASE_WITHIN_MS = 45_000;
+const RELEASE_POLL_MS = 1_000;
 const MAX_QUEUE_MS = 300_000;
 
 /** Stands for any process of a node that needs a device to itself. It becomes a `READER` once the device is closed. */
@@ -151,6 +155,23 @@ export class Devices {
     }
     // A VM that is about to start here has not opened its devices yet.
     catalog.users = catalog.users.filter((user) => !matches(user) || user.nodeId === ownId);
+  }
+
+  /**
+   * A node releases a device that its VM has closed, after an unplug or a disk move, only at its next check. This waits for that, so that the
+   * caller is not refused. It decides nothing: `revoke` still does.
+   */
+  async waitForRelease(device: string, signal?: AbortSignal): Promise<void> {
+    const { nodeId, members } = this.options;
+    if (this.store.sharing === undefined || members?.hasLeft === undefined) return;
+    const deadlineMs = performance.now() + RELEASE_WITHIN_MS;
+    while (performance.now() < deadlineMs && signal?.aborted !== true) {
+      const { users, volumes } = await this.read();
+      const [name = ""] = [...volumes].find(([, volume]) => volume.device === device) ?? [];
+      const others = users.filter((user) => user.device === device && user.nodeId !== nodeId && user.isWriter);
+      if (!others.some((user) => members.hasLeft!(name, user) && !members.listFailed().includes(user.nodeId))) return;
+      await sleep(RELEASE_POLL_MS, signal);
+    }
   }
 
   /** Needs the lock. Throws `conflict` if any node may have the device open. */

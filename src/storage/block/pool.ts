@@ -132,7 +132,10 @@ class BlockPool implements StoragePool {
     const { thin } = this.#store;
     return await this.#createAtomically(name, options, async (device) => {
       const own = source.kind === "block" ? devices.findDevice(source.path) : null;
-      if (own !== null) await devices.transact((catalog) => devices.revoke(catalog, (user) => user.device === own && user.isWriter));
+      if (own !== null) {
+        await devices.waitForRelease(own, options.signal);
+        await devices.transact((catalog) => devices.revoke(catalog, (user) => user.device === own && user.isWriter));
+      }
       const limit = { what: `copying a disk to ${name}`, timeoutMs: devices.options.limits.copyMs, signal: options.signal };
       const measured = await measureVolume(source, limit);
       const sizeBytes = chooseCopySize(want.sizeBytes, measured.sizeBytes);
@@ -160,6 +163,7 @@ class BlockPool implements StoragePool {
   async resize(name: string, sizeBytes: number, options: CallOptions = {}): Promise<VolumeInfo> {
     checkSize(sizeBytes);
     checkFileName(name);
+    await this.devices.waitForRelease(this.devices.require(await this.devices.read(), name).device, options.signal);
     await this.devices.transact((catalog) => this.devices.requireIdle(catalog, this.devices.require(catalog, name).device));
     const info = await this.growInUse(name, sizeBytes, options);
     await this.#repairImage(name, this.devices.require(await this.devices.read(), name));
@@ -219,6 +223,7 @@ class BlockPool implements StoragePool {
     if (chooseFormat(this.pool, format ?? found.format) !== found.format)
       throw invalid("format", `${name} is in ${found.format} format, not ${format}`, `set format: ${found.format}`);
     if (isLookup === true) return this.#locate(found);
+    if (exclusive) await this.devices.waitForRelease(found.device);
     const volume = await this.devices.transact(async (catalog) => {
       const current = this.devices.require(catalog, name);
       if (holder !== undefined && holder.generation < (catalog.fences.get(holder.owner) ?? 0))
