@@ -53,7 +53,7 @@ function watchTenants(view: State, fail: Fail): Watcher {
   };
   const isMembershipChange = (before: Policy | undefined, after: Policy | null, vdc: string): boolean => {
     if (before === undefined || after === null) return false;
-    const moved = [...new Set(before.members).symmetricDifference(new Set(after.members))];
+    const moved = [...before.members, ...after.members].filter((id) => before.members.includes(id) !== after.members.includes(id));
     const isDeletedOrBack = (id: string): boolean => {
       const vm = view.vms.get(id) ?? view.trash.get(id)?.vm;
       const isLive = view.vms.get(id)?.desired.deleted === false;

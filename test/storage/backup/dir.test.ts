@@ -51,7 +51,7 @@ await t.test("a reader that never ends does not keep a deleted, damaged backup f
   const repository = await Repository.open(new DirBackend(path), null, CREATE);
   const [disk] = (await repository.readManifest("b1"))!.disks;
   await rm(join(path, toChunkKey(disk!.index)));
-  await t.rejects(store.collectGarbage([], {}), { fault: { kind: "damaged" } }, "its manifest still stops the collection");
+  await t.rejects(store.collectGarbage([], {}), { name: "RoostError", fault: { kind: "damaged" } }, "its manifest stops it");
   await store.delete("b1");
   t.match(await store.collectGarbage([], {}), { usedBytes: 0 });
 });
