@@ -429,6 +429,9 @@ export class Run {
         const vm = this.view.vms.get(id);
         const isRunning = this.testbed.listGuests().some((guest) => guest.vmId === id && guest.isRunning);
         if (isRunning || vm === undefined) return [];
+        const isRestoredAgain = (this.view.cluster?.generation ?? 1) > 2;
+        if (isExcused("unknown file from an earlier recovery", isRestoredAgain && formatText(vm.reason).includes("may be out of date")))
+          return [];
         const isScheduled = [...this.view.schedules.values()].some(({ action, vmIds: ids }) => action === "stop" && ids.includes(id));
         return isExcused("VM that need not come back", isScheduled || (!mustFit && vm.pendingReasons.length > 0)) ? [] : vm.definition.name;
       });
