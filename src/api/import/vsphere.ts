@@ -22,6 +22,11 @@ export async function listVsphereCandidates(
   const found = await useInventory(context, view, cloud, (inventory) =>
     inventory.describeVms(moving === null ? vms : [moving.instance!.id!]),
   );
+  const snapshots = [...view.snapshots.values()].filter(({ source: of, inCloud }) => of.id === moving?.id && inCloud !== undefined);
+  const unlisted = snapshots.map(({ name }) => ({
+    subject: `Snapshot ${name}`,
+    detail: "It stays with the original, and leaves roost's list.",
+  }));
   return found.map(({ instanceId, vm, isRunning, blockers, moveBlockers }) => {
     const owner = moving === null ? listCloudVms(view, cloud.id).find(({ instance }) => instance.id === instanceId) : undefined;
     const name = owner?.definition.name;
@@ -35,7 +40,7 @@ export async function listVsphereCandidates(
     return {
       vm,
       blockers: [...blockers, ...(moving === null ? [] : moveBlockers), ...(owner === undefined ? [] : [managed])],
-      changed: [...(isRunning ? [power] : []), ...(moving === null ? [] : [bar])],
+      changed: [...(isRunning ? [power] : []), ...(moving === null ? [] : [bar]), ...unlisted],
       label: `${cloud.name}/${vm.name}`,
       source: { kind: "vsphere", cloudId: cloud.id, instanceId, shutsDown: isRunning, movesHome: moving !== null },
     };
