@@ -263,24 +263,24 @@ async function followRemedies(run: Run): Promise<void> {
     return true;
   };
   const attempts = new Map<string, number>();
+  const toKey = (finding: Finding): string => [finding.code, finding.subject, ...listRemedies(finding).filter(isChange)].join();
   for (let round = 0; run.violation === null; round++) {
     await settle(run);
     const findings = (await listFindings(run)).filter((finding) => !isAboutOutside(finding));
     if (findings.length === 0) return;
-    let isStubborn = false;
+    // A finding may wait for another, so none is given up while one still has attempts left.
+    const fewestAttempts = Math.min(...findings.map((finding) => attempts.get(toKey(finding)) ?? 0));
     for (const finding of findings) {
       const { code, subject, message, hint } = finding;
       const remedies = listRemedies(finding);
-      const key = [code, subject, ...remedies.filter(isChange)].join();
-      const attempt = attempts.get(key) ?? 0;
-      attempts.set(key, attempt + 1);
-      if (attempt === REMEDY_ROUNDS || round === MAX_REMEDY_ROUNDS)
+      const attempt = attempts.get(toKey(finding)) ?? 0;
+      attempts.set(toKey(finding), attempt + 1);
+      if (fewestAttempts >= REMEDY_ROUNDS || round === MAX_REMEDY_ROUNDS)
         return run.fail(`finding ${code}: nothing helps ${subject}: ${message}; ${hint}`);
       // If the remedy is refused, its error may say what to do first.
       if (!(await followOne(remedies, attempt)) && (await followOne(run.hints, attempt >> 1))) await followOne(remedies, attempt);
-      isStubborn ||= attempt >= REMEDY_ROUNDS - 2;
     }
-    if (isStubborn) await run.step(`wait ${RETRY_MS}`);
+    if (fewestAttempts >= REMEDY_ROUNDS - 2) await run.step(`wait ${RETRY_MS}`);
   }
 }
 
