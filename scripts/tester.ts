@@ -6,6 +6,7 @@
  *
  * The script and the transcript of each failure are written to `--out DIR`, by default .lab/tester. `--verbose` prints every transcript.
  * `--until KIND` stops at the first violation of that kind, such as `data loss`. `--lab dir|ceph|cluster|block` uses a real lab, and needs root.
+ * `--fast` uses the tier without daemons.
  * With `--minutes N`, it starts new seeds for that long. Each seed chooses the drivers of the simulated pools, unless `--only-dir` is given.
  */
 import { mkdirSync, writeFileSync } from "node:fs";
@@ -13,6 +14,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { excuseCounts } from "../test/tester/excuses.ts";
 import type { SharedPool } from "../test/tester/lab/testbed.ts";
+import type { OpenTestbed } from "../test/tester/testbed.ts";
 import type { Outcome } from "../test/tester/tester.ts";
 
 const { values, positionals: files } = parseArgs({
@@ -25,17 +27,22 @@ const { values, positionals: files } = parseArgs({
     out: { type: "string", default: ".lab/tester" },
     lab: { type: "string" },
     until: { type: "string" },
+    fast: { type: "boolean", default: false },
     "only-dir": { type: "boolean", default: false },
     shrink: { type: "boolean", default: false },
     verbose: { type: "boolean", default: false },
   },
 });
 if (values.lab === undefined) await import("../test/tester/platform/loader.ts");
-const openTestbed =
-  values.lab === undefined
-    ? (await import("../test/tester/simulated/testbed.ts"))[values["only-dir"] ? "openSimulation" : "openVariedSimulation"]
-    : (await import("../test/tester/lab/testbed.ts")).openLab(values.lab as SharedPool);
+const openTestbed = await loadTestbed();
 const { explore, formatOutcome, listMutatingMethods, minimize, readScript, replay } = await import("../test/tester/tester.ts");
+
+async function loadTestbed(): Promise<OpenTestbed> {
+  if (values.lab !== undefined) return (await import("../test/tester/lab/testbed.ts")).openLab(values.lab as SharedPool);
+  if (values.fast) return (await import("../test/tester/fast/testbed.ts")).openFastTier;
+  const { openSimulation, openVariedSimulation } = await import("../test/tester/simulated/testbed.ts");
+  return values["only-dir"] ? openSimulation : openVariedSimulation;
+}
 
 async function* runAll(): AsyncGenerator<Outcome> {
   for (const file of files) {

@@ -456,6 +456,7 @@ export class Run {
         this.#state.rebuild(...args);
         this.retention.noteRebuild();
       },
+      apply: (...args) => this.#state.apply(...args),
       onCall: (method) => this.accepted.add(method),
       onConsensusMessage: (message) => this.#state.receive(message),
     };

@@ -1,6 +1,6 @@
 /** The tester's own replica of the cluster state. It is never behind a node's, and survives every fault. */
 import { decodeEnvelope } from "../../src/state/codec.ts";
-import { silentLogger } from "../../src/base/log.ts";
+import { type Logger, silentLogger } from "../../src/base/log.ts";
 import { type AppliedBatch, applyBatch } from "../../src/cluster/apply-batch.ts";
 import { consensusPort } from "../../src/cluster/consensus/thread/port.ts";
 import type { CommittedEntry } from "../../src/cluster/consensus/thread/protocol.ts";
@@ -44,7 +44,7 @@ export class WatchedState {
     this.view.index = this.#position.index;
     const port = { postMessage: () => {}, on: (_event: string, listener: (message: unknown) => void) => (this.#receive = listener) };
     consensusPort(port as never).on("message", (message) => {
-      if (message.kind === "apply") for (const entry of message.entries) if (entry.index === this.#position.index + 1) this.#apply(entry);
+      if (message.kind === "apply") for (const entry of message.entries) if (entry.index === this.#position.index + 1) this.apply(entry);
     });
   }
 
@@ -69,15 +69,14 @@ export class WatchedState {
     view.setPosition({ index, term });
   }
 
-  #apply(entry: CommittedEntry): void {
+  /** @param entry the one after the last that was applied */
+  apply(entry: CommittedEntry, log: Logger = silentLogger): AppliedBatch {
     const envelope = entry.data === null ? null : decodeEnvelope(entry.data);
     const listeners = envelope === null ? [] : this.watchers.map((watch) => watch(envelope));
     const isSampled = envelope !== null && (envelope.actor.startsWith("user:") || entry.index % ROW_ORDER_INTERVAL === 0);
     const compare = isSampled ? applyReversed(this.view, envelope, entry) : null;
-    const { position, changes, events, outcomes } = applyBatch(this.view, this.#position, [entry], {
-      onDigestRequest: () => {},
-      log: silentLogger,
-    });
+    const batch = applyBatch(this.view, this.#position, [entry], { onDigestRequest: () => {}, log });
+    const { position, changes, events, outcomes } = batch;
     this.#position = position;
     const outcome = outcomes[0]?.[1];
     const difference = outcome && compare?.({ outcome, changes });
@@ -85,5 +84,6 @@ export class WatchedState {
     // A retry changes nothing.
     if (outcome?.ok === true && changes.length > 0)
       for (const listener of listeners) listener?.({ changes, events, result: { ids: [], taskIds: [], ...outcome.result } });
+    return batch;
   }
 }

@@ -1,9 +1,12 @@
-/** Where a run takes place: on simulated hosts (simulated/), or in a lab with libvirt and real guests (lab/). The generator and the model are the same. */
+/**
+ * Where a run takes place: on simulated hosts (simulated/), in the fast tier without daemons (fast/), or in a lab with libvirt and real guests
+ * (lab/). The generator and the model are the same.
+ */
 import type { LogFields, LogLevel } from "../../src/base/log.ts";
 import type { View } from "../../src/model/view.ts";
 import type { DataModel } from "./data-model.ts";
 import type { FaultName } from "./faults.ts";
-import type { Rebuild, Watcher } from "./state.ts";
+import type { Rebuild, WatchedState, Watcher } from "./state.ts";
 
 export const NODES = ["n1", "n2", "n3"] as const;
 /** A disk of each host, and exports of a file server. */
@@ -58,6 +61,8 @@ export interface Judge {
   /** A consensus thread has sent this to its replica. */
   onConsensusMessage(message: unknown): void;
   onRebuild(...args: Rebuild): void;
+  /** For a testbed without consensus, whose only replica is `view`. */
+  apply: WatchedState["apply"];
 }
 
 /** For the procedures in which an operator works on a host whose agent is not running. */
