@@ -6,7 +6,7 @@
  *
  * The script and the transcript of each failure are written to `--out DIR`, by default .lab/tester. `--verbose` prints every transcript.
  * `--until KIND` stops at the first violation of that kind, such as `data loss`. `--lab dir|ceph|cluster|block` uses a real lab, and needs root.
- * `--fast` uses the tier without daemons.
+ * `--fast` uses the tier without daemons. `--mutation NAME` puts back a fault from test/tester/mutations.ts.
  * With `--minutes N`, it starts new seeds for that long. Each seed chooses the drivers of the simulated pools, unless `--only-dir` is given.
  */
 import { mkdirSync, writeFileSync } from "node:fs";
@@ -14,6 +14,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { excuseCounts } from "../test/tester/excuses.ts";
 import type { SharedPool } from "../test/tester/lab/testbed.ts";
+import { installMutations, switchMutation } from "../test/tester/mutations.ts";
 import type { OpenTestbed } from "../test/tester/testbed.ts";
 import type { Outcome } from "../test/tester/tester.ts";
 
@@ -26,6 +27,7 @@ const { values, positionals: files } = parseArgs({
     steps: { type: "string", default: "150" },
     out: { type: "string", default: ".lab/tester" },
     lab: { type: "string" },
+    mutation: { type: "string" },
     until: { type: "string" },
     fast: { type: "boolean", default: false },
     "only-dir": { type: "boolean", default: false },
@@ -33,6 +35,10 @@ const { values, positionals: files } = parseArgs({
     verbose: { type: "boolean", default: false },
   },
 });
+if (values.mutation !== undefined) {
+  installMutations();
+  switchMutation(values.mutation);
+}
 if (values.lab === undefined) await import("../test/tester/platform/loader.ts");
 const openTestbed = await loadTestbed();
 const { explore, formatOutcome, listMutatingMethods, minimize, readScript, replay } = await import("../test/tester/tester.ts");

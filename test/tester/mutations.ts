@@ -1,168 +1,196 @@
 /**
- * Faults that roost once had, as edits to its source. The tester must find each of them without being told how (mutations.long.test.ts). The loader applies
- * those whose names match the regular expression in TESTER_MUTATION.
+ * Faults that roost once had, as edits to its source. The tester must find each of them without being told what to look for (tester.test.ts).
+ *
+ * Loading the product takes longer than replaying a script. So all edits are made at once, and each has an effect only while its mutation is
+ * switched on (mutant schemata).
  */
 
 export interface Mutation {
-  /** The file in `src/`, a text that occurs in it once, and what replaces that. */
+  /**
+   * The file in `src/`, a text that occurs in it once, and what replaces that. There, `$&` stands for the text, and `MUTATED` is true while the
+   * mutation is switched on. It must not be evaluated while the module loads.
+   */
   edits: readonly (readonly [path: string, before: string, after: string])[];
   /** A regular expression for the kind of violation that it must cause. */
   causes: string;
-  /** The search begins here. This seed found it when the table was last updated, but any change to the product can move that. */
-  seed?: number;
-  /** In place of a seed: the file in `regressions/` that finds it. */
-  script?: string;
+  /** The file in `regressions/` that finds it. */
+  script: string;
+  /** The tier without daemons finds it too. */
+  isFast?: true;
 }
 
 export const MUTATIONS: Readonly<Record<string, Mutation>> = {
   "a lost disk is replaced although its replica has the data": {
-    edits: [["state/destruction.ts", "if (!point?.disks.some(({ target }) => target === disk.target)) return", "if (true) return"]],
+    edits: [["state/destruction.ts", "!point?.disks.some(({ target }) => target === disk.target)", "MUTATED || $&"]],
     causes: "data loss",
-    seed: 120,
+    script: "replace-a-replicated-disk.txt",
   },
   "a restore closes a disk that only QEMU holds": {
     edits: [
-      ["state/destruction.ts", 'if (destination?.kind === "vm") return { vm, closes: () => true };', ""],
-      ["agent/vm/disks/only-copy.ts", "if (loss === undefined) return;", "return;"],
+      ["state/destruction.ts", "return { vm, closes: () => true };", "if (!MUTATED) $&"],
+      ["agent/vm/disks/only-copy.ts", "if (loss === undefined) return;", "if (MUTATED) return; $&"],
     ],
     causes: "data loss",
     script: "rollback-drops-a-lost-disk.txt",
   },
   "nothing saves a disk that only QEMU holds": {
-    edits: [["agent/vm/disks/rescue.ts", "if (found !== undefined) return !found.isUnreadable;", ""]],
+    edits: [["agent/vm/disks/rescue.ts", "if (found !== undefined) return !found.isUnreadable;", "if (!MUTATED) $&"]],
     causes: "stuck",
     script: "disk-that-only-qemu-holds.txt",
   },
   "a missing TPM file becomes a new TPM": {
-    edits: [["agent/vm/disks/disks.ts", "(isNvram(step.disk) && !isTpmState(step.disk))", "isNvram(step.disk)"]],
+    edits: [["agent/vm/disks/disks.ts", "(isNvram(step.disk) && !isTpmState(step.disk))", "(MUTATED ? isNvram(step.disk) : $&)"]],
     causes: "wrong data",
-    seed: 118,
+    script: "missing-tpm-file.txt",
   },
   "a rollback removes newer disks without naming them": {
-    edits: [["state/destruction.ts", "...displaced, ...removed, ", "...displaced, "]],
+    edits: [["state/destruction.ts", "...displaced, ...removed, ", "...displaced, ...(MUTATED ? [] : removed), "]],
     causes: "(dry run|protection)",
-    seed: 101,
+    script: "rollback-removes-a-newer-disk.txt",
+    isFast: true,
   },
   "a service update removes the last member before its replacement fits": {
     edits: [
       [
         "controllers/service/controller.ts",
         "const obstacle = checkReplacement(view, service, status.role, vm);",
-        "return null; const obstacle = null;",
+        "if (MUTATED) return null; $&",
       ],
     ],
     causes: "service",
-    seed: 112,
+    script: "update-that-fits-nowhere.txt",
+    isFast: true,
   },
   "a snapshot is taken after a later start": {
     edits: [
-      ["state/snapshot/captures.ts", "if (awaited?.id === vm.startsAfter) return;", "return;"],
-      ["model/task/conflicts.ts", " || AWAITS_CAPTURES.has(task.action)", ""],
+      ["state/snapshot/captures.ts", "if (awaited?.id === vm.startsAfter) return;", "if (MUTATED) return; $&"],
+      ["model/task/conflicts.ts", "AWAITS_CAPTURES.has(task.action)", "(!MUTATED && $&)"],
     ],
     causes: "wrong data",
-    seed: 141,
+    script: "snapshot-then-start.txt",
+    isFast: true,
   },
   "a backup stays ok after a restore has found it damaged": {
-    edits: [["agent/backup/stores.ts", "for (let at = 0; at < damaged.length; at += MAX_BATCH)", "for (let at = 0; false; )"]],
+    edits: [["agent/backup/stores.ts", "for (let at = 0; at < damaged.length; at += MAX_BATCH)", "if (!MUTATED) $&"]],
     causes: "backup",
-    seed: 103,
+    script: "restore-finds-damage.txt",
   },
   "a garbage collection trusts a listing without the known backups": {
-    edits: [["storage/backup/collect.ts", "if (missing.length === 0) return;", "return;"]],
+    edits: [["storage/backup/collect.ts", "if (missing.length === 0) return;", "if (MUTATED) return; $&"]],
     causes: "data loss",
     script: "collection-without-manifests.txt",
   },
   "retention deletes the original of a damaged copy": {
-    edits: [["model/backup/retention.ts", " && !needed.has(getOriginalId(backup.id))", ""]],
+    edits: [["model/backup/retention.ts", "!needed.has(getOriginalId(backup.id))", "(MUTATED || $&)"]],
     causes: "retention",
     script: "damaged-copy.txt",
   },
   "an expired original leaves the trash while the store of its copy is gone": {
-    edits: [["model/retention/trash.ts", "isExpired === true && hasUnreadableCopy(view, backup)", "false"]],
+    edits: [["model/retention/trash.ts", "isExpired === true && hasUnreadableCopy(view, backup)", "!MUTATED && $&"]],
     causes: "retention",
     script: "copy-in-a-lost-store.txt",
   },
   "the trash expires by the wall clock": {
     edits: [
-      ["state/retention/trash.ts", "before.elapsedMs + passedMs", "before.elapsedMs + Math.max(0, tx.atMs - before.wallMs)"],
-      ["state/retention/trash.ts", "Math.abs(jumpMs) > MAX_CLOCK_ERROR_MS", "false"],
+      [
+        "state/retention/trash.ts",
+        "before.elapsedMs + passedMs",
+        "before.elapsedMs + (MUTATED ? Math.max(0, tx.atMs - before.wallMs) : passedMs)",
+      ],
+      ["state/retention/trash.ts", "Math.abs(jumpMs) > MAX_CLOCK_ERROR_MS", "!MUTATED && $&"],
     ],
     causes: "(data loss|retention)",
     script: "clock-jumps-ahead.txt",
   },
   "a backup with a date in the future counts as the newest": {
-    edits: [["state/backup/backups.ts", "if (previousMs >= atMs) backup.orderMs = previousMs + 1;", ""]],
+    edits: [["state/backup/backups.ts", "if (previousMs >= atMs) backup.orderMs = previousMs + 1;", "if (!MUTATED) $&"]],
     causes: "retention",
     script: "clock-jumps-ahead.txt",
   },
   "a changed schedule lets backups expire without consent": {
-    edits: [["api/data-loss.ts", "[...held.flat(), ...expiring, ", "[...held.flat(), "]],
+    edits: [["api/data-loss.ts", "[...held.flat(), ...expiring, ", "[...held.flat(), ...(MUTATED ? [] : expiring), "]],
     causes: "retention",
     script: "schedule-with-an-old-name.txt",
   },
   "the trash is shortened without consent": {
-    edits: [["model/retention/losses.ts", 'if (keepMs >= getSettings(view)["trash.keepMs"]) return [];', "return [];"]],
+    edits: [["model/retention/losses.ts", 'if (keepMs >= getSettings(view)["trash.keepMs"]) return [];', "if (MUTATED) return []; $&"]],
     causes: "data loss",
     script: "shorter-trash.txt",
+    isFast: true,
   },
   "a restored state applies its old rules at once": {
-    edits: [["state/cluster/recovery.ts", '  holdDeletion(tx, { kind: "recovery" });\n', ""]],
+    edits: [["state/cluster/recovery.ts", 'holdDeletion(tx, { kind: "recovery" });', "if (!MUTATED) $&"]],
     causes: "retention",
     script: "old-rule-after-a-state-restore.txt",
   },
   "a free subnet is chosen outside the state machine": {
-    edits: [["model/resources/network.ts", "  allocators: { subnet: allocateSubnet },\n", ""]],
+    edits: [["api/resources.ts", "before === undefined && kind.allocators", "!MUTATED && $&"]],
     causes: "needless refusal",
-    seed: 138,
+    script: "overlapping-networks.txt",
+    isFast: true,
   },
   "a quota allows a snapshot, but not the rollback to it": {
-    edits: [["state/access/quotas.ts", "if (created.length === 0) return used;", "return used;"]],
+    edits: [
+      ["state/access/quotas.ts", "if (task === undefined || others.length > 0) return false;", "if (MUTATED) return false; $&"],
+      ["state/access/quotas.ts", "if (listNewReplacements(tx, vdc).length === 0) return [];", "if (MUTATED) return []; $&"],
+    ],
     causes: "needless refusal",
-    seed: 102,
+    script: "rollback-at-the-quota.txt",
+    isFast: true,
   },
   "disks cannot move back to a pool that has their old copies": {
     edits: [
       [
         "state/volume/disk-move.ts",
         'if (vm.desired.power === "on") throw unsettledError(vm);',
-        'if (tx.rows("volumes", (row) => row.pool === pool.name && row.lastVmId === vm.id && row.removed !== undefined).length > 0) throw precondition("volume-unsettled", "the name is taken"); if (vm.desired.power === "on") throw unsettledError(vm);',
+        'if (MUTATED && tx.rows("volumes", (row) => row.pool === pool.name && row.lastVmId === vm.id && row.removed !== undefined).length > 0) throw precondition("volume-unsettled", "the name is taken"); $&',
       ],
     ],
     causes: "needless refusal",
-    seed: 101,
+    script: "move-disks-back.txt",
+    isFast: true,
   },
   "a restore takes another cluster's VM with the same name": {
-    edits: [["model/backup/choose.ts", "if (ids.size === 1) return null;", "return null;"]],
+    edits: [["model/backup/choose.ts", "if (ids.size === 1) return null;", "if (MUTATED) return null; $&"]],
     causes: "wrong backup",
     script: "restore-with-two-clusters.txt",
   },
   "a restored state is trusted to list the newest backup": {
-    edits: [["state/cluster/recovery.ts", "  forgetScans(tx);\n", ""]],
+    edits: [["state/cluster/recovery.ts", "  forgetScans(tx);", "if (!MUTATED) $&"]],
     causes: "wrong backup",
     script: "restore-after-a-state-restore.txt",
   },
   "a restore ignores the copy of a backup whose store is gone": {
-    edits: [["model/backup/choose.ts", "(reason === null ? backup : [])", "(reason === null && !isCopy(backup) ? backup : [])"]],
+    edits: [
+      ["model/backup/choose.ts", "(reason === null ? backup : [])", "(reason === null && !(MUTATED && isCopy(backup)) ? backup : [])"],
+    ],
     causes: "wrong backup",
     script: "restore-from-the-second-store.txt",
   },
   "a failed node keeps the slots of its jobs": {
-    edits: [["state/reactions.ts", "abandonNodeTasks, releaseNodeSlots, ", "abandonNodeTasks, "]],
+    edits: [
+      [
+        "state/reactions.ts",
+        "abandonNodeTasks, releaseNodeSlots, ",
+        "abandonNodeTasks, releaseNodeSlots: (...args) => MUTATED || releaseNodeSlots(...args), ",
+      ],
+    ],
     causes: "slot",
     script: "slots-of-a-failed-node.txt",
   },
   "a cancelled job keeps its slot": {
-    edits: [["state/task/reduce.ts", "onCancelled(withoutSlots(task), ", "onCancelled(task, "]],
+    edits: [["state/task/reduce.ts", "onCancelled(withoutSlots(task), ", "onCancelled(MUTATED ? task : withoutSlots(task), "]],
     causes: "slot",
     script: "slots-of-cancelled-backups.txt",
+    isFast: true,
   },
   "a verification clears the failed scan of a store": {
-    edits: [["state/backup/store-failures.ts", 'if (action !== "scan-backups") return failures;', "if (true) return {};"]],
+    edits: [["state/backup/store-failures.ts", 'if (action !== "scan-backups") return failures;', "if (MUTATED) return {}; $&"]],
     causes: "false green",
     script: "green-in-a-failed-store.txt",
   },
   "a pass of an older backup hides a failed restore test": {
-    edits: [["model/backup/evidence.ts", " && result.backupOrderMs >= failure.backupOrderMs", ""]],
+    edits: [["model/backup/evidence.ts", "result.backupOrderMs >= failure.backupOrderMs", "(MUTATED || $&)"]],
     causes: "false green",
     script: "green-by-an-older-test.txt",
   },
@@ -171,26 +199,50 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
       [
         "api/protection/checks.ts",
         "if (test === undefined || backup === undefined)",
-        'if (test === undefined && [...view.tasks.values()].some((task) => task.action === "test-backup" && task.state === "done")) return { state: "ok", evidence: { kind: "booted", atMs: nowMs, backup: restorable[0]!.id, store: "store" } }; if (test === undefined || backup === undefined)',
+        'if (MUTATED && test === undefined && [...view.tasks.values()].some((task) => task.action === "test-backup" && task.state === "done")) return { state: "ok", evidence: { kind: "booted", atMs: nowMs, backup: restorable[0]!.id, store: "store" } }; $&',
       ],
     ],
     causes: "false green",
     script: "green-by-an-older-test.txt",
   },
   "a VM survives its node although only QEMU holds its disk": {
-    edits: [["controllers/ha/verdict.ts", "return DISK_LOST;", "{}"]],
+    edits: [["controllers/ha/verdict.ts", "return DISK_LOST;", "if (!MUTATED) $&"]],
     causes: "false green",
     script: "green-with-a-lost-disk.txt",
   },
   "a copy counts although only the cluster has its key": {
-    edits: [["model/protection/impact.ts", 'backups("key not saved")', "NOT_DATA"]],
+    edits: [
+      [
+        "model/protection/impact.ts",
+        '"key-unconfirmed": backups("key not saved")',
+        'get "key-unconfirmed"() { return MUTATED ? NOT_DATA : backups("key not saved"); }',
+      ],
+    ],
     causes: "false green",
     script: "green-without-a-key.txt",
   },
 };
 
-export function applyMutation(path: string, source: string): string {
-  const pattern = process.env["TESTER_MUTATION"];
-  const edits = Object.entries(MUTATIONS).flatMap(([name, mutation]) => (pattern && new RegExp(pattern).test(name) ? mutation.edits : []));
-  return edits.reduce((text, [file, before, after]) => (file === path ? text.replace(before, () => after) : text), source);
+const SWITCH = "roostMutation";
+let areInstalled = false;
+
+/** Call this before anything in `src/` is loaded. */
+export function installMutations(): void {
+  areInstalled = true;
+}
+
+/** Null switches them all off. */
+export function switchMutation(name: string | null): void {
+  if (name !== null && !(areInstalled && Object.hasOwn(MUTATIONS, name))) throw new Error(`there is no mutation "${name}"`);
+  Reflect.set(globalThis, SWITCH, name);
+}
+
+/** For the loader. */
+export function applyMutations(path: string, source: string): string {
+  if (!areInstalled) return source;
+  let edited = source;
+  for (const [name, { edits }] of Object.entries(MUTATIONS))
+    for (const [file, before, after] of edits)
+      if (file === path) edited = edited.replace(before, after.replaceAll("MUTATED", `(globalThis.${SWITCH} === ${JSON.stringify(name)})`));
+  return edited;
 }

@@ -4,17 +4,18 @@ import "./platform/loader.ts";
 import { globSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import t, { type Test } from "tap";
-import { MUTATIONS } from "./mutations.ts";
+import { installMutations, MUTATIONS, switchMutation } from "./mutations.ts";
 import type { Outcome } from "./tester.ts";
 
+installMutations();
 const { explore, formatOutcome, listMutatingMethods, readScript, replay } = await import("./tester.ts");
 const { openSimulation } = await import("./simulated/testbed.ts");
+const { openFastTier } = await import("./fast/testbed.ts");
 const { NOT_COVERED } = await import("./operations.ts");
 
 const STEPS = 150;
 const CLOUD_SEED = 1_000;
-/** The long tier runs all of them. */
-const MUTATION_SEEDS = Number(process.env["ROOST_SEEDS"] ?? 3);
+const FAST_SEED = 2;
 const MAX_COVERAGE_RUNS = 24;
 const CHECKS = [
   "dry run",
@@ -41,11 +42,6 @@ async function exploreSafely(t: Test, seed: number, missing?: ReadonlySet<string
   t.comment(`seed ${seed}${missing ? `, to reach ${[...missing].join(" ")}` : ""}`);
   judge(t, await explore(openSimulation, seed, STEPS, missing));
 }
-
-await t.test("the seeds that find the mutations find nothing without them", async (t) => {
-  const seeds = new Set(Object.values(MUTATIONS).flatMap(({ seed }) => seed ?? []));
-  for (const seed of [...seeds].slice(0, MUTATION_SEEDS)) await exploreSafely(t, seed);
-});
 
 await t.test("random scripts reach every API method that changes something", async (t) => {
   const excused = Object.values(NOT_COVERED).flat();
@@ -91,4 +87,21 @@ await t.test("every mutation still applies to the source", async (t) => {
   for (const [name, { edits }] of Object.entries(MUTATIONS))
     for (const [path, before] of edits)
       t.equal(readFileSync(join(import.meta.dirname, "../../src", path), "utf8").split(before).length, 2, name);
+});
+
+// The scripts have passed above, without their mutations.
+for (const [name, { causes, script: file, isFast }] of Object.entries(MUTATIONS))
+  await t.test(`mutation: ${name}`, async (t) => {
+    const { seed, script } = readScript(join(import.meta.dirname, "regressions", file));
+    if (isFast) t.equal((await replay(openFastTier, seed, script)).violation, null, "the fast tier passes without it");
+    switchMutation(name);
+    const { violation } = await replay(isFast ? openFastTier : openSimulation, seed, script).finally(() => switchMutation(null));
+    t.match(violation ?? "nothing", new RegExp(`^${causes}`), `${file} finds it`);
+  });
+
+await t.test("a random script passes in the fast tier, and replays exactly", async (t) => {
+  t.comment(`seed ${FAST_SEED}`);
+  const first = await explore(openFastTier, FAST_SEED, STEPS);
+  t.equal(first.violation, null, "no promise is broken", { script: formatOutcome(first) });
+  t.same((await replay(openFastTier, first.seed, first.script)).transcript, first.transcript);
 });

@@ -2,7 +2,8 @@
 import { dirname } from "node:path";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
 import type { Propose } from "../../../src/agent/vm/status-reporter.ts";
-import type { Hooks } from "../../../src/api/context.ts";
+import { LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
+import type { Hooks, ServerContext } from "../../../src/api/context.ts";
 import { startApi } from "../../../src/api/server.ts";
 import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { unavailable } from "../../../src/base/errors.ts";
@@ -184,13 +185,21 @@ export class FastCluster extends SimulatedCluster {
     const { nodeId } = host;
     const socket = socketPath(DATA_DIR);
     host.machine.mounts.createDirectories(dirname(socket));
-    const effects = { nowMs: () => Date.now(), newId: randomUUID, newSecret: randomBytes, log, hooks: this.#createHooks(agent) };
-    const localAudit = { add: () => {}, read: async () => [] };
+    const context: ServerContext = {
+      store,
+      nodeId,
+      arch: "x86_64",
+      nowMs: () => Date.now(),
+      newId: randomUUID,
+      newSecret: randomBytes,
+      vault: new Vault(nodeId, NODE_KEY),
+      log,
+      localAudit: { add: () => {}, read: async () => [] },
+      loginThrottle: new LoginThrottle(),
+      hooks: this.#createHooks(agent),
+    };
     const identity = { ca: CA.certificatePem, cert: CA.certificatePem, key: "" };
-    await startApi(
-      { store, nodeId, arch: "x86_64", vault: new Vault(nodeId, NODE_KEY), localAudit, ...effects },
-      { socketPath: socket, tls: { listen: [getAddresses(host).apiAddress], identity } },
-    );
+    await startApi(context, { socketPath: socket, tls: { listen: [getAddresses(host).apiAddress], identity } });
     // The cluster refuses the reports of an agent that it has not heard of.
     await startReports(agent);
     new Reconciler(agent).wake();

@@ -47,7 +47,9 @@ function createSupervisorSwitch(agent: Agent): Controller {
     resyncMs: MIN_RESYNC_MS,
     reconcile() {
       const { nodes } = store.view();
-      const isNeeded = cluster.hosts.some(({ nodeId, silentSinceMs }) => silentSinceMs !== null || nodes.get(nodeId)?.state === "unreachable");
+      const isNeeded = cluster.hosts.some(
+        ({ nodeId, silentSinceMs }) => silentSinceMs !== null || nodes.get(nodeId)?.state === "unreachable",
+      );
       if (isNeeded) supervisor.start();
       else if (isRunning) supervisor.stop();
       isRunning = isNeeded;

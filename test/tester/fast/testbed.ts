@@ -85,7 +85,9 @@ export const openFastTier: OpenTestbed = async (seed, judge) => {
     },
     repair: () => repair(cluster),
     listGuests: () =>
-      hosts.flatMap(({ domains }) => [...domains.values()].map(({ vmId, bootId, state }) => ({ vmId, bootId, isRunning: state === "running" }))),
+      hosts.flatMap(({ domains }) =>
+        [...domains.values()].map(({ vmId, bootId, state }) => ({ vmId, bootId, isRunning: state === "running" })),
+      ),
     checkIdleVolumes() {
       checkIdleVolumes(cluster, judge);
       return true;

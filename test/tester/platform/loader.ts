@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { createRequire, registerHooks } from "node:module";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
-import { applyMutation } from "../mutations.ts";
+import { applyMutations } from "../mutations.ts";
 
 // Nearly all of a run's objects die young. V8 reads `--min-semi-space-size` only at its start, but this reaches the largest size in one step.
 setFlagsFromString("--semi-space-growth-factor=64");
@@ -132,7 +132,7 @@ registerHooks({
     }
     const loaded = next(url, context);
     if (!url.startsWith(SRC)) return loaded;
-    const source = applyMutation(url.slice(SRC.length), Buffer.from(loaded.source as Uint8Array).toString());
+    const source = applyMutations(url.slice(SRC.length), Buffer.from(loaded.source as Uint8Array).toString());
     return { ...loaded, source: PURE_CACHES.test(url) ? source : separateProcesses(source) };
   },
 });
