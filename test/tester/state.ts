@@ -44,7 +44,8 @@ export class WatchedState {
     this.view.index = this.#position.index;
     const port = { postMessage: () => {}, on: (_event: string, listener: (message: unknown) => void) => (this.#receive = listener) };
     consensusPort(port as never).on("message", (message) => {
-      if (message.kind === "apply") for (const entry of message.entries) if (entry.index === this.#position.index + 1) this.apply(entry);
+      if (message.kind === "apply")
+        for (const entry of message.entries) if (entry.index === this.#position.index + 1) this.#apply(entry, silentLogger, true);
     });
   }
 
@@ -69,12 +70,16 @@ export class WatchedState {
     view.setPosition({ index, term });
   }
 
-  /** @param entry the one after the last that was applied */
-  apply(entry: CommittedEntry, log: Logger = silentLogger): AppliedBatch {
+  /** For the fast tier. It has so many commands that it can sample the users' too. */
+  apply(entry: CommittedEntry, log: Logger): AppliedBatch {
+    return this.#apply(entry, log, false);
+  }
+
+  #apply(entry: CommittedEntry, log: Logger, checksAllUserCommands: boolean): AppliedBatch {
     const envelope = entry.data === null ? null : decodeEnvelope(entry.data);
     const listeners = envelope === null ? [] : this.watchers.map((watch) => watch(envelope));
-    const isSampled = envelope !== null && (envelope.actor.startsWith("user:") || entry.index % ROW_ORDER_INTERVAL === 0);
-    const compare = isSampled ? applyReversed(this.view, envelope, entry) : null;
+    const isSampled = entry.index % ROW_ORDER_INTERVAL === 0 || (checksAllUserCommands && envelope?.actor.startsWith("user:") === true);
+    const compare = isSampled && envelope !== null ? applyReversed(this.view, envelope, entry) : null;
     const batch = applyBatch(this.view, this.#position, [entry], { onDigestRequest: () => {}, log });
     const { position, changes, events, outcomes } = batch;
     this.#position = position;
