@@ -297,19 +297,20 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
   });
   if (vm === undefined || destination.kind !== "vm") return replaced;
   const { reservedDefinition = getWanted(vm) } = tx.requireVm(vm.id);
-  const remaining = listDataDisks({ ...reservedDefinition, disks: destination.disks });
+  // Its target stays, but goes to a volume that is attached again.
+  const isDisplaced = ({ target }: DiskDefinition): boolean =>
+    destination.reattached?.includes(target) === true &&
+    getWanted(vm).disks.some((disk) => disk.target === target && tx.get("volumes", diskVolumeId(vm.id, disk))?.role.kind === "disk");
+  const remaining = listDataDisks({ ...reservedDefinition, disks: destination.disks }).filter((disk) => !isDisplaced(disk));
   // Without a trash, they are lost as a side effect.
   const removed = listRemovals(tx, vm, remaining).map((loss): Loss => (loss.kind === "requested" ? { ...loss, kind: "only-copy" } : loss));
-  // Its target goes to another disk, so it does not look like a removal.
-  const displaced = getWanted(vm).disks.flatMap(({ volumeId = "", target }): Loss | [] => {
+  const detached = getWanted(vm).disks.flatMap(({ volumeId = "" }): Loss | [] => {
     const volume = tx.get("volumes", volumeId);
-    if (volume?.role.kind === "disk" && destination.reattached?.includes(target) === true)
-      return trashed(tx, volumeId, describeDisk(vm, target));
     if (volume?.role.kind !== "standalone" || destination.disks.some((disk) => disk.volumeId === volumeId)) return [];
     const attach = `roost volume attach ${volumeName(volume)} ${vm.definition.name}`;
     return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}, which \`${attach}\` attaches again` };
   });
-  return [...replaced, ...displaced, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
+  return [...replaced, ...detached, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
 }
 
 function listVolumeLosses(tx: Transaction, before: Volume, after: Volume | null): Loss[] {

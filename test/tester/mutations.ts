@@ -44,7 +44,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "missing-tpm-file.txt",
   },
   "a rollback removes newer disks without naming them": {
-    edits: [["state/destruction.ts", "...displaced, ...removed, ", "...displaced, ...(MUTATED ? [] : removed), "]],
+    edits: [["state/destruction.ts", "...detached, ...removed, ", "...detached, ...(MUTATED ? [] : removed), "]],
     causes: "(dry run|protection)",
     script: "rollback-removes-a-newer-disk.txt",
     isFast: true,
