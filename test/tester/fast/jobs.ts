@@ -96,14 +96,13 @@ class Attempt {
   }
 
   async #perform(): Promise<object | undefined | void> {
-    const { storage, judge } = this.#agent;
+    const { judge } = this.#agent;
     const { object, copy } = this.#task;
     switch (this.#job.name) {
       case "create-volume":
-        return void this.#createOnce(this.#requireVolume(object.id), { content: "", sizeBytes: this.#requireVolume(object.id).sizeBytes! });
+        return this.#createVolume(this.#requireVolume(object.id));
       case "resize-volume":
-        storage.require(this.#node, this.#requireVolume(object.id)).sizeBytes = this.#requireVolume(object.id).sizeBytes!;
-        return;
+        return this.#resizeVolume(this.#requireVolume(object.id));
       case "remove-volume":
         return this.#deleteVolume();
       case "copy-image":
@@ -160,6 +159,14 @@ class Attempt {
       log: silentLogger,
     };
     return runHandler(context as JobContext);
+  }
+
+  #createVolume(volume: Volume): void {
+    this.#createOnce(volume, { content: "", sizeBytes: volume.sizeBytes ?? 0 });
+  }
+
+  #resizeVolume(volume: Volume): void {
+    this.#agent.storage.require(this.#node, volume).sizeBytes = volume.sizeBytes ?? 0;
   }
 
   #deleteVolume(): void {
