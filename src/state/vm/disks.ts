@@ -3,7 +3,8 @@ import { invalid, precondition } from "../../base/errors.ts";
 import { describeDiskIoError } from "../../model/volume/io-errors.ts";
 import { listDataDisks, markAbandoned, unmarkWritten, markWritten } from "../../model/volume/written-disks.ts";
 import type { StoredError } from "../../model/task/task.ts";
-import type { Claim, Vm } from "../../model/vm/vm.ts";
+import { findAttachedVolume } from "../../model/volume/volume.ts";
+import type { Claim, DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
@@ -54,7 +55,21 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   }
   requireNoDiskMove(tx, vm);
   requireNotSuspended(tx, vm);
+  for (const disk of vm.definition.disks) if (targets.includes(disk.target)) requireKnownSize(tx, vm, disk);
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, msg("disks-given-up", { disks: targets }));
   return { ids: [vm.id] };
+}
+
+/** A file that was once used in place may never have been measured. */
+function requireKnownSize(tx: Transaction, vm: Vm, disk: DiskDefinition): void {
+  const sizeBytes = disk.sizeBytes ?? findAttachedVolume(tx.state, vm.id, disk)?.sizeBytes ?? null;
+  if (disk.source !== null || sizeBytes !== null) return;
+  const { name } = vm.definition;
+  const { target } = disk;
+  throw precondition(
+    "size-unknown",
+    `disk ${target} of VM ${name} cannot be recreated, because its size is unknown`,
+    `give it one with \`roost vm set ${name} --disk-size ${target}=SIZE\`, or remove it with \`roost vm set ${name} --remove-disk ${target}\``,
+  );
 }

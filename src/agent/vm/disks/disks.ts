@@ -136,7 +136,7 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
 
   const nvrams: Pick<Attachments, "firmware" | "tpm"> = {};
   for (const step of plans) {
-    if (missing.has(step)) await createVolume(step, holder, options);
+    if (missing.has(step)) await createVolume(withVolumeSize(view, vm, step), holder, options);
     const source = await attachVolume(step, holder, marks.get(step.pool), options);
     const backing = options?.backings?.get(step.disk.target);
     // Only now is it certain that nothing has it open. A disk that is being restored grows at a later start.
@@ -396,6 +396,13 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
     { kind: "precondition", code: "disk-lost", reason },
     `${replica}restore the file, then run \`roost vm start ${vmName}\`; if the data is permanently lost, run \`roost vm replace-disk ${vmName} ${disk.target}\`${cost}`,
   );
+}
+
+/** A disk that was attached or copied may have neither a size nor a source. If it has been given up, it gets the size that its volume had. */
+function withVolumeSize(view: Rows, vm: Vm, step: DiskPlan): DiskPlan {
+  const { disk } = step;
+  if (disk.sizeBytes !== null || disk.source !== null || isNvram(disk)) return step;
+  return { ...step, disk: { ...disk, sizeBytes: findAttachedVolume(view, vm.id, disk)?.sizeBytes ?? null } };
 }
 
 async function createVolume(step: DiskPlan, holder: VolumeHolder, options: VolumeCall | undefined): Promise<void> {
