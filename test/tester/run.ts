@@ -319,7 +319,9 @@ export class Run {
   }
 
   async #checkUndo(change: Invocation, undo: Invocation): Promise<void> {
+    const namedVmIds = change.words.flatMap((word) => this.view.vmIdByName.get(word) ?? []);
     await this.waitUntilIdle(4 * IDLE_MS);
+    const isOtherVm = namedVmIds.some((id) => !this.view.vms.has(id));
     const [wasHealthy, automaticCommands] = [this.isHealthy, this.#automaticCommands];
     if ((await this.#finish(this.#start(change))).code !== EXIT.ok) return;
     await this.waitUntilIdle(wasHealthy ? DRY_RUN_LIMIT_MS : 0);
@@ -329,6 +331,7 @@ export class Run {
     if (!REFUSALS.includes(code) || !this.isHealthy) return;
     const vm = [...this.view.vms.values()].find(({ definition }) => undo.words.includes(definition.name));
     if (isExcused("undo over the quota", err.includes("quota exceeded") && countTrashedVersions(this.view, vm?.id ?? "") >= 2)) return;
+    if (isExcused("undo for a replaced VM", isOtherVm)) return;
     this.fail(`needless refusal: roost ${undo.words.join(" ")}: ${err}`);
   }
 
