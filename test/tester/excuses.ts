@@ -25,6 +25,7 @@ export const EXCUSES = {
 
   // Dry runs.
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
+  "pending member that is replaced": "A service replaces a member that has not become ready in time, whatever command is running then.",
   "guest without a boot ID": "A real guest that has only just started or arrived has not told the tester whether it was restarted.",
 
   // Tenants, quotas and protection.
