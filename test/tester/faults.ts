@@ -17,9 +17,18 @@ const pickNode = (pick: Picker): string[] => [pick.busyNode()];
 const pickFilesystem = (pick: Picker): string[] => [pick.oneOf("shared", "backups", pick.node())];
 const pickStore = (pick: Picker): string[] => [pick.name(pick.view.backupStores)];
 
+function pickCall(pick: Picker): (string | number)[] {
+  const target = pick.chance(10) ? pick.oneOf("hypervisor.list", "pool.list") : pick.oneOf("hypervisor", "pool");
+  return [target, 1 + pick.below(pick.oneOf(4, 12)), pick.oneOf("refused", "unreachable", "lost", "lost")];
+}
+
 const TABLE = {
   "kill-agent": { weight: 6, isInstant: true, pickArguments: pickNode },
   "kill-qemu": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.vm("running")] },
+  /** The guest powers itself off. */
+  "guest-shutdown": { weight: 4, isInstant: true, pickArguments: (pick) => [pick.vm("running", "migrating")] },
+  /** `fail-call pool 3 lost`: the third call to any pool from now on has its effect, but reports a failure (platform/call-faults.ts). */
+  "fail-call": { weight: 12, pickArguments: pickCall },
   "power-off": { weight: 3, pickArguments: pickNode },
   partition: { weight: 2, pickArguments: pickNode },
   "jump-clock": { weight: 2, pickArguments: (pick) => [pick.node(), pick.oneOf(-864_000, -600, -30, 30, 600, 864_000)] },

@@ -21,6 +21,21 @@ const AFTERMATH_OPERATIONS = 3;
 const MAX_ATTEMPTS = 30;
 /** What meets a store that hides its contents. */
 const STORE_WORK: readonly Method[] = ["CollectBackupGarbage", "ScanBackupStore", "CreateBackup", "RestoreBackup", "RunBackupSchedule"];
+/** What makes many calls to a hypervisor or a pool. */
+const DRIVER_WORK: readonly Method[] = [
+  "StartVm",
+  "ShutdownVm",
+  "UpdateVm",
+  "MigrateVm",
+  "MoveDisks",
+  "SuspendVm",
+  "ResumeVm",
+  "DeleteVm",
+  "CreateSnapshot",
+  "RollbackSnapshot",
+  "CreateBackup",
+  "RestoreBackup",
+];
 /** What a restored state does not know of. */
 const BACKUP_CHANGES: readonly Method[] = [
   "CreateBackup",
@@ -114,6 +129,7 @@ export class Generator {
     if (this.#step > 20 && pick.below(200) === 0) return [`${pick.oneOf("restore-state", "recover")} ${pick.node()}`];
     if (view.vmBackups.size > 0 && pick.chance(1)) return this.#startStateStory(pick);
     if (this.#faultPercent > 0 && pick.chance(1)) return [`fail-over ${pick.busyNode()}`];
+    if (pick.chance(1)) return [`check-restart-policy ${pick.vm("running")}`];
     if (pick.chance(this.#storyPercent)) return this.#startStory(pick);
     if (pick.chance(10)) return this.#chooseReversible(pick);
     return this.#chooseOperation();
@@ -132,10 +148,17 @@ export class Generator {
     const line = [name, ...FAULTS[name].pickArguments(pick)].join(" ");
     if (name === "delete-file" || name === "fail-disk")
       this.#plan = Array<Choose>(AFTERMATH_OPERATIONS).fill(() => this.#chooseOperation());
+    if (name === "fail-call") this.#plan = [...this.#planDriverWork(pick), () => [pick.oneOf("repair", "repair", "wait 2000")]];
     if (name === "foreign-backup") this.#plan = this.#planBackupWork(["ScanBackupStore", "DeleteVm", "RestoreBackup"]);
     if (name === "hide-store" || name === "hide-manifests")
       this.#plan = [...this.#planBackupWork(STORE_WORK), () => [pick.oneOf("repair", "wait 35000")]];
     return [line];
+  }
+
+  /** A task that is in progress makes the calls. Otherwise new operations do. */
+  #planDriverWork(pick: Picker): Choose[] {
+    if (this.#run.listOpenTasks().length > 0) return [() => ["wait 2000"]];
+    return Array<Choose>(1 + pick.below(3)).fill(() => this.#toLines(pick, OPERATIONS[pick.oneOf(...DRIVER_WORK)]![1](pick), [WAIT]));
   }
 
   /** A few of these operations, each of which ends before the next. */

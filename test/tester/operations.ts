@@ -92,6 +92,7 @@ function updateVm(pick: Picker): string {
     `--max-loss ${pick.oneOf("1m", "1m", "off")}`,
     `--cpus ${1 + pick.below(3)}`,
     `--ha ${pick.oneOf("off", "auto")}`,
+    `--restart ${pick.oneOf("always", "never", "on-failure")}`,
     `--name ${pick.newName("vm")}`,
   );
   return `vm set ${name} ${change}`;

@@ -67,6 +67,18 @@ const PROCEDURES = {
       return run.fail("stuck: a host has not rebooted");
     await areBack();
   },
+
+  /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`. */
+  async "check-restart-policy"(run, _hosts, name) {
+    const vm = run.view.vms.get(run.view.vmIdByName.get(name) ?? "");
+    const isScheduled = [...run.view.schedules.values()].some(({ action }) => action !== "snapshot");
+    if (vm?.state !== "running" || vm.instance !== undefined || vm.member !== undefined || isScheduled) return;
+    await run.step(`guest-shutdown ${name}`);
+    await run.step("wait 3000");
+    if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
+    const { state } = run.view.vms.get(vm.id)!;
+    if (state !== "stopped") run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
+  },
 } satisfies Record<string, Procedure>;
 
 export type ProcedureName = keyof typeof PROCEDURES;

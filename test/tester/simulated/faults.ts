@@ -3,6 +3,7 @@ import type { View } from "../../../src/model/view.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import type { DataModel } from "../data-model.ts";
 import { type FaultName, findVolumeToDelete, flipByte } from "../faults.ts";
+import { type CallFailure, cancelCallFailures, planCallFailure } from "../platform/call-faults.ts";
 import { listMappings } from "../platform/device-mapper.ts";
 import { type Filesystem, listFiles } from "../platform/filesystem.ts";
 import { PATHS } from "../testbed.ts";
@@ -29,6 +30,11 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
   "kill-qemu"({ guests, view }, name) {
     for (const qemu of guests.listAll()) if (qemu.domain.vmId === view.vmIdByName.get(name)) qemu.exit();
   },
+  "guest-shutdown"({ guests, view }, name) {
+    for (const qemu of guests.listAll()) if (qemu.domain.vmId === view.vmIdByName.get(name)) guests.shutDown(qemu);
+  },
+  "fail-call": ({ cluster }, target, count, how) =>
+    planCallFailure(cluster.simulation, { target, remainingCalls: Number(count), how: how as CallFailure }),
   "power-off": ({ cluster }, node) => cluster.getMachine(node).powerOff(),
   partition: ({ cluster }, node) => cluster.simulation.isolate(cluster.getMachine(node)),
   "jump-clock": ({ cluster }, node, seconds) => void (cluster.getMachine(node).clockErrorMs = Number(seconds) * 1_000),
@@ -74,6 +80,7 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
 
 export function repair({ cluster, stores }: FaultTarget): void {
   stores.repair();
+  cancelCallFailures(cluster.simulation);
   cluster.simulation.heal();
   for (const machine of cluster.machines) {
     machine.clockErrorMs = 0;

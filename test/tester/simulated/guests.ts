@@ -24,6 +24,8 @@ export class Guests {
   /** A drive keeps its volume until it is unplugged or moved, whatever happens to the VM's definition. */
   readonly #volumeIds = new WeakMap<Image, string>();
   readonly #known = new WeakSet<Qemu>();
+  /** Those whose guests have powered themselves off. */
+  readonly #poweredOff = new WeakSet<Qemu>();
   /** The VMs for which a user has accepted a loss. That lasts only while they have unfinished tasks. */
   readonly #consents = new Set<string>();
   #writes = 0;
@@ -78,6 +80,15 @@ export class Guests {
     }
   }
 
+  /** As after `poweroff` in the guest. Only an agent that is running learns why the domain has ended. */
+  shutDown(qemu: Qemu): void {
+    if (qemu.domain.state === "paused") return;
+    const { agent, driver } = driverByMachine.get(qemu.machine)!;
+    this.#poweredOff.add(qemu);
+    if (agent.dead) qemu.stop();
+    else agent.run(() => void Promise.allSettled([driver.end(qemu.domain, "shutdown")]));
+  }
+
   #tick(): void {
     const { queue, random } = this.#deps.simulation;
     this.useDisks();
@@ -90,7 +101,7 @@ export class Guests {
     for (const qemu of running) {
       const twin = running.find((other) => other !== qemu && other.domain.vmId === qemu.domain.vmId);
       if (twin !== undefined) fail(`twice: VM ${qemu.domain.name} is running on ${qemu.machine.name} and ${twin.machine.name}`);
-      if (!this.#known.has(qemu)) qemu.onExit(() => this.#checkClosedFiles(qemu));
+      if (!this.#known.has(qemu)) qemu.onExit(() => this.#poweredOff.has(qemu) || this.#checkClosedFiles(qemu));
       if (!this.#known.has(qemu)) this.#printBootMessage(qemu);
       this.#known.add(qemu);
       for (const [target, drive] of qemu.drives)
@@ -140,7 +151,7 @@ export class Guests {
     else agent.run(() => void Promise.allSettled([driver.stop(qemu.domain, error)]));
   }
 
-  /** A QEMU holds the only copy of a disk whose file was deleted. The keeper and power cuts may end it, but roost itself needs consent. */
+  /** A QEMU holds the only copy of a disk whose file was deleted. The guest, the keeper and power cuts may end it, but roost itself needs consent. */
   #checkClosedFiles({ domain: { vmId, name, generation }, drives, wasStopped, machine }: Qemu): void {
     const { view, fail, simulation } = this.#deps;
     const [target] =

@@ -6,6 +6,7 @@ import { POOL_OPENERS } from "../../../src/storage/drivers.ts";
 import type { ResolvedOpenOptions } from "../../../src/storage/pool.ts";
 import { type Drivers, PATHS } from "../testbed.ts";
 import { SanStore, ThinStore, ZfsStore } from "./block-stores.ts";
+import { makeUnreliable } from "./unreliable-pool.ts";
 
 interface SimulatedDriver {
   /** The flags of `roost pool create`, for each of the pools that it can be. */
@@ -29,8 +30,11 @@ const SIMULATED = Object.entries(DRIVERS).flatMap(([kind, driver]) =>
   typeof driver === "string" ? [] : { kind: kind as PoolKind, ...driver },
 );
 
-for (const { kind, createStore } of SIMULATED)
-  if (createStore) POOL_OPENERS[kind] = async (pool, options) => openBlockPool(pool, options, () => createStore(options));
+for (const { kind, createStore } of SIMULATED) {
+  const openReal = POOL_OPENERS[kind];
+  POOL_OPENERS[kind] = async (pool, options) =>
+    makeUnreliable(createStore ? openBlockPool(pool, options, () => createStore(options)) : await openReal(pool, options));
+}
 
 const listKinds = (pool: keyof Drivers): PoolKind[] => SIMULATED.flatMap(({ kind, flags }) => (pool in flags ? kind : []));
 

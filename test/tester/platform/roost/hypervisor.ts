@@ -9,6 +9,7 @@ import { SimulatedDriver } from "../../../../src/hypervisor/simulated/driver.ts"
 import type * as migration from "../../../../src/hypervisor/simulated/migration.ts";
 import type { DomainStore } from "../../../../src/hypervisor/simulated/store.ts";
 import { formatDiskAddress } from "../../../../src/model/volume/disk.ts";
+import { callUnreliably } from "../call-faults.ts";
 import { isListening, listenUnix } from "../connection.ts";
 import { BLOCK_BYTES, Image, type NbdExports, type ReadableDisk } from "../image.ts";
 import { currentProcess, type Machine, type Process, takeTime } from "../kernel.ts";
@@ -92,11 +93,11 @@ function openDomainStore(agent: Process, specs: ReadonlyMap<string, DomainSpec>)
 /** Each call takes time before and after its effect, so the agent can be killed on either side of it. */
 function withLatency(session: Session): Session {
   const delay =
-    (call: (...args: unknown[]) => Promise<unknown>) =>
+    (name: string, call: (...args: unknown[]) => Promise<unknown>) =>
     async (...args: unknown[]): Promise<unknown> => {
       await takeTime(CALL_MS);
       try {
-        return await call(...args);
+        return await callUnreliably(`hypervisor.${name}`, () => call(...args));
       } catch (error) {
         if (error instanceof TypeError) currentProcess().simulation.observer.onUnsimulated(error.stack!);
         throw error instanceof RoostError ? error : unavailable("unreachable", `the hypervisor failed: ${asRoostError(error).message}`);
@@ -105,7 +106,7 @@ function withLatency(session: Session): Session {
       }
     };
   const { logout, ...calls } = session;
-  return { ...Object.fromEntries(Object.entries(calls).map(([name, call]) => [name, delay(call as never)])), logout } as Session;
+  return { ...Object.fromEntries(Object.entries(calls).map(([name, call]) => [name, delay(name, call as never)])), logout } as Session;
 }
 
 function withDisks(session: Session, specs: Map<string, DomainSpec>): Session {
