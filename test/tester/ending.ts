@@ -13,6 +13,7 @@ import { FOREIGN_DISK } from "./foreign-disks.ts";
 import { NODES } from "./testbed.ts";
 import { TENANTS } from "./invariants.ts";
 import { isChange, listHints, tryFillHint } from "./hints.ts";
+import { listLockedStores, LOCK_MS } from "./object-lock.ts";
 import { Picker } from "./picker.ts";
 import { checkProtectionAtEnd, stageAnyDisaster } from "./protection.ts";
 import type { Run } from "./run.ts";
@@ -77,9 +78,12 @@ export async function endRun(run: Run): Promise<void> {
     startStoppedVms,
     checkProtectionAtEnd,
     checkStoredBackups,
+    attackLockedStores,
     restoreBackups,
+    outlastLocks,
     followRemedies,
     stageAnyDisaster,
+    outlastLocks,
     deleteEverything,
     checkLeftovers,
   ])
@@ -181,6 +185,18 @@ async function checkStoredBackups(run: Run): Promise<void> {
     if (backup === undefined || backup.missing === true) run.fail(`data loss: backup ${id} is gone from its store`);
     else if (backup.damaged !== undefined && !retention.hasDamage) run.fail(`data loss: backup ${id} has lost chunks without a fault`);
   }
+}
+
+async function attackLockedStores(run: Run): Promise<void> {
+  for (const { name } of listLockedStores(run.view)) await run.step(`attack-store ${name}`);
+}
+
+/** Until then, no backup in a locked store can be deleted. */
+async function outlastLocks(run: Run): Promise<void> {
+  if (listLockedStores(run.view).length === 0) return;
+  run.testbed.hosts!.skipTime(2 * LOCK_MS);
+  // The leader takes that for a clock jump.
+  if (await run.waitUntil(() => run.view.cluster!.deletionHold !== undefined, RETRY_MS)) await run.roost("retention release --yes");
 }
 
 /** The model checks the content of what is restored. */

@@ -18,8 +18,11 @@ const pickFilesystem = (pick: Picker): string[] => [pick.oneOf("shared", "backup
 const pickStore = (pick: Picker): string[] => [pick.name(pick.view.backupStores)];
 
 function pickCall(pick: Picker): (string | number)[] {
+  const how = pick.oneOf("refused", "unreachable", "lost", "lost");
+  const hasS3 = [...pick.view.backupStores.values()].some(({ address }) => address.kind === "s3");
+  if (hasS3 && pick.chance(30)) return ["s3", 1 + pick.below(40), how];
   const target = pick.chance(10) ? pick.oneOf("hypervisor.list", "pool.list") : pick.oneOf("hypervisor", "pool");
-  return [target, 1 + pick.below(pick.oneOf(4, 12)), pick.oneOf("refused", "unreachable", "lost", "lost")];
+  return [target, 1 + pick.below(pick.oneOf(4, 12)), how];
 }
 
 const TABLE = {

@@ -6,6 +6,7 @@ import { CLOUD_OPERATIONS } from "./clouds.ts";
 import { type FaultName, FAULTS } from "./faults.ts";
 import { fillHint, hasOption, isChange } from "./hints.ts";
 import { isTenant, TENANTS } from "./invariants.ts";
+import { listLockedStores } from "./object-lock.ts";
 import { DATA_OPERATIONS, type Method, OPERATIONS, type Operations, READS, REVERSIBLE, STORY } from "./operations.ts";
 import { type Focus, NothingToPick, Picker } from "./picker.ts";
 import { isStep, type Run } from "./run.ts";
@@ -129,6 +130,8 @@ export class Generator {
     if (this.#step > 20 && pick.below(200) === 0) return [`${pick.oneOf("restore-state", "recover")} ${pick.node()}`];
     if (view.vmBackups.size > 0 && pick.chance(1)) return this.#startStateStory(pick);
     if (this.#faultPercent > 0 && pick.chance(1)) return [`fail-over ${pick.busyNode()}`];
+    if (listLockedStores(view).length > 0 && pick.chance(5))
+      return [pick.oneOf(`skip-hours ${pick.oneOf(13, 13, 37)}`, `attack-store ${pick.oneOf(...listLockedStores(view)).name}`)];
     if (pick.chance(1)) return [`check-restart-policy ${pick.vm("running")}`];
     if (pick.chance(this.#storyPercent)) return this.#startStory(pick);
     if (pick.chance(10)) return this.#chooseReversible(pick);
@@ -148,7 +151,10 @@ export class Generator {
     const line = [name, ...FAULTS[name].pickArguments(pick)].join(" ");
     if (name === "delete-file" || name === "fail-disk")
       this.#plan = Array<Choose>(AFTERMATH_OPERATIONS).fill(() => this.#chooseOperation());
-    if (name === "fail-call") this.#plan = [...this.#planDriverWork(pick), () => [pick.oneOf("repair", "repair", "wait 2000")]];
+    if (name === "fail-call") {
+      const work = line.includes(" s3 ") ? this.#planBackupWork(STORE_WORK) : this.#planDriverWork(pick);
+      this.#plan = [...work, () => [pick.oneOf("repair", "repair", "wait 2000")]];
+    }
     if (name === "foreign-backup") this.#plan = this.#planBackupWork(["ScanBackupStore", "DeleteVm", "RestoreBackup"]);
     if (name === "hide-store" || name === "hide-manifests")
       this.#plan = [...this.#planBackupWork(STORE_WORK), () => [pick.oneOf("repair", "wait 35000")]];

@@ -6,6 +6,7 @@ import type { MethodName, ServiceName } from "../../src/base/rpc/rpc.ts";
 import { findPoolByName, hasFiles } from "../../src/model/pool/pool.ts";
 import { DISK_FILE, HOME, PATHS } from "./testbed.ts";
 import { isTenant, TENANTS } from "./invariants.ts";
+import { createS3Store } from "./object-lock.ts";
 import type { Picker } from "./picker.ts";
 import { WAIT } from "./script.ts";
 
@@ -100,7 +101,9 @@ function updateVm(pick: Picker): string {
 
 function withSecondStore(pick: Picker, toCommand: (store: string) => string): string[] {
   const second = [...pick.view.backupStores.values()].find(({ name }) => name !== "store");
-  return second === undefined ? [`backup store create far --path ${PATHS.spare}/a --encrypt`, toCommand("far")] : [toCommand(second.name)];
+  if (second !== undefined) return [toCommand(second.name)];
+  const inDirectory = `backup store create far --path ${PATHS.spare}/a --encrypt`;
+  return [pick.chance(30) ? createS3Store("far", "far-locked", "--encrypt") : inDirectory, toCommand("far")];
 }
 
 /** It may take over the backups of a deleted schedule, and often gets a history at once. */

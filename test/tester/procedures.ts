@@ -2,10 +2,12 @@
  * The procedures from the how-to guides that involve several hosts. Each is one line of a script, such as `restore-state n1`, and its commands are in
  * the transcript. It is skipped unless the cluster is healthy, and must then succeed.
  */
+import { HOUR_MS } from "../../src/base/units.ts";
 import { EXIT } from "../../src/cli/exit.ts";
 import { getBootIds } from "../../src/model/cluster/shutdown.ts";
 import type { View } from "../../src/model/view.ts";
 import { isExcused } from "./excuses.ts";
+import { attackStore } from "./object-lock.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 
@@ -78,6 +80,14 @@ const PROCEDURES = {
     if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
     const { state } = run.view.vms.get(vm.id)!;
     if (state !== "stopped") run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
+  },
+
+  "attack-store": attackStore,
+
+  /** Lets the locks of backups run out. */
+  async "skip-hours"(run, hosts, hours) {
+    hosts.skipTime(Number(hours) * HOUR_MS);
+    await run.step("wait 2000");
   },
 } satisfies Record<string, Procedure>;
 

@@ -17,6 +17,7 @@ import { FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
 import { countTrashedVersions, findLeak, INVARIANTS, isTenant, TENANTS } from "./invariants.ts";
+import { LockModel } from "./object-lock.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
 import { checkProtection, stageDisaster } from "./protection.ts";
 import { RestoreChoices } from "./restore-choice.ts";
@@ -125,6 +126,11 @@ export class Run {
     (violation) => this.fail(violation),
     () => this.#nowMs,
   );
+  readonly locks = new LockModel(
+    this.#state.view,
+    (violation) => this.fail(violation),
+    () => this.testbed.hosts?.wallMs ?? 0,
+  );
   readonly #restoreChoices = new RestoreChoices(this.#state.view, (violation) => this.fail(violation));
   /** The agents whose hello the cluster has accepted. */
   readonly #registeredAgents = new WeakSet<object>();
@@ -158,7 +164,7 @@ export class Run {
     this.seed = seed;
     this.view = view;
     this.#state.watchers.push(this.foreignDisks.watch, ...INVARIANTS.map((watch) => watch(view, fail)));
-    this.#state.watchers.push(this.retention.watch, this.#restoreChoices.watch);
+    this.#state.watchers.push(this.retention.watch, this.locks.watch, this.#restoreChoices.watch);
     this.#state.watchers.push(({ command, actor }) => ({ changes, events }) => {
       const agent = command.type === "node.hello" && this.testbed?.findAgent(view.nodes.get(command.nodeId)!.name);
       if (agent) this.#registeredAgents.add(agent);

@@ -10,6 +10,8 @@ export const NODES = ["n1", "n2", "n3"] as const;
 export const PATHS = { local: "/srv/local", shared: "/srv/shared", backups: "/srv/backups", spare: "/srv/spare" } as const;
 /** The operator's files, which every host sees and no fault touches. */
 export const HOME = "/srv/home";
+/** An S3 server. Only the simulated hosts have it. */
+export const S3_URL = "https://s3.example.org";
 /** A raw image among them, and the word in its first block. */
 export const DISK_FILE = { path: `${HOME}/disk.raw`, word: "image", content: "image".padEnd(2 ** 21, "\0") };
 
@@ -60,8 +62,14 @@ export interface Judge {
   onRebuild(...args: Rebuild): void;
 }
 
-/** For the procedures in which an operator works on a host whose agent is not running. */
+/** What the procedures do to the hosts and their surroundings, other than through roost. */
 export interface Hosts {
+  /** The true time, which is also that of the S3 server. */
+  readonly wallMs: number;
+  /** Sets every wall clock forward, as if nothing had happened for that long. Timers do not notice. */
+  skipTime(durationMs: number): void;
+  /** Deletes each version in an S3 store that has no lock, and buries the others under forged ones and delete markers. */
+  attackStore(name: string): void;
   getApiAddress(node: string): string;
   /** Powers it on, but does not start its agent. */
   boot(node: string): void;

@@ -6,6 +6,7 @@ import { findPoolByName } from "../../src/model/pool/pool.ts";
 import { CREATE_CLOUD, hasCloud } from "./clouds.ts";
 import { endRun } from "./ending.ts";
 import { Generator } from "./generator.ts";
+import { listStoreSetup } from "./object-lock.ts";
 import type { Method } from "./operations.ts";
 import { reportUnhandled, Run } from "./run.ts";
 import { shrink } from "./script.ts";
@@ -36,6 +37,8 @@ export function explore(openTestbed: OpenTestbed, seed: number, steps: number, m
     const getDriver = (pool: string): string => findPoolByName(run.view, pool)?.kind ?? CLUSTER_POOL_KIND;
     yield `pools ${getDriver("fast")} ${getDriver("shared")}`;
     if (hasCloud(seed) && run.testbed.canRun(`roost ${CREATE_CLOUD}`)) yield `root@n1$ roost ${CREATE_CLOUD}`;
+    const storeSetup = listStoreSetup(seed).map((command) => `root@n1$ roost ${command}`);
+    if (storeSetup.every((line) => run.testbed.canRun(line))) yield* storeSetup;
     const generator = new Generator(run, seed, missing);
     const isCovered = (): boolean => missing !== undefined && [...missing].every((method) => run.accepted.has(method));
     for (let count = 0; count < steps && !isCovered();) for (const line of generator.next()) yield ((count++, line));

@@ -45,7 +45,7 @@ const READ_LIMIT = { timeout: 10_000, killSignal: "SIGKILL", stdio: "pipe" } as 
 const LOCAL_DIR = "/var/lib/libvirt/fast";
 /** The lab has no LAN and one clock, cannot break a file system or run out of memory, and would take too long to boot UEFI. It has no service manager, BMC, vCenter or chat server. */
 const UNSUPPORTED =
-  /^(jump-clock|guest-shutdown|fail-call|fill|stall|foreign-backup|hide-store|hide-manifests) |\blan\b|--firmware|--memory 4G|roost (down|cloud|pool|receiver|node fencing|cluster (address|rotate-ca))\b/;
+  /^(jump-clock|guest-shutdown|fail-call|fill|stall|foreign-backup|hide-store|hide-manifests) |\blan\b|--firmware|--s3 |--memory 4G|roost (down|cloud|pool|receiver|node fencing|cluster (address|rotate-ca))\b/;
 
 const SHARED_POOLS = ["dir", "ceph", "cluster", "block"] as const;
 /** What the pool `shared` is: a directory, a pool of an existing Ceph cluster, the cluster storage, or a block pool, as `fast` then is too. */

@@ -56,6 +56,8 @@ export class Simulation {
   readonly peers: SimNetwork;
   readonly machines: Machine[] = [];
   readonly observer: Observer;
+  /** How far all wall clocks have been set forward. */
+  skippedMs = 0;
   readonly #isolated = new Set<Machine>();
   /** Work in the real thread pool. Virtual time stands still for it, so that its duration cannot change a run. */
   readonly #realWork: (() => Promise<void>)[] = [];
@@ -71,7 +73,7 @@ export class Simulation {
   }
 
   get wallMs(): number {
-    return START_WALL_MS + Math.floor(this.queue.now);
+    return START_WALL_MS + this.skippedMs + Math.floor(this.queue.now);
   }
 
   /** Lets time pass until `done` is true. Returns false if that has not happened within the limit. */

@@ -2,7 +2,7 @@
 import type { View } from "../../../src/model/view.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import type { DataModel } from "../data-model.ts";
-import { type FaultName, findVolumeToDelete, flipByte } from "../faults.ts";
+import { type FaultName, findVolumeToDelete } from "../faults.ts";
 import { type CallFailure, cancelCallFailures, planCallFailure } from "../platform/call-faults.ts";
 import { listMappings } from "../platform/device-mapper.ts";
 import { type Filesystem, listFiles } from "../platform/filesystem.ts";
@@ -67,15 +67,7 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
   "foreign-backup": ({ stores }, backupId) => stores.addForeignBackup(backupId),
   "hide-store": ({ stores }, name) => stores.hideStore(name),
   "hide-manifests": ({ stores }, name, how) => stores.hideManifests(name, how),
-
-  "damage-chunk"({ cluster }, how, index) {
-    const { mounts } = cluster.machines[0]!;
-    const chunks = listFiles(mounts.get(PATHS.backups)).filter((file) => file.includes("chunks/"));
-    const path = `${PATHS.backups}/${chunks[Number(index) % chunks.length]}`;
-    if (chunks.length === 0) return;
-    if (how === "delete") mounts.unlink(path);
-    else mounts.get(path).setPage(0, flipByte(mounts.get(path).read()));
-  },
+  "damage-chunk": ({ stores }, how, index) => stores.damageChunk(how, Number(index)),
 };
 
 export function repair({ cluster, stores }: FaultTarget): void {

@@ -1,9 +1,12 @@
-/** What happens to a backup store's directory. Nothing is destroyed, so every backup must restore after the repair. */
+/** What happens to a backup store's directory or bucket. */
 import type { View } from "../../../src/model/view.ts";
 import { HEADER_KEY } from "../../../src/storage/backup/backends/backend.ts";
 import { Codec } from "../../../src/storage/backup/codec.ts";
 import type { StoredManifest } from "../../../src/storage/backup/format.ts";
-import type { Inode } from "../platform/filesystem.ts";
+import { flipByte } from "../faults.ts";
+import { type Inode, listFiles } from "../platform/filesystem.ts";
+import { type Bucket, getBucket } from "../platform/s3.ts";
+import { PATHS } from "../testbed.ts";
 import type { SimulatedCluster } from "./cluster.ts";
 
 const MANIFESTS = "backups";
@@ -19,8 +22,13 @@ export class StoreFaults {
     this.#view = view;
   }
 
-  /** Like a share that is not mounted: its directory is empty. */
+  /** Like a share that is not mounted: its directory is empty. A bucket denies access. */
   hideStore(name: string): void {
+    const place = this.#findBucket(name);
+    if (place !== undefined) {
+      place.bucket.deniedPrefixes.add(place.prefix);
+      this.#repairs.push(() => place.bucket.deniedPrefixes.delete(place.prefix));
+    }
     const root = this.#findRoot(name);
     if (root !== undefined) this.#moveAway(root, [...root.children.keys()]);
   }
@@ -50,9 +58,43 @@ export class StoreFaults {
     mounts.create(`${path}/${MANIFESTS}/${id}`, "file").write(0, Buffer.concat(codec.encodeDocument(`${MANIFESTS}/${id}`, twin)));
   }
 
+  /** Damages a chunk of the first store, as a failing disk does. No lock prevents that. @param how `flip` or `delete` */
+  damageChunk(how: string, index: number): void {
+    const place = this.#findBucket("store");
+    if (place === undefined) return this.#damageFile(how, index);
+    const keys = place.bucket.listKeys(`${place.prefix}chunks/`);
+    const key = keys[index % keys.length] ?? "";
+    if (how === "delete") place.bucket.objects.delete(key);
+    for (const version of place.bucket.objects.get(key) ?? []) version.data &&= flipByte(version.data);
+  }
+
+  attack(name: string): void {
+    const { bucket, prefix } = this.#findBucket(name)!;
+    for (const key of bucket.listKeys(prefix)) for (const { id } of bucket.objects.get(key)!) bucket.delete(key, id);
+    for (const [i, key] of bucket.listKeys(prefix).entries()) {
+      if (i % 3 !== 0) bucket.put(key, Buffer.from("forged"));
+      if (i % 3 !== 1) bucket.delete(key, null);
+    }
+  }
+
   repair(): void {
     for (const repair of this.#repairs.toReversed()) repair();
     this.#repairs = [];
+  }
+
+  #damageFile(how: string, index: number): void {
+    const { mounts } = this.#cluster.machines[0]!;
+    const chunks = listFiles(mounts.get(PATHS.backups)).filter((file) => file.includes("chunks/"));
+    const path = `${PATHS.backups}/${chunks[index % chunks.length]}`;
+    if (chunks.length === 0) return;
+    if (how === "delete") mounts.unlink(path);
+    else mounts.get(path).setPage(0, flipByte(mounts.get(path).read()));
+  }
+
+  #findBucket(name: string): { bucket: Bucket; prefix: string } | undefined {
+    const address = [...this.#view.backupStores.values()].find((store) => store.name === name)?.address;
+    if (address?.kind !== "s3") return undefined;
+    return { bucket: getBucket(this.#cluster.simulation, address.bucket), prefix: `${address.prefix}/` };
   }
 
   #findRoot(name: string): Inode | undefined {

@@ -43,6 +43,11 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
       "network create lan --bridge br0 --subnet 192.0.2.0/24 --gateway 192.0.2.254 --first-ip 192.0.2.200 --size 20",
     ],
     hosts: {
+      get wallMs() {
+        return simulation.wallMs;
+      },
+      skipTime: (durationMs) => void (simulation.skippedMs += durationMs),
+      attackStore: (name) => target.stores.attack(name),
       getApiAddress: (node) => `${cluster.getMachine(node).ip}:7710`,
       boot: (node) => cluster.getMachine(node).powerOn(),
       deleteDataDirectory: (node) => cluster.getMachine(node).mounts.get(DATA_DIR).children.clear(),
