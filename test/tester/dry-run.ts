@@ -45,6 +45,7 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
 export function compareRefusals(dry: CommandResult, real: CommandResult): string | null {
   const isRefused = ({ code }: CommandResult): boolean => code !== EXIT.ok && code !== EXIT.goal;
   if (isRefused(dry) === isRefused(real)) return null;
+  if (isExcused("answer of a guest agent", isRefused(real) && real.err.startsWith("error: the guest agent"))) return null;
   return isRefused(dry) ? `only the dry run was refused: ${dry.err}` : `the dry run passed, but the command was refused: ${real.err}`;
 }
 

@@ -160,9 +160,9 @@ async function startStoppedVms(run: Run): Promise<void> {
 async function requireGuestIo(run: Run): Promise<void> {
   const before = new Map(run.testbed.listGuests().map(({ vmId, reads = 0 }) => [vmId, reads]));
   const listBlocked = (): string[] =>
-    run.testbed.listGuests().flatMap(({ vmId, reads = Infinity }) => {
+    run.testbed.listGuests().flatMap(({ vmId, reads = Infinity, isFrozen = false }) => {
       const vm = run.view.vms.get(vmId);
-      return vm?.state === "running" && reads < (before.get(vmId) ?? 0) + 2 ? vm.definition.name : [];
+      return vm?.state === "running" && (isFrozen || reads < (before.get(vmId) ?? 0) + 2) ? vm.definition.name : [];
     });
   if (!(await run.waitUntil(() => listBlocked().length === 0, RETRY_MS))) run.fail(`stuck: the I/O of ${listBlocked().join()} is blocked`);
 }

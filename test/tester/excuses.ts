@@ -24,6 +24,8 @@ export const EXCUSES = {
   "guest without a boot ID": "A real guest that has only just started or arrived has not told the tester whether it was restarted.",
 
   // Tenants, quotas and protection.
+  "answer of a guest agent":
+    "A dry run says whether roost would refuse a command. It sends nothing into a guest, so it cannot know the guest's answer.",
   "undo over the quota":
     "An undo keeps what it replaces in the trash. With two earlier versions there, the quota applies, or a tenant could fill a pool by going back and forth.",
   "replacement over the quota":

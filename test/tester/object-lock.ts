@@ -26,7 +26,9 @@ export function createS3Store(name: string, bucket: string, flags: string): stri
 /** The commands that move the first store to S3. That is done for two of five seeds, except those that the tests rely on. */
 export function listStoreSetup(seed: number): string[] {
   const bucket = seed < 1_000 ? undefined : ["near", "near-locked"][seed % 5];
-  return bucket === undefined ? [] : ["backup store delete store --yes", createS3Store("store", bucket, `--vdcs default,${TENANTS.join()}`)];
+  return bucket === undefined
+    ? []
+    : ["backup store delete store --yes", createS3Store("store", bucket, `--vdcs default,${TENANTS.join()}`)];
 }
 
 export function listLockedStores({ backupStores }: View): { id: string; name: string }[] {

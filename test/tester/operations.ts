@@ -171,6 +171,8 @@ function applyService(pick: Picker): string[] {
   return [...(isNew ? apply(128, false, WAIT) : []), ...apply(160 + 32 * pick.below(3), pick.chance(40))];
 }
 
+const useGuestAgent = (pick: Picker): string => `use-guest-agent ${pick.vm("running")}`;
+
 const VM_OPERATIONS: Operations = {
   CreateVm: [30, createVm],
   ImportVm: [12, importVm],
@@ -197,6 +199,14 @@ const VM_OPERATIONS: Operations = {
   DeleteVm: [10, (pick) => `vm delete ${pick.vm()} ${pick.oneOf("", "", "--now", "--keep-volumes")}`],
   UndeleteVm: [10, (pick) => `vm undelete ${pick.row(pick.view.trash).vm.definition.name} ${pick.maybe(`--name ${pick.newVmName()}`, 20)}`],
   EmptyTrash: [3, () => "trash empty"],
+  AdoptVm: [3, (pick) => `adopt-vm ${pick.node()} ${pick.newVmName()} ${pick.newName("")}`],
+  QuiesceVm: [
+    6,
+    (pick) => ((vm) => [`install-guest-agent ${vm}`, `vm quiesce ${vm} --for ${pick.oneOf("2s", "20s")}`])(pick.vm("running")),
+  ],
+  UnquiesceVm: [3, (pick) => `vm unquiesce ${pick.vmRow(({ guest }) => guest?.quiesced !== undefined).definition.name}`],
+  SetGuestPassword: [1, useGuestAgent],
+  ChangeGuestKeys: [1, useGuestAgent],
   StartTask: [1, (pick) => `task start check-disks ${pick.vm()}`],
   CancelTask: [25, (pick) => `task cancel ${pick.row(pick.view.tasks, ({ endedAtMs }) => endedAtMs === null).id}`],
   ApplyService: [8, applyService],
@@ -367,7 +377,24 @@ const pickFencedNode = (pick: Picker): string => pick.view.nodes.get(pick.oneOf(
 const SET_PROVIDER = "user provider set --issuer https://login.example.org --client-id roost --grant groups=ops:viewer";
 const RECOVERY_KEY = `${HOME}/recovery-key`;
 
+function upgrade(pick: Picker): string {
+  if (pick.chance(30)) return `bad-upgrade ${pick.node()} ${pick.oneOf("broken", "forged")}`;
+  if (pick.chance(20)) return `rolling-upgrade ${pick.node()}`;
+  const fault = pick.oneOf(
+    "kill-upgrade",
+    "interrupt",
+    ...["kill-agent", "power-off", "partition"].map((name) => `${name} ${pick.node()}`),
+  );
+  return `disturb-upgrade ${pick.node()} ${pick.below(6_000)} ${fault}`;
+}
+
 const CLUSTER_OPERATIONS: Operations = {
+  UpgradeNode: [4, upgrade],
+  SetNodeAddress: [2, (pick) => `readdress ${pick.node()}`],
+  Readmit: [1, (pick) => `expire-certificate ${pick.node()}`],
+  UseRecoveryKey: [2, (pick) => `${pick.oneOf("lose-keys", "restore-with-key")} ${pick.node()}`],
+  EnableTotp: [1, (pick) => `use-two-factor ${pick.node()}`],
+  ApplyProfile: [1, (pick) => `apply-profile ${pick.node()}`],
   DrainNode: [4, (pick) => `node drain ${pick.node()} ${pick.maybe("--allow-restart")}`],
   UndrainNode: [10, (pick) => `node undrain ${pick.name(pick.view.nodes, ({ drain }) => drain !== undefined)}`],
   DisableNode: [1, (pick) => `node disable ${pick.node()}`],
@@ -534,22 +561,9 @@ export const NOT_COVERED: Readonly<Record<string, readonly Method[]>> = {
     "RecoverStorage",
     "RotateStorageKeys",
   ],
-  "only in runs with a cloud, whose coverage is checked apart": [
-    "CreateCloud",
-    "UpdateCloud",
-    "DeleteCloud",
-    "TerminateStrays",
-    "AbandonInstances",
-    "AdoptInstances",
-    "PublishImage",
-  ],
-  "needs another hypervisor, or a VM that is not roost's": ["AdoptVm"],
-  "needs a guest agent or a console": ["ConnectVm", "SetGuestPassword", "ChangeGuestKeys", "QuiesceVm", "UnquiesceVm"],
-  "needs a second binary": ["SendProgram", "UpgradeNode"],
-  "needs a host that changes its address, loses its key, or misses a rotation of the CA": ["SetNodeAddress", "UseRecoveryKey", "Readmit"],
-  "needs a terminal or a browser": ["CreateTotpSecret", "EnableTotp", "DisableTotp", "EndSession"],
-  "would replace the tester's slow heartbeats": ["ApplyProfile"],
-  "has no command": ["UpdatePeering", "UpdateNatGateway", "UpdateSubscription", "DefineTemplate"],
-  "is called only by the doctor, for what a crash has left": ["RemoveLeftover"],
+  "needs a stream in both directions, which the simulated gRPC lacks": ["ConnectVm"],
+  "is called only by the web server, which is not simulated": ["EndSession"],
+  "has no command, because nothing in the resource can be changed": ["UpdatePeering", "UpdateNatGateway", "UpdateSubscription"],
+  "is called only by the Terraform provider and the OpenNebula API": ["DefineTemplate"],
   "is only for benchmarks": ["Put"],
 };

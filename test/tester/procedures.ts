@@ -1,5 +1,5 @@
 /**
- * The procedures from the how-to guides that involve several hosts. Each is one line of a script, such as `restore-state n1`, and its commands are in
+ * The procedures from the how-to guides, here and in procedures/. Each is one line of a script, such as `restore-state n1`, and its commands are in
  * the transcript. It is skipped unless the cluster is healthy, and must then succeed.
  */
 import { HOUR_MS } from "../../src/base/units.ts";
@@ -8,21 +8,41 @@ import { getBootIds } from "../../src/model/cluster/shutdown.ts";
 import type { View } from "../../src/model/view.ts";
 import { isExcused } from "./excuses.ts";
 import { attackStore } from "./object-lock.ts";
+import { useCloud } from "./procedures/clouds.ts";
+import { createRecoveryKey, CREDENTIAL_PROCEDURES, expectSecretsBack } from "./procedures/credentials.ts";
+import { GUEST_PROCEDURES } from "./procedures/guests.ts";
+import { expectGuestsUndisturbed, expectVmsBack, type Procedure, RETURN_LIMIT_MS } from "./procedures/support.ts";
+import { UPGRADE_PROCEDURES } from "./procedures/upgrades.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 
 const IDLE_LIMIT_MS = 10_000;
-const RETURN_LIMIT_MS = 3 * 60_000;
 
 const SAVED_STATES = new WeakMap<Run, { file: string; disks: string }>();
 
-type Procedure = (run: Run, hosts: Hosts, node: string) => Promise<void>;
-
 const PROCEDURES = {
+  ...CREDENTIAL_PROCEDURES,
+  ...GUEST_PROCEDURES,
+  ...UPGRADE_PROCEDURES,
+
   /** docs/how-to/state-backups.md, with a backup that is current. */
   async "restore-state"(run, hosts, node) {
     await saveState(run, node);
     await restoreSavedState(run, hosts, node);
+  },
+
+  /** The same on a host that has lost its key too, so that only the recovery key can decrypt the backup's secrets. */
+  async "restore-with-key"(run, hosts, node) {
+    const key = await createRecoveryKey(run);
+    const checkSecrets = await expectSecretsBack(run);
+    const file = `${HOME}/state-${run.view.index}.backup`;
+    await run.require(`state backup ${file}`, node);
+    await rebuildFrom(run, hosts, node, () => {
+      hosts.deleteDataDirectory(node);
+      hosts.deleteKeys(node);
+      return `state restore ${file} --node ${node} --recovery-key-file ${key}`;
+    });
+    await checkSecrets();
   },
 
   "save-state": (run, _hosts, node) => saveState(run, node),
@@ -70,17 +90,35 @@ const PROCEDURES = {
     await areBack();
   },
 
-  /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`. */
-  async "check-restart-policy"(run, _hosts, name) {
-    const vm = run.view.vms.get(run.view.vmIdByName.get(name) ?? "");
-    const isScheduled = [...run.view.schedules.values()].some(({ action }) => action !== "snapshot");
-    if (vm?.state !== "running" || vm.instance !== undefined || vm.member !== undefined || isScheduled) return;
-    await run.step(`guest-shutdown ${name}`);
+  /** docs/how-to/change-address.md. The VMs keep running, also when the old address is gone and the agent restarts. */
+  async readdress(run, hosts, node) {
+    const checkGuests = expectGuestsUndisturbed(run, "a change of address");
+    const address = hosts.addAddress(node);
+    await run.require(`node set ${node} --address ${address}`);
+    hosts.removeOldAddress(node);
+    await run.step(`kill-agent ${node}`);
     await run.step("wait 3000");
-    if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
-    const { state } = run.view.vms.get(vm.id)!;
-    if (state !== "stopped") run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
+    if (!(await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS))) return run.fail(`stuck: ${node} has not returned`);
+    const { apiAddress, peerAddress } = run.view.nodes.get(run.view.nodeIdByName.get(node)!)!;
+    if (![apiAddress, peerAddress].every((one) => one.startsWith(`${address}:`))) run.fail(`no effect: ${node} is not at ${address}`);
+    // It calls every node.
+    await run.require("cluster verify");
+    checkGuests();
   },
+
+  /** The VMs keep running while the HA timing changes. Then it returns to the tester's, because faster heartbeats would slow the run down. */
+  async "apply-profile"(run, _hosts, node) {
+    const checkGuests = expectGuestsUndisturbed(run, "a change of the HA timing");
+    const before = run.view.cluster!.settings;
+    await run.require("settings profile relaxed", node);
+    await run.step("wait 3000");
+    if (run.view.cluster!.settings["ha.claimMs"] !== 20_000) run.fail("no effect: roost settings profile relaxed");
+    for (const key of ["ha.killLeadMs", "ha.claimMs", "ha.marginMs", "ha.fenceAfterMs", "ha.suspectMs", "ha.heartbeatMs"] as const)
+      await run.require(`settings set ${key} ${before[key]}`, node);
+    checkGuests();
+  },
+
+  "use-cloud": useCloud,
 
   "attack-store": attackStore,
 
@@ -97,11 +135,12 @@ export function isProcedure(word: string): word is ProcedureName {
   return Object.hasOwn(PROCEDURES, word);
 }
 
-export async function runProcedure(run: Run, name: ProcedureName, node: string): Promise<void> {
+export async function runProcedure(run: Run, name: ProcedureName, args: readonly string[]): Promise<void> {
   const { hosts } = run.testbed;
   if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;
   run.checked.add(name);
-  await PROCEDURES[name](run, hosts, node);
+  const procedure: Procedure = PROCEDURES[name];
+  await procedure(run, hosts, ...args);
 }
 
 async function saveState(run: Run, node: string): Promise<void> {
@@ -145,13 +184,4 @@ async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand:
   }
   await run.step("repair");
   await areBack();
-}
-
-/** Returns a function that waits until the HA-protected VMs that are running now are running again. */
-function expectVmsBack(run: Run): () => Promise<void> {
-  const promised = [...run.view.vms.values()].filter(({ state, underHa }) => state === "running" && underHa).map(({ id }) => id);
-  return async () => {
-    if (await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS)) await run.requireRunning(promised);
-    else run.fail("stuck: the nodes have not returned");
-  };
 }

@@ -201,7 +201,7 @@ export class Run {
     else if (name === "check-protection") await checkProtection(this);
     else if (name === "disaster") await stageDisaster(this, args[0]!);
     else if (name === "repair") await this.#repair();
-    else if (isProcedure(name)) await runProcedure(this, name, args[0]!);
+    else if (isProcedure(name)) await runProcedure(this, name, args);
     else if (isFault(name)) {
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);

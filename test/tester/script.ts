@@ -8,7 +8,7 @@
  *     root@n1$ roost A && roost B            B undoes A, so a healthy cluster that accepts A must accept B
  *     root@n1$ roost A & roost B             they overlap but are independent, so it must accept both or neither
  *     power-off n2                           a fault (faults.ts)
- *     restore-state n1                       a procedure that takes several hosts (procedures.ts)
+ *     restore-state n1                       a procedure from a how-to guide (procedures.ts)
  *     foreign-disk n1 fast vm-7-disk-0       another hypervisor has left a disk in a pool's storage (foreign-disks.ts)
  *     check-protection                       no cell of `roost protection` may be green against what is known (protection.ts)
  *     disaster node                          loses a node, a VM's `pool` or the first `store`, if a green cell claims to survive that

@@ -10,6 +10,8 @@ export const NODES = ["n1", "n2", "n3"] as const;
 export const PATHS = { local: "/srv/local", shared: "/srv/shared", backups: "/srv/backups", spare: "/srv/spare" } as const;
 /** The operator's files, which every host sees and no fault touches. */
 export const HOME = "/srv/home";
+/** Where roost is installed on a simulated host. */
+export const BINARY_PATH = "/opt/roost/roost";
 /** An S3 server. Only the simulated hosts have it. */
 export const S3_URL = "https://s3.example.org";
 /** A raw image among them, and the word in its first block. */
@@ -44,6 +46,8 @@ export interface Guest {
   /** Changes when the guest restarts, but not when it migrates. Empty until it has read its disks in this QEMU. */
   bootId: string;
   isRunning: boolean;
+  /** Its file systems are frozen, so it writes nothing. */
+  isFrozen?: boolean;
   /** How often a real guest has read its disks in this QEMU. A simulated one cannot hang. */
   reads?: number;
 }
@@ -62,6 +66,9 @@ export interface Judge {
   onRebuild(...args: Rebuild): void;
 }
 
+/** The agent of a `broken` release exits at once. A `forged` one is signed with a key that no host trusts. */
+export type ReleaseKind = "good" | "broken" | "forged";
+
 /** What the procedures do to the hosts and their surroundings, other than through roost. */
 export interface Hosts {
   /** The true time, which is also that of the S3 server. */
@@ -74,6 +81,27 @@ export interface Hosts {
   /** Powers it on, but does not start its agent. */
   boot(node: string): void;
   deleteDataDirectory(node: string): void;
+  /** Deletes the key with which the node decrypts the cluster's secrets. */
+  deleteKeys(node: string): void;
+  /** Gives the host a second IP address, and returns it. */
+  addAddress(node: string): string;
+  removeOldAddress(node: string): void;
+  /** Returns the path of its binary. */
+  publishRelease(version: string, kind: ReleaseKind): string;
+  /** That of the agent. Undefined if none is running. */
+  readVersion(node: string): string | undefined;
+  /** True while a process upgrades the node, or supervises that. */
+  isUpgrading(node: string): boolean;
+  /** Returns the passwords and SSH keys that the agent sets from now on, as `USER VALUE`. */
+  installGuestAgent(vmId: string): ReadonlySet<string>;
+  /** Freezes a guest's file systems behind roost's back. */
+  freezeGuest(vmId: string): void;
+  /** Defines a stopped VM in the host's hypervisor, and returns its ID. */
+  defineDomain(node: string, domain: { name: string; diskPath: string }): string;
+  /** The IDs of the VMs in the vCenter. */
+  listInstances(): string[];
+  /** Adds one that has the cluster's tag, but belongs to none of its VMs. Returns its ID. */
+  addStrayInstance(): string;
   /** @param words `up`, or `join` with its flags */
   startAgent(node: string, words: readonly string[]): void;
 }

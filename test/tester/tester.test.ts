@@ -8,11 +8,11 @@ import { MUTATIONS } from "./mutations.ts";
 import type { Outcome } from "./tester.ts";
 
 const { explore, formatOutcome, listMutatingMethods, readScript, replay } = await import("./tester.ts");
-const { openSimulation } = await import("./simulated/testbed.ts");
+const { openSimulation, openVariedSimulation } = await import("./simulated/testbed.ts");
 const { NOT_COVERED } = await import("./operations.ts");
 
 const STEPS = 150;
-const CLOUD_SEED = 1_000;
+const MAX_NOT_COVERED = 15;
 /** The long tier runs all of them. */
 const MUTATION_SEEDS = Number(process.env["ROOST_SEEDS"] ?? 3);
 const MAX_COVERAGE_RUNS = 24;
@@ -26,6 +26,8 @@ const CHECKS = [
   "disaster node",
   "disaster pool",
   "disaster store",
+  "object lock",
+  "check-restart-policy",
 ];
 
 const accepted = new Set<string>();
@@ -39,7 +41,7 @@ function judge(t: Test, outcome: Outcome): void {
 
 async function exploreSafely(t: Test, seed: number, missing?: ReadonlySet<string>): Promise<void> {
   t.comment(`seed ${seed}${missing ? `, to reach ${[...missing].join(" ")}` : ""}`);
-  judge(t, await explore(openSimulation, seed, STEPS, missing));
+  judge(t, await explore(missing ? openVariedSimulation : openSimulation, seed, STEPS, missing));
 }
 
 await t.test("the seeds that find the mutations find nothing without them", async (t) => {
@@ -47,23 +49,24 @@ await t.test("the seeds that find the mutations find nothing without them", asyn
   for (const seed of [...seeds].slice(0, MUTATION_SEEDS)) await exploreSafely(t, seed);
 });
 
+// They come first, because random scripts would need luck to reach the methods that they call.
+for (const path of globSync(join(import.meta.dirname, "tours/*.txt")).toSorted())
+  await t.test(`tour: ${basename(path, ".txt")}`, async (t) => {
+    const { seed, script } = readScript(path);
+    judge(t, await replay(openSimulation, seed, script));
+  });
+
 await t.test("random scripts reach every API method that changes something", async (t) => {
   const excused = Object.values(NOT_COVERED).flat();
   const listMissing = (): string[] => listMutatingMethods().filter((method) => !excused.includes(method) && !accepted.has(method));
   for (let seed = 1; listMissing().length > 0 && seed <= MAX_COVERAGE_RUNS; seed++) await exploreSafely(t, seed, new Set(listMissing()));
   t.same(listMissing(), [], "every method is accepted, or listed in NOT_COVERED (operations.ts)");
+  t.ok(excused.length <= MAX_NOT_COVERED, "NOT_COVERED does not grow: let the tester call a new method");
   t.same(
     excused.filter((method) => accepted.has(method)),
     [],
     "NOT_COVERED lists nothing that is covered",
   );
-});
-
-await t.test("a run with a cloud reaches the methods of clouds", async (t) => {
-  t.comment(`seed ${CLOUD_SEED}`);
-  const outcome = await explore(openSimulation, CLOUD_SEED, 80);
-  t.equal(outcome.violation, null, "no promise is broken", { script: formatOutcome(outcome) });
-  t.ok(outcome.accepted.has("AdoptInstances") && outcome.transcript.some((line) => line.includes("moved home")));
 });
 
 await t.test("a script replays exactly", async (t) => {

@@ -91,7 +91,7 @@ export function findListener(address: string, machine = currentProcess().machine
   if (!address.startsWith("/")) {
     const { host, port } = splitHostPort(address);
     const { simulation } = machine;
-    const target = host === "0.0.0.0" ? machine : simulation.machines.find(({ ip }) => ip === host);
+    const target = host === "0.0.0.0" ? machine : simulation.machines.find(({ addresses }) => addresses.includes(host));
     return target === undefined || !simulation.isLinked(machine, target) ? "unreachable" : ifListening(target.ports.get(Number(port)));
   }
   const socket = ifListening(machine.mounts.find(address)?.socket);

@@ -79,6 +79,8 @@ export function replaceGlobals(): void {
   replace(Math, "random", ({ simulation }) => simulation.random.unit());
 
   replace(globalThis, "fetch", deny("fetch"));
+  const { pid } = process;
+  Object.defineProperty(process, "pid", { get: () => findProcess()?.pid ?? pid });
   replace(process, "getuid", () => 0);
   // Nothing sends them signals, and the tester handles unhandled errors.
   replace(process, "on", () => process);

@@ -5,6 +5,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { LogFields, LogLevel } from "../../../src/base/log.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
+import type { UnmanagedDefinition } from "../../../src/hypervisor/driver.ts";
 import { EventQueue } from "../../sim/event-queue.ts";
 import type { SimDisk } from "../../sim/replica/disk.ts";
 import { SimNetwork } from "../../sim/replica/network.ts";
@@ -58,6 +59,9 @@ export class Simulation {
   readonly observer: Observer;
   /** How far all wall clocks have been set forward. */
   skippedMs = 0;
+  /** For each VM that has a guest agent, the passwords and SSH keys that were set through it, as `USER VALUE`. */
+  readonly guestAccounts = new Map<string, Set<string>>();
+  lastPid = 1;
   readonly #isolated = new Set<Machine>();
   /** Work in the real thread pool. Virtual time stands still for it, so that its duration cannot change a run. */
   readonly #realWork: (() => Promise<void>)[] = [];
@@ -120,10 +124,13 @@ export class Simulation {
 export class Machine {
   readonly simulation: Simulation;
   readonly name: string;
-  readonly ip: string;
+  /** Its IP addresses, newest first. */
+  addresses: string[];
   readonly mounts: Mounts;
   /** The Raft log and the state, by their directory. They lose what was not synced in a power cut. Other files are always durable. */
   readonly databases = new Map<Inode, SimDisk>();
+  /** The VMs that its hypervisor had before roost, by name. */
+  readonly unmanagedDomains = new Map<string, UnmanagedDefinition>();
   readonly processes = new Set<Process>();
   /** Listening TCP ports. */
   readonly ports = new Map<number, Socket>();
@@ -137,9 +144,13 @@ export class Machine {
   constructor(simulation: Simulation, name: string) {
     this.simulation = simulation;
     this.name = name;
-    this.ip = `192.0.2.${simulation.machines.push(this)}`;
+    this.addresses = [`192.0.2.${simulation.machines.push(this)}`];
     this.mounts = new Mounts(() => simulation.wallMs);
     this.bootedMs = simulation.nowMs - 10_000;
+  }
+
+  get ip(): string {
+    return this.addresses[0]!;
   }
 
   get uptimeMs(): number {
@@ -150,6 +161,10 @@ export class Machine {
     return [...this.processes].find((process) => process.name === name);
   }
 
+  findByPid(pid: number): Process | undefined {
+    return [...this.processes].find((process) => process.pid === pid);
+  }
+
   powerOff(): void {
     this.isOn = false;
     for (const process of this.processes) process.exit();
@@ -158,6 +173,9 @@ export class Machine {
 
   /** Set by the cluster, which knows how to start the agent afterward. */
   reboot = (): void => {};
+
+  /** Starts a binary of roost in the background. Set by the cluster too. */
+  launch!: (program: string, words: readonly string[]) => Process;
 
   powerOn(): void {
     this.isOn = true;
@@ -176,6 +194,7 @@ export interface Socket {
 export class Process extends SimThread {
   readonly machine: Machine;
   readonly name: string;
+  readonly pid: number;
   /** Its copy of the product's module-level variables (loader.ts). */
   readonly variables = new Map<unknown, unknown>();
   readonly #exitListeners = new Set<() => void>();
@@ -184,6 +203,7 @@ export class Process extends SimThread {
     super(machine.simulation.queue, () => {});
     this.machine = machine;
     this.name = name;
+    this.pid = ++machine.simulation.lastPid;
     machine.processes.add(this);
     if (!machine.isOn) this.exit();
   }

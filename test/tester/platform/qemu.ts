@@ -1,6 +1,7 @@
 /** A running VM: a process that outlives the agent, and has its disks' files open. */
 import { precondition } from "../../../src/base/errors.ts";
-import type { DiskAttachment, DomainSpec } from "../../../src/hypervisor/driver.ts";
+import { refKey } from "../../../src/hypervisor/driver-helpers.ts";
+import type { DiskAttachment, DomainRef, DomainSpec } from "../../../src/hypervisor/driver.ts";
 import type { StoredDomain } from "../../../src/hypervisor/simulated/store.ts";
 import type { Bitmap, BitmapChange } from "../../../src/model/backup/bitmaps.ts";
 import { formatDiskAddress, type NbdAddress } from "../../../src/model/volume/disk.ts";
@@ -9,6 +10,10 @@ import { type Machine, Process } from "./kernel.ts";
 
 export function listQemus(machine: Machine): Qemu[] {
   return [...machine.processes].filter((process) => process instanceof Qemu);
+}
+
+export function findQemu(machine: Machine, ref: DomainRef): Qemu | undefined {
+  return listQemus(machine).find(({ domain }) => refKey(domain) === refKey(ref));
 }
 
 export class Qemu extends Process {
@@ -21,6 +26,8 @@ export class Qemu extends Process {
   backup: Process | null = null;
   /** It was stopped through the hypervisor, and not by the keeper or a power cut. */
   wasStopped = false;
+  /** The guest's file systems are frozen. */
+  isFrozen = false;
 
   /** @throws if a file is missing or locked */
   constructor(machine: Machine, domain: StoredDomain, { disks, firmware, tpm }: DomainSpec) {

@@ -1,5 +1,6 @@
 /** Three simulated hosts that run the real daemon, and a shell on each that runs the real CLI. */
 import { dirname } from "node:path";
+import { TOTP } from "otpauth";
 import type { Io } from "../../../src/cli/io.ts";
 import { runProgram } from "../../../src/cli/program.ts";
 import { newRequestId } from "../../../src/base/ids.ts";
@@ -10,13 +11,15 @@ import { Filesystem } from "../platform/filesystem.ts";
 import { replaceGlobals } from "../platform/globals.ts";
 import { Machine, type Observer, Process, Simulation } from "../platform/kernel.ts";
 import * as fs from "../platform/node/fs-promises.ts";
-import { type CommandResult, HOME, NODES, PATHS, type RunningCommand } from "../testbed.ts";
+import { BINARY_PATH, type CommandResult, HOME, NODES, PATHS, type RunningCommand } from "../testbed.ts";
+import { type Binary, readBinary } from "./releases.ts";
 
 replaceGlobals();
 useSimulatedDatabases();
 
 const AGENT_FLAGS = ["--foreground", "--driver=simulated", "--guardian=file", "--memory=8G", "--raft-tick-ms=400"];
 const HOOKS = "/etc/roost/hooks";
+const AGENT_LOG = "/var/lib/roost/log/agent.log";
 const RESTART_DELAY_MS = 2_000;
 
 export class SimulatedCluster {
@@ -31,7 +34,8 @@ export class SimulatedCluster {
     this.machines = NODES.map((name) => {
       const machine = new Machine(simulation, name);
       for (const [path, filesystem] of shares) machine.mounts.mount(path, filesystem);
-      for (const path of [`${PATHS.spare}/a`, `${PATHS.spare}/b`, "/sys/class/net/br0/bridge"]) machine.mounts.createDirectories(path);
+      for (const path of [`${PATHS.spare}/a`, `${PATHS.spare}/b`, `${PATHS.spare}/c`, "/sys/class/net/br0/bridge"])
+        machine.mounts.createDirectories(path);
       for (const path of ["/usr/sbin/fence_simulated", "/usr/bin/swtpm", "/usr/bin/swtpm_setup", ...Object.values(FIRMWARE_FILES.uefi)]) {
         machine.mounts.createDirectories(dirname(path));
         machine.mounts.create(path, "file").write(0, Buffer.from("firmware".padEnd(4_096, "\0")));
@@ -39,7 +43,10 @@ export class SimulatedCluster {
       this.replaceLocalDisk(machine);
       machine.mounts.createDirectories(HOOKS);
       for (const hook of ["update", "reboot"]) machine.mounts.create(`${HOOKS}/${hook}`, "file").isExecutable = true;
+      machine.mounts.createDirectories(dirname(BINARY_PATH));
+      this.writeFile(BINARY_PATH, JSON.stringify({ version: "1.0.0", kind: "good" } satisfies Binary), machine);
       machine.reboot = () => this.#reboot(machine);
+      machine.launch = (program, words) => this.#launch(machine, program, words);
       return machine;
     });
   }
@@ -85,18 +92,49 @@ export class SimulatedCluster {
     return true;
   }
 
-  /** As under a service manager, an agent that exits is started again. */
+  /** As under a service manager, an agent that exits is started again. During an upgrade, that is left to the upgrade. */
   startAgent(machine: Machine, command: readonly string[] = ["up"]): void {
     if (!machine.isOn || machine.find("agent") !== undefined) return;
+    if (this.isUpgrading(machine)) this.#restartAgentLater(machine);
+    else this.#runAgent(machine, BINARY_PATH, [...command, ...AGENT_FLAGS]);
+  }
+
+  isUpgrading(machine: Machine): boolean {
+    return (machine.find("upgrade") ?? machine.find("upgrade-successor")) !== undefined;
+  }
+
+  #restartAgentLater(machine: Machine): void {
+    const { boots } = machine;
+    this.simulation.queue.after(RESTART_DELAY_MS, () => machine.boots === boots && this.startAgent(machine));
+  }
+
+  #runAgent(machine: Machine, program: string, words: readonly string[]): Process {
     const agent = new Process(machine, "agent");
+    const binary = machine.mounts.get(program);
+    machine.mounts.createDirectories(`/proc/${agent.pid}`);
+    machine.mounts.link(binary, `/proc/${agent.pid}/exe`);
     agent.onExit(() => {
       for (const disk of machine.databases.values()) disk.crash(false);
-      const { boots } = machine;
-      this.simulation.queue.after(RESTART_DELAY_MS, () => machine.boots === boots && this.startAgent(machine));
+      this.#restartAgentLater(machine);
     });
-    this.#start(agent, [...command, ...AGENT_FLAGS], ({ code, err }) => {
-      if (code !== 0) this.simulation.observer.onLog(agent, "error", "fatal", { error: err });
-    });
+    if (readBinary(binary).kind === "broken") agent.after(100, () => agent.exit());
+    else
+      this.#start(agent, words, ({ code, err }) => {
+        if (code !== 0) this.simulation.observer.onLog(agent, "error", "fatal", { error: err });
+      });
+    return agent;
+  }
+
+  /** The process is named after its command. */
+  #launch(machine: Machine, program: string, words: readonly string[]): Process {
+    if (words[0] === "daemon") {
+      // The product reads the agent's output there if the agent exits.
+      this.writeFile(AGENT_LOG, "", machine);
+      return this.#runAgent(machine, program, words);
+    }
+    const process = new Process(machine, words[0]!);
+    this.#start(process, words);
+    return process;
   }
 
   start(machine: Machine, words: readonly string[], onEnd?: (result: CommandResult) => void, input = ""): RunningCommand {
@@ -127,13 +165,23 @@ export class SimulatedCluster {
       if (result.code !== 255 || process.name !== "agent") onEnd?.(result);
     });
     const options = {
-      io: { ...createIo(result, interrupted.signal), readStdin: async () => input },
+      io: {
+        ...createIo(result, interrupted.signal),
+        ...(words[1] === "totp" && createTerminal(result, input)),
+        readStdin: async () => input,
+      },
       handlers: HANDLERS,
       listDir: async () => [],
     };
     process.after(0, () => void runProgram(words, options).then((code) => ((result.code = code), process.exit())));
     return running;
   }
+}
+
+/** A user who types `password`, and the code that their authenticator app computes from the setup key on the screen. */
+function createTerminal(output: CommandResult, password: string): Pick<Io, "ask" | "askSecret"> {
+  const readSetupKey = (): string => /setup key by hand: (\w+)/.exec(output.err)![1]!;
+  return { askSecret: async () => password, ask: async () => new TOTP({ secret: readSetupKey() }).generate({ timestamp: Date.now() }) };
 }
 
 function createIo(output: CommandResult, signal: AbortSignal): Omit<Io, "readStdin"> {

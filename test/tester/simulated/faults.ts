@@ -27,6 +27,9 @@ function findFilesystem({ cluster }: FaultTarget, name: string): Filesystem {
 
 export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args: string[]) => void>> = {
   "kill-agent": ({ cluster }, node) => cluster.getMachine(node).find("agent")?.exit(),
+  "kill-upgrade"({ cluster }) {
+    for (const machine of cluster.machines) machine.find("upgrade")?.exit();
+  },
   "kill-qemu"({ guests, view }, name) {
     for (const qemu of guests.listAll()) if (qemu.domain.vmId === view.vmIdByName.get(name)) qemu.exit();
   },

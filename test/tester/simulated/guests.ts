@@ -138,6 +138,7 @@ export class Guests {
       target === "tpm" || (view.tasksByObject.get(qemu.domain.vmId)?.length ?? 0) > 0 ? null : view.volumes.get(volumeId)?.sizeBytes;
     if (sizeBytes > (recordedBytes ?? Infinity))
       this.#deps.fail(`wrong size: disk ${target} of VM ${vm?.definition.name} has ${sizeBytes} bytes`);
+    if (qemu.isFrozen) return;
     if (sizeBytes === 0) drive.image.resize(BLOCK_BYTES);
     // It also uses the space by which the disk has grown.
     const [block, lastBlock] = [simulation.random.below(BLOCKS.written), Math.max(0, Math.ceil(sizeBytes / BLOCK_BYTES) - 1)];

@@ -5,7 +5,8 @@ import { DISK_FILE, type OpenTestbed, PATHS } from "../testbed.ts";
 import { listDevices } from "./block-stores.ts";
 import { SimulatedCluster } from "./cluster.ts";
 import { INJECTORS, repair } from "./faults.ts";
-import { DATA_DIR, Guests } from "./guests.ts";
+import { Guests } from "./guests.ts";
+import { createHosts } from "./hosts.ts";
 import { DRIVER_PAIRS, getPoolFlags } from "./pools.ts";
 import { StoreFaults } from "./store-faults.ts";
 import { listVsphereGuests, watchVsphere } from "./vsphere.ts";
@@ -17,7 +18,9 @@ export const openVariedSimulation: OpenTestbed = (seed, judge, drivers = DRIVER_
 export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local: "dir", shared: "dir" }) => {
   const cluster = new SimulatedCluster(seed, {
     onLog: ({ machine }, ...entry) => judge.onLog(machine.name, ...entry),
-    onCall: (path) => judge.onCall(path.split("/")[2]!),
+    onCall(path, request) {
+      if (!("dryRun" in request && request.dryRun === true)) judge.onCall(path.split("/")[2]!);
+    },
     onConsensusMessage: (message) => outsideProcesses(() => judge.onConsensusMessage(message)),
     onRebuild: (...args) => outsideProcesses(() => judge.onRebuild(...args)),
     onGuestResumed: () => simulation.queue.after(1, () => guests.useDisks()),
@@ -42,17 +45,7 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
       `pool create shared ${getPoolFlags(drivers, "shared")} --shared`,
       "network create lan --bridge br0 --subnet 192.0.2.0/24 --gateway 192.0.2.254 --first-ip 192.0.2.200 --size 20",
     ],
-    hosts: {
-      get wallMs() {
-        return simulation.wallMs;
-      },
-      skipTime: (durationMs) => void (simulation.skippedMs += durationMs),
-      attackStore: (name) => target.stores.attack(name),
-      getApiAddress: (node) => `${cluster.getMachine(node).ip}:7710`,
-      boot: (node) => cluster.getMachine(node).powerOn(),
-      deleteDataDirectory: (node) => cluster.getMachine(node).mounts.get(DATA_DIR).children.clear(),
-      startAgent: (node, words) => cluster.startAgent(cluster.getMachine(node), words),
-    },
+    hosts: createHosts(target),
     canRun: (line) => drivers.shared === "dir" || !line.startsWith(`write ${PATHS.shared}/`),
     runUntil: (done, limitMs) => simulation.runUntil(done, limitMs),
     start: (node, { words, input }, onEnd) => cluster.start(cluster.getMachine(node), words, onEnd, input),
@@ -64,9 +57,12 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     repair: () => repair(target),
     listGuests: () => [
       ...listVsphereGuests(simulation, judge),
-      ...guests
-        .listAll()
-        .map(({ domain, bootedMs }) => ({ vmId: domain.vmId, bootId: `${bootedMs}`, isRunning: domain.state === "running" })),
+      ...guests.listAll().map(({ domain, bootedMs, isFrozen }) => ({
+        vmId: domain.vmId,
+        bootId: `${bootedMs}`,
+        isRunning: domain.state === "running",
+        isFrozen,
+      })),
     ],
     checkIdleVolumes() {
       guests.checkIdleVolumes();

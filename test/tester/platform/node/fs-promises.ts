@@ -1,5 +1,6 @@
 /** `node:fs/promises`. A change takes a moment, in which other processes run and this one may be killed. A read takes none. */
 import { constants } from "node:fs";
+import { BINARY_PATH } from "../../testbed.ts";
 import { type Inode, type Mounts, systemError } from "../filesystem.ts";
 import { currentProcess, takeTime } from "../kernel.ts";
 import { access as whenResponding, getInode, readdirSync, readFileSync, resolvePath, toStats } from "./fs.ts";
@@ -83,7 +84,7 @@ export const chmod = access;
 export const chown = access;
 export const lchown = access;
 export const realpath = (path: string) => access(path).then(() => resolvePath(path));
-export const readlink = realpath;
+export const readlink = (path: string) => (/^\/proc\/\d+\/exe$/.test(path) ? Promise.resolve(BINARY_PATH) : realpath(path));
 export const truncate = (path: string, size = 0) => change(path, () => getInode(path).truncate(size));
 export const unlink = (path: string) => change(path, (mounts, resolved) => mounts.unlink(resolved));
 

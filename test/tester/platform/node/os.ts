@@ -12,8 +12,6 @@ export const cpus: typeof real.cpus = () => Array.from({ length: availableParall
 export const totalmem: typeof real.totalmem = () => 8 * 2 ** 30;
 
 export const networkInterfaces: typeof real.networkInterfaces = () => {
-  const address = currentProcess().machine.ip;
-  return {
-    eth0: [{ address, netmask: "255.255.255.0", family: "IPv4", mac: "02:00:00:00:00:01", internal: false, cidr: `${address}/24` }],
-  };
+  const common = { netmask: "255.255.255.0", family: "IPv4", mac: "02:00:00:00:00:01", internal: false } as const;
+  return { eth0: currentProcess().machine.addresses.map((address) => ({ ...common, address, cidr: `${address}/24` })) };
 };

@@ -1,20 +1,21 @@
 /** The product's simulated driver, with domains that are `Qemu` processes. So backups, mirrors, pulls and migrations move real content. */
 import { setTimeout as sleep } from "../node/timers.ts";
-import { asRoostError, RoostError, unavailable } from "../../../../src/base/errors.ts";
+import { asRoostError, notFound, RoostError, unavailable } from "../../../../src/base/errors.ts";
 import type { BackupDisk } from "../../../../src/hypervisor/backups.ts";
 import { noSuchDomain, refKey } from "../../../../src/hypervisor/driver-helpers.ts";
 import type { DomainRef, DomainSpec, Session } from "../../../../src/hypervisor/driver.ts";
-import type * as drivers from "../../../../src/hypervisor/drivers.ts";
+import * as drivers from "../../../../src/hypervisor/drivers.ts";
 import { SimulatedDriver } from "../../../../src/hypervisor/simulated/driver.ts";
 import type * as migration from "../../../../src/hypervisor/simulated/migration.ts";
 import type { DomainStore } from "../../../../src/hypervisor/simulated/store.ts";
 import { formatDiskAddress } from "../../../../src/model/volume/disk.ts";
 import { callUnreliably } from "../call-faults.ts";
 import { isListening, listenUnix } from "../connection.ts";
+import { GUEST_AGENTS } from "../guest-agents.ts";
 import { BLOCK_BYTES, Image, type NbdExports, type ReadableDisk } from "../image.ts";
 import { currentProcess, type Machine, type Process, takeTime } from "../kernel.ts";
 import { access } from "../node/fs.ts";
-import { listQemus, Qemu } from "../qemu.ts";
+import { findQemu, listQemus, Qemu } from "../qemu.ts";
 
 const CALL_MS = 20;
 
@@ -31,6 +32,7 @@ export const openDriver: typeof drivers.openDriver = async ({ clusterId, owns, c
   return Object.assign(driver, {
     // A node offers its firmware and TPMs only with a driver whose guests run on the host.
     kind: "script",
+    guestAgents: GUEST_AGENTS,
     login: async (how?: "direct") => withLatency(withDisks(await login(how), specs)),
     async detachedDisks(ref: DomainRef, { probe } = { probe: false }) {
       const drives = [...(findQemu(agent.machine, ref)?.drives ?? [])].filter(([, { readonly }]) => !readonly);
@@ -48,9 +50,11 @@ export const openDriver: typeof drivers.openDriver = async ({ clusterId, owns, c
 
 export const checkDriverSwitch: typeof drivers.checkDriverSwitch = () => {};
 
-function findQemu(machine: Machine, ref: DomainRef): Qemu | undefined {
-  return listQemus(machine).find(({ domain }) => refKey(domain) === refKey(ref));
-}
+/** The driver calls itself `script`, but has guest agents. */
+export const findDriver: typeof drivers.findDriver = (name) => {
+  const entry = drivers.findDriver(name);
+  return entry && { ...entry, hasGuestAgents: true };
+};
 
 function getQemu(ref: DomainRef): Qemu {
   const qemu = findQemu(currentProcess().machine, ref);
@@ -68,7 +72,11 @@ function openDomainStore(agent: Process, specs: ReadonlyMap<string, DomainSpec>)
     shared: false,
     list: async () => listQemus(machine).map(({ domain }) => ({ ...domain })),
     get: async (vmId) => structuredClone(find(vmId)?.domain ?? null),
-    create: async (domain) => watch(new Qemu(machine, domain, specs.get(refKey(domain))!)),
+    async create(domain) {
+      watch(new Qemu(machine, domain, specs.get(refKey(domain))!));
+      // The first start of an adopted VM replaces its original definition.
+      for (const { id, name } of machine.unmanagedDomains.values()) if (id === domain.vmId) machine.unmanagedDomains.delete(name);
+    },
     async update(domain) {
       const qemu = findQemu(machine, domain);
       if (qemu === undefined) return false;
@@ -115,6 +123,11 @@ function withDisks(session: Session, specs: Map<string, DomainSpec>): Session {
     ...BACKUPS,
     ...MIRRORS,
     ...PULLS,
+    ...ADOPTION,
+    async reset(ref) {
+      await session.reset(ref);
+      getQemu(ref).isFrozen = false;
+    },
     define: (spec) => (specs.set(refKey(spec), spec), session.define(spec)),
     async plug(ref, device) {
       if ("disk" in device) getQemu(ref).plug(device.disk);
@@ -141,7 +154,7 @@ function withDisks(session: Session, specs: Map<string, DomainSpec>): Session {
           const receipt = await outgoing.push(ticket, openChannel, pushOptions);
           const arrival = { vmId: ref.vmId, generation: pushOptions.generation };
           const target = source.simulation.machines.flatMap((machine) => findQemu(machine, arrival) ?? [])[0];
-          if (target !== undefined) target.bootedMs = source.bootedMs;
+          if (target !== undefined) Object.assign(target, { bootedMs: source.bootedMs, isFrozen: source.isFrozen });
           // The state of the firmware and the TPM travels with the guest's memory.
           for (const [name, { image }] of target?.drives ?? [])
             if (["nvram", "tpm", ...(options?.disks ?? [])].includes(name)) image.overwrite(source.getDrive(name).image.blocks);
@@ -151,6 +164,22 @@ function withDisks(session: Session, specs: Map<string, DomainSpec>): Session {
     },
   };
 }
+
+const ADOPTION = {
+  listUnmanaged: async () =>
+    [...currentProcess().machine.unmanagedDomains.values()].map(({ id, name, cpus, memoryMib }) => ({
+      id,
+      name,
+      cpus,
+      memoryMib,
+      isRunning: false,
+    })),
+  async describeUnmanaged(name) {
+    const domain = currentProcess().machine.unmanagedDomains.get(name);
+    if (domain === undefined) throw notFound("domain", name);
+    return domain;
+  },
+} satisfies Partial<Session>;
 
 const BACKUPS = {
   inspectDisks: async (ref, disks) =>

@@ -7,6 +7,7 @@ import type * as worker from "../../../../src/base/process/worker.ts";
 import { runConsensusThread } from "../../../../src/daemon/consensus-thread.ts";
 import { runBackupThread } from "../../../../src/storage/backup/thread.ts";
 import { channel } from "../../../sim/replica/thread.ts";
+import { BINARY_PATH } from "../../testbed.ts";
 import { currentProcess } from "../kernel.ts";
 import { deny } from "../node/none.ts";
 
@@ -31,6 +32,8 @@ export const createProcessLogger: typeof self.createProcessLogger = (_level, com
   const child: Logger["child"] = (name, fields) => createProcessLogger("debug", name, { ...base, ...fields });
   return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error"), child };
 };
+
+export const selfCommand: typeof self.selfCommand = () => [BINARY_PATH];
 
 export function exitNow(): void {
   currentProcess().exit();

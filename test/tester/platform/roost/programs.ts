@@ -4,7 +4,9 @@ import { basename } from "node:path";
 import { parseArgs } from "node:util";
 import { asRoostError } from "../../../../src/base/errors.ts";
 import * as real from "../../../../src/base/process/run.ts";
+import { PROGRAM_LEVEL } from "../../../../src/state/feature-levels.ts";
 import { roundUp } from "../../../../src/storage/block/raw-device.ts";
+import type { Binary } from "../../simulated/releases.ts";
 import { isListening, requireListener } from "../connection.ts";
 import { blkdiscard, dmsetup } from "../device-mapper.ts";
 import type { Inode } from "../filesystem.ts";
@@ -213,6 +215,14 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
   dd: async () => {},
 };
 
+/** `roost version`, from any of its binaries (simulated/releases.ts). */
+async function reportVersion(path: string): Promise<string> {
+  const { version, kind } = JSON.parse(getInode(path).read().toString()) as Binary;
+  const process = currentProcess();
+  if (kind === "forged") process.simulation.observer.onLog(process, "error", "fatal", { error: "a forged binary was run" });
+  return JSON.stringify({ version, commit: "simulated", level: PROGRAM_LEVEL });
+}
+
 function createFile(path: string): Promise<Inode> {
   requireInJail(path);
   const { mounts } = currentProcess().machine;
@@ -221,7 +231,7 @@ function createFile(path: string): Promise<Inode> {
 
 export const runProgram: typeof real.runProgram = async (name, args, options) => {
   const { what = name, signal, timeoutMs, okExitCodes = [0], input = "" } = options;
-  const program = PROGRAMS[basename(name)];
+  const program = args.join(" ") === "version -o json" ? () => reportVersion(name) : PROGRAMS[basename(name)];
   if (program === undefined) throw real.notInstalledError(name, options, null);
   signal?.throwIfAborted();
   const [parent, child] = [currentProcess(), currentProcess().spawn(name)];

@@ -17,6 +17,8 @@ import type * as web from "../../../../src/web/server.ts";
 import { findListener, listenUnix } from "../connection.ts";
 import { currentProcess, type Socket, takeTime } from "../kernel.ts";
 
+const API_PORT = 7710;
+
 function listenTcp(addresses: readonly string[], service: unknown): Promise<number> {
   const owner = currentProcess();
   const { port } = splitListen(addresses[0]!);
@@ -94,6 +96,13 @@ export const openGrpcLinks: typeof links.openGrpcLinks = async (options) => {
   const { machine, simulation } = process;
   const { peerId, nodeId, place } = options as unknown as ConsensusConfig;
   machine.peerId = peerId;
+  // Messages between peers do not use this port. It only shows the node's certificate to those who probe a new address.
+  machine.ports.set(splitListen(place.address).port, {
+    owner: process,
+    get service() {
+      return machine.ports.get(API_PORT)?.service;
+    },
+  });
   process.onExit(() => machine.isOn && simulation.peers.died(peerId));
   return simulation.peers.open({ peerId, nodeId, address: place.address }, process, options.events);
 };

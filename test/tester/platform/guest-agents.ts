@@ -1,0 +1,52 @@
+/** The agents inside the guests. A VM has none until a step installs one, and the VM of a restore test never has. */
+import type { DomainRef } from "../../../src/hypervisor/driver.ts";
+import { noSuchDomain } from "../../../src/hypervisor/driver-helpers.ts";
+import { GuestAgentError, type GuestAgents } from "../../../src/hypervisor/guest-agents.ts";
+import { takeCallFailure } from "./call-faults.ts";
+import { currentProcess, takeTime } from "./kernel.ts";
+import { findQemu, type Qemu } from "./qemu.ts";
+
+const CALL_MS = 50;
+
+async function callAgent<T>(ref: DomainRef, act: (qemu: Qemu) => T): Promise<T> {
+  const { machine, simulation } = currentProcess();
+  const qemu = findQemu(machine, ref);
+  if (qemu === undefined) throw noSuchDomain(ref);
+  if (!simulation.guestAccounts.has(ref.vmId)) throw new GuestAgentError("absent");
+  await takeTime(CALL_MS);
+  const failure = takeCallFailure("hypervisor.guestAgent");
+  if (failure === "refused") throw new GuestAgentError("refused");
+  if (failure === "unreachable" || qemu.dead || qemu.domain.state === "paused") throw new GuestAgentError("silent");
+  const result = act(qemu);
+  await takeTime(CALL_MS);
+  if (failure === "lost") throw new GuestAgentError("silent");
+  return result;
+}
+
+/** Like QEMU's, the agent rejects most commands while the file systems are frozen. */
+function callThawed<T>(ref: DomainRef, act: (qemu: Qemu) => T): Promise<T> {
+  return callAgent(ref, (qemu) => {
+    if (qemu.isFrozen) throw new GuestAgentError("refused", "the command has been disabled");
+    return act(qemu);
+  });
+}
+
+function changeAccounts(ref: DomainRef, change: (accounts: Set<string>) => unknown): Promise<void> {
+  return callThawed(ref, ({ simulation }) => void change(simulation.guestAccounts.get(ref.vmId)!));
+}
+
+export const GUEST_AGENTS: GuestAgents = {
+  addresses: (ref) => callThawed(ref, () => []),
+  setClock: (ref) => callThawed(ref, () => {}),
+  setPassword: (ref, user, password) => changeAccounts(ref, (accounts) => accounts.add(`${user} ${password}`)),
+  changeKeys: (ref, user, { keys, remove }) =>
+    changeAccounts(ref, (accounts) => keys.map((key) => accounts[remove ? "delete" : "add"](`${user} ${key}`))),
+  quiesce: (ref) => callThawed(ref, (qemu) => void (qemu.isFrozen = true)),
+  isQuiesced: (ref) => callAgent(ref, ({ isFrozen }) => isFrozen),
+  unquiesce: (ref) =>
+    callAgent(ref, (qemu) => {
+      const wasFrozen = qemu.isFrozen;
+      qemu.isFrozen = false;
+      return wasFrozen;
+    }),
+};

@@ -1,0 +1,74 @@
+/** What happens inside a guest, and VMs that libvirt had before roost. */
+import { EXIT } from "../../../src/cli/exit.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import type { Run } from "../run.ts";
+import { HOME, NODES, PATHS } from "../testbed.ts";
+import { type Procedure, RETURN_LIMIT_MS } from "./support.ts";
+
+const SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ann";
+
+export const GUEST_PROCEDURES = {
+  /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`. */
+  async "check-restart-policy"(run, _hosts, name) {
+    const vm = findUndisturbedVm(run, name);
+    if (vm === undefined) return;
+    await run.step(`guest-shutdown ${name}`);
+    await run.step("wait 3000");
+    if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
+    const { state } = run.view.vms.get(vm.id)!;
+    if (state !== "stopped") run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
+  },
+
+  /** From now on, the VM is quiesced for its snapshots and backups. */
+  "install-guest-agent": (run, hosts, name) => void hosts.installGuestAgent(run.view.vmIdByName.get(name) ?? ""),
+
+  /** docs/how-to/guests.md: each command has its effect in the guest, and the doctor thaws a guest that something else has frozen. */
+  async "use-guest-agent"(run, hosts, name) {
+    const vm = findUndisturbedVm(run, name);
+    if (vm === undefined) return;
+    const accounts = hosts.installGuestAgent(vm.id);
+    const isFrozen = (): boolean => run.testbed.listGuests().some((guest) => guest.vmId === vm.id && guest.isFrozen);
+    // A node that does not run the VM has to pass the request on.
+    const node = NODES.find((one) => run.view.nodeIdByName.get(one) !== vm.claim!.nodeId);
+    const requireEffect = async (command: string, hasEffect: () => boolean): Promise<void> => {
+      await run.require(command, node);
+      if (!hasEffect()) run.fail(`no effect: roost ${command}`);
+    };
+    const password = `password-${run.view.index}`;
+    run.testbed.writeFile(`${HOME}/ann.pub`, SSH_KEY);
+    await requireEffect(`vm password ${name} --login ann <<< ${password}`, () => accounts.has(`ann ${password}`));
+    await requireEffect(`vm keys ${name} ${HOME}/ann.pub --login ann`, () => accounts.has(`ann ${SSH_KEY}`));
+    await requireEffect(`vm keys ${name} ${HOME}/ann.pub --login ann --remove`, () => !accounts.has(`ann ${SSH_KEY}`));
+    await requireEffect(`vm quiesce ${name}`, isFrozen);
+    await requireEffect(`vm unquiesce ${name}`, () => !isFrozen());
+    if (vm.definition.nics.length === 0) return;
+    hosts.freezeGuest(vm.id);
+    // The node notices when it next asks for the guest's addresses.
+    for (let waitedMs = 0; isFrozen() && waitedMs < RETURN_LIMIT_MS; waitedMs += 10_000) {
+      await run.step("wait 10000");
+      await run.roost("doctor --fix --yes", node);
+    }
+    if (isFrozen()) run.fail(`no effect: roost doctor --fix leaves VM ${name} frozen`);
+  },
+
+  /** `adopt-vm NODE NAME NUMBER`, as in docs/how-to/adopt-vms.md. Whatever happens to the VM later, its disk stays (foreign-disks.ts). */
+  async "adopt-vm"(run, hosts, node, name, number) {
+    const pool = [...run.view.pools.values()].find(({ path }) => path === PATHS.shared || path === PATHS.local);
+    if (pool === undefined) return;
+    const file = `vm-${number}-disk-0.raw`;
+    await run.step(`foreign-disk ${node} ${pool.name} ${file}`);
+    const id = hosts.defineDomain(node, { name, diskPath: `${pool.path}/${file}` });
+    const { code, err } = await run.roost(`vm adopt ${name} --node ${node} --yes`);
+    if (code !== EXIT.ok) return run.fail(`refused: roost vm adopt ${name}: ${err}`);
+    const sources = run.view.vms.get(id)?.definition.disks.map(({ source }) => source);
+    if (sources?.join() !== `${pool.name}/${file}`) return run.fail(`no effect: the adopted VM ${name} does not have its disk`);
+    await run.roost(`vm start ${name} --wait --timeout 30s`);
+  },
+} satisfies Record<string, Procedure>;
+
+/** Undefined unless it is running on a host, and no schedule or service may act on it. */
+function findUndisturbedVm({ view }: Run, name: string): Vm | undefined {
+  const vm = view.vms.get(view.vmIdByName.get(name) ?? "");
+  const isAlone = view.schedules.size + view.backupSchedules.size === 0 && vm?.member === undefined;
+  return isAlone && vm?.state === "running" && vm.instance === undefined && vm.guest?.quiesced === undefined ? vm : undefined;
+}

@@ -1,0 +1,35 @@
+/** What the procedures (../procedures.ts) share. */
+import { EXIT } from "../../../src/cli/exit.ts";
+import type { Run } from "../run.ts";
+import type { Hosts } from "../testbed.ts";
+
+export const RETURN_LIMIT_MS = 3 * 60_000;
+
+/** @param args the words that follow its name in the script */
+export type Procedure = (run: Run, hosts: Hosts, ...args: string[]) => Promise<void> | void;
+
+/** Returns a function that waits until the HA-protected VMs that are running now are running again. */
+export function expectVmsBack(run: Run): () => Promise<void> {
+  const promised = [...run.view.vms.values()].filter(({ state, underHa }) => state === "running" && underHa).map(({ id }) => id);
+  return async () => {
+    if (await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS)) await run.requireRunning(promised);
+    else run.fail("stuck: the nodes have not returned");
+  };
+}
+
+/** Returns a function that checks that the guests that are running now have not been restarted, unless a schedule or a service may have done that. */
+export function expectGuestsUndisturbed(run: Run, cause: string): () => void {
+  const { view, testbed } = run;
+  const isScheduled = [...view.schedules.values()].some(({ action }) => action === "stop");
+  const before = testbed.listGuests().filter(({ vmId }) => view.vms.get(vmId)?.state === "running" && !view.vms.get(vmId)!.member);
+  return () => {
+    const now = testbed.listGuests();
+    for (const { vmId, bootId } of isScheduled ? [] : before)
+      if (!now.some((guest) => guest.vmId === vmId && guest.bootId === bootId))
+        run.fail(`disturbed: VM ${view.vms.get(vmId)?.definition.name} was stopped by ${cause}`);
+  };
+}
+
+export async function requireRefusal(run: Run, line: string, node?: string): Promise<void> {
+  if ((await run.roost(line, node)).code === EXIT.ok) run.fail(`accepted: roost ${line} should have been refused`);
+}
