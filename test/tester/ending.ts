@@ -194,9 +194,12 @@ async function attackLockedStores(run: Run): Promise<void> {
 /** Until then, no backup in a locked store can be deleted. */
 async function outlastLocks(run: Run): Promise<void> {
   if (listLockedStores(run.view).length === 0) return;
-  run.testbed.hosts!.skipTime(2 * LOCK_MS);
-  // The leader takes that for a clock jump.
-  if (await run.waitUntil(() => run.view.cluster!.deletionHold !== undefined, RETRY_MS)) await run.roost("retention release --yes");
+  const hosts = run.testbed.hosts!;
+  hosts.skipTime(2 * LOCK_MS);
+  // At its next tick, the leader takes that for a clock jump.
+  const nowMs = hosts.wallMs;
+  await run.waitUntil(() => (run.view.trashClock.get("self")?.wallMs ?? 0) >= nowMs, RETRY_MS);
+  await run.roost("retention release --yes");
 }
 
 /** The model checks the content of what is restored. */

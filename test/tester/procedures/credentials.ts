@@ -47,7 +47,14 @@ export const CREDENTIAL_PROCEDURES = {
     if (!(await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS))) return run.fail(`stuck: ${node} has not returned`);
     if (getNode(node).state === "ready") return run.fail(`accepted: ${node} is ready with an expired certificate`);
     await run.require(`token create > ${HOME}/token`, others[0]);
-    await run.require(`join --token-file ${HOME}/token`, node);
+    const join = ["join", `--token-file=${HOME}/token`];
+    const { code, err } = await run.roost(join.join(" "), node);
+    if (code !== EXIT.ok) {
+      // While the CA is being rotated, the command asks to stop the agent first.
+      if (!err.includes("`roost down")) return run.fail(`refused: roost join: ${err}`);
+      await run.step(`kill-agent ${node}`);
+      hosts.startAgent(node, join);
+    }
     const isBack = (): boolean => getNode(node).state === "ready" && getNode(node).info!.certificateEndsMs! > hosts.wallMs;
     if (!(await run.waitUntil(isBack, RETURN_LIMIT_MS))) return run.fail(`stuck: ${node} was not readmitted`);
     await areBack();
