@@ -11,7 +11,7 @@ export const EXCUSES = {
     "Nobody can know of a damaged chunk before it is read. Once it has been, the backup must be called damaged.",
   "failure in a broken pool":
     "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
-  "restore test without a pattern": "A simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
+  "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
   "task that waits for a user":
     "A VM that fits nowhere stays pending, and a service waits for a member that it may not touch. Both say so.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
@@ -21,11 +21,11 @@ export const EXCUSES = {
 
   // Dry runs.
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
+  "answer of a guest agent":
+    "A dry run says whether roost would refuse a command. It sends nothing into a guest, so it cannot know the guest's answer.",
   "guest without a boot ID": "A real guest that has only just started or arrived has not told the tester whether it was restarted.",
 
   // Tenants, quotas and protection.
-  "answer of a guest agent":
-    "A dry run says whether roost would refuse a command. It sends nothing into a guest, so it cannot know the guest's answer.",
   "undo over the quota":
     "An undo keeps what it replaces in the trash. With two earlier versions there, the quota applies, or a tenant could fill a pool by going back and forth.",
   "replacement over the quota":
@@ -40,6 +40,7 @@ export const EXCUSES = {
   // Data.
   "disk that changed during a backup":
     "A backup has the disks that the VM had at some instant, so one that was added or removed meanwhile may be missing.",
+  "locked backup on a failing disk": "A lock keeps out an attacker. It does not protect a chunk from a fault of the storage itself.",
   "lost disk that a rollback drops": "A disk whose file a fault has destroyed has nothing to put into the trash.",
   "only copy closed by a fence":
     "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/data-loss.md).",

@@ -6,6 +6,7 @@ import { DAY_MS, MINUTE_MS } from "../../src/base/units.ts";
 import { EXIT } from "../../src/cli/exit.ts";
 import { findAnyBackup, isIntact } from "../../src/model/backup/backup.ts";
 import type { View } from "../../src/model/view.ts";
+import { isExcused } from "./excuses.ts";
 import { TENANTS } from "./invariants.ts";
 import type { Run } from "./run.ts";
 import type { Watcher } from "./state.ts";
@@ -110,7 +111,10 @@ export async function attackStore(run: Run, hosts: Hosts, name: string): Promise
   await run.roost(`backup verify --all --store ${name} --wait`);
   for (const id of survivors) {
     const backup = findAnyBackup(view, id);
-    const isLost = backup === undefined || backup.missing === true || (!isIntact(backup) && !run.retention.hasDamage);
+    const isLost =
+      backup === undefined ||
+      backup.missing === true ||
+      (!isIntact(backup) && !isExcused("locked backup on a failing disk", run.retention.hasDamage));
     if (isLost) run.fail(`data loss: the locked backup ${id} has not survived an attack on its store`);
   }
 }

@@ -206,6 +206,8 @@ export class Run {
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);
       if (FAULTS[name].isInstant !== true) this.#restoreChoices.noteFault(name, args);
+      // The cluster is not idle until it has noticed.
+      if (name === "guest-shutdown" || name === "kill-qemu") this.#lastTaskChangeMs = this.#nowMs;
       this.retention.hasDamage ||= name === "damage-chunk";
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);

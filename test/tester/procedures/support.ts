@@ -1,5 +1,6 @@
 /** What the procedures (../procedures.ts) share. */
 import { EXIT } from "../../../src/cli/exit.ts";
+import { isExcused } from "../excuses.ts";
 import type { Run } from "../run.ts";
 import type { Hosts } from "../testbed.ts";
 
@@ -20,12 +21,16 @@ export function expectVmsBack(run: Run): () => Promise<void> {
 /** Returns a function that checks that the guests that are running now have not been restarted, unless a schedule or a service may have done that. */
 export function expectGuestsUndisturbed(run: Run, cause: string): () => void {
   const { view, testbed } = run;
-  const isScheduled = [...view.schedules.values()].some(({ action }) => action === "stop");
+  const isScheduled = (id: string): boolean =>
+    [...view.schedules.values()].some(({ action, vmIds }) => action === "stop" && vmIds.includes(id));
   const before = testbed.listGuests().filter(({ vmId }) => view.vms.get(vmId)?.state === "running" && !view.vms.get(vmId)!.member);
   return () => {
     const now = testbed.listGuests();
-    for (const { vmId, bootId } of isScheduled ? [] : before)
-      if (!now.some((guest) => guest.vmId === vmId && guest.bootId === bootId))
+    for (const { vmId, bootId } of before)
+      if (
+        !now.some((guest) => guest.vmId === vmId && guest.bootId === bootId) &&
+        !isExcused("VM that need not come back", isScheduled(vmId))
+      )
         run.fail(`disturbed: VM ${view.vms.get(vmId)?.definition.name} was stopped by ${cause}`);
   };
 }
