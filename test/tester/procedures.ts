@@ -95,12 +95,12 @@ const PROCEDURES = {
     const checkGuests = expectGuestsUndisturbed(run, "a change of address");
     const address = hosts.addAddress(node);
     await run.require(`node set ${node} --address ${address}`);
+    const { apiAddress, peerAddress } = run.view.nodes.get(run.view.nodeIdByName.get(node)!)!;
+    if (![apiAddress, peerAddress].every((one) => one.startsWith(`${address}:`))) run.fail(`no effect: ${node} is not at ${address}`);
     hosts.removeOldAddress(node);
     await run.step(`kill-agent ${node}`);
     await run.step("wait 3000");
     if (!(await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS))) return run.fail(`stuck: ${node} has not returned`);
-    const { apiAddress, peerAddress } = run.view.nodes.get(run.view.nodeIdByName.get(node)!)!;
-    if (![apiAddress, peerAddress].every((one) => one.startsWith(`${address}:`))) run.fail(`no effect: ${node} is not at ${address}`);
     // It calls every node.
     await run.require("cluster verify");
     checkGuests();

@@ -60,8 +60,8 @@ export const GUEST_PROCEDURES = {
     const id = hosts.defineDomain(node, { name, diskPath: `${pool.path}/${file}` });
     const { code, err } = await run.roost(`vm adopt ${name} --node ${node} --yes`);
     if (code !== EXIT.ok) return run.fail(`refused: roost vm adopt ${name}: ${err}`);
-    const sources = run.view.vms.get(id)?.definition.disks.map(({ source }) => source);
-    if (sources?.join() !== `${pool.name}/${file}`) return run.fail(`no effect: the adopted VM ${name} does not have its disk`);
+    const sources = run.view.vms.get(id)?.definition.disks.map(({ source, clone }) => (clone ? "a copy" : source));
+    if (sources?.join() !== `${pool.name}/${file}`) return run.fail(`no effect: the adopted VM ${name} does not use its disk in place`);
     await run.roost(`vm start ${name} --wait --timeout 30s`);
   },
 } satisfies Record<string, Procedure>;
