@@ -46,7 +46,7 @@ export const CREDENTIAL_PROCEDURES = {
     await run.step("repair");
     if (!(await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS))) return run.fail(`stuck: ${node} has not returned`);
     if (getNode(node).state === "ready") return run.fail(`accepted: ${node} is ready with an expired certificate`);
-    await run.require(`token create > ${HOME}/token`, others[0]);
+    await run.require(`token create --voter > ${HOME}/token`, others[0]);
     const join = ["join", `--token-file=${HOME}/token`];
     const { code, err } = await run.roost(join.join(" "), node);
     if (code !== EXIT.ok) {
