@@ -93,3 +93,20 @@ t.test("a volume outlives its VM and moves to another one", async (t) => {
   t.match(await run(`vm set web --attach-volume local/vol-${id}.qcow2`), /disks\[vdb\]: added/);
   t.match(await run(`volume show ${id}`), /VM: +web\nDisk: +vdb\nDeleted with VM: +no/);
 });
+
+t.test("a move names the writable file that it leaves behind", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const agents = startFakeAgents(host.cluster);
+  t.teardown(agents);
+  const disks =
+    "[{source: local/old.raw, clone: false}, {pool: local, size: 1GiB}, {source: local/tools.raw, clone: false, readonly: true}]";
+  host.files.set("old.yaml", `name: old\ncpus: 1\nmemory: 64MiB\ndisks: ${disks}\n`);
+  for (const line of ["pool create local --path /srv/local", "pool create vms --path /srv/vms --shared", "vm create -f old.yaml --wait"]) {
+    t.match(await host.run(line.split(" ")), { code: 0 }, line);
+    await agents.quiet();
+  }
+  const { out } = await host.run("vm move-disks old --pool vms --wait".split(" "));
+  t.match(out, "its own disks are in pool vms; vda is a file that is used in place, and stays where it is unless you add `--disk vda`");
+  t.notMatch(out, "--disk vdc");
+});

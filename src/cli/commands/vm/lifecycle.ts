@@ -170,7 +170,19 @@ function addMoveDisks(vm: RoostCommand): void {
 function formatDiskMove({ definition, warnings }: Vm__Output, pool: string, targets: readonly string[]): string {
   const chosen = (definition?.disks ?? []).filter(({ target }) => targets.length === 0 || targets.includes(target));
   const isDone = chosen.every((disk) => (isOwnDiskMessage(disk) ? disk.pool === pool : targets.length === 0));
-  return isDone ? [`disks are in pool ${pool}`, ...warnings].join("; ") : `moving disks to pool ${pool}`;
+  // A file that is used in place moves only if `--disk` names it.
+  const leftBehind = targets.length > 0 ? [] : chosen.filter((disk) => isWritableFileElsewhere(disk, pool)).map(({ target }) => target);
+  const notes = leftBehind.map(
+    (target) => `${target} is a file that is used in place, and stays where it is unless you add \`--disk ${target}\``,
+  );
+  if (!isDone) return [`moving disks to pool ${pool}`, ...notes].join("; ");
+  return [`${notes.length > 0 ? "its own disks" : "disks"} are in pool ${pool}`, ...notes, ...warnings].join("; ");
+}
+
+function isWritableFileElsewhere(disk: NonNullable<Vm__Output["definition"]>["disks"][number], pool: string): boolean {
+  // The source of a host block device is an absolute path.
+  const [sourcePool] = disk.source.split("/");
+  return !isOwnDiskMessage(disk) && disk.readonly !== true && sourcePool !== "" && sourcePool !== pool;
 }
 
 function addDelete(vm: RoostCommand, io: Io): void {
