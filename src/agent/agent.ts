@@ -335,6 +335,9 @@ export class Agent {
     const vms = isRetired ? new Map<string, Vm>() : this.#relevantVms(view, domains, registered);
     const jobs = isRetired ? new Map<string, DispatchedJob>() : this.#trackJobs(view, executor);
     const memory = this.#cache;
+    // The state has the previous boot until the hello, which never precedes this pass.
+    const hasRebooted = (view.nodes.get(nodeId)?.info?.bootId ?? status.bootId) !== status.bootId;
+    if (hasRebooted && !isBlind) this.#noteLostWithHost(vms, domains);
     const notReady = this.#hypervisor.notReady?.why ?? null;
     const givenUp = isBlind && view.nodes.get(nodeId)?.givesUp === true ? listMigratableVms(view, nodeId) : new Set<string>();
     const stranded = this.#deps.listStranded?.() ?? new Set<string>();
@@ -377,6 +380,15 @@ export class Agent {
     if (isRetired && domains.length + registered.size + executor.busy.size === 0) this.#retired?.();
     else if (clean && this.#finishedDuringPass.size === 0) await this.#registerIfClean(status, view.nodes.get(nodeId));
     else if (this.#finishedDuringPass.size > 0) this.requestReconcile();
+  }
+
+  /** HA covers the failure of a host even if that returns before it is fenced. As a crash, it would leave these VMs stopped. */
+  #noteLostWithHost(vms: ReadonlyMap<string, Vm>, domains: readonly DomainStatus[]): void {
+    for (const { id, claim, state, underHa, definition } of vms.values()) {
+      const wasRunning = claim?.nodeId === this.#options.nodeId && ["running", "paused", "unknown"].includes(state);
+      if (!wasRunning || !underHa || definition.restart !== "never" || domains.some(({ vmId }) => vmId === id)) continue;
+      this.#cache.entry({ vmId: id, generation: claim.generation }).gone ??= { kind: "gone", cause: "host", detail: "it has rebooted" };
+    }
   }
 
   /** Tracks the time of jobs that wait for a guest, stops cancelled jobs, and aborts plans whose claim is gone. */
