@@ -13,6 +13,7 @@ import { FOREIGN_DISK } from "./foreign-disks.ts";
 import { NODES } from "./testbed.ts";
 import { TENANTS } from "./invariants.ts";
 import { isChange, listHints, tryFillHint } from "./hints.ts";
+import { listLockedStores, LOCK_MS } from "./object-lock.ts";
 import { Picker } from "./picker.ts";
 import { checkProtectionAtEnd, stageAnyDisaster } from "./protection.ts";
 import type { Run } from "./run.ts";
@@ -77,9 +78,12 @@ export async function endRun(run: Run): Promise<void> {
     startStoppedVms,
     checkProtectionAtEnd,
     checkStoredBackups,
+    attackLockedStores,
     restoreBackups,
+    outlastLocks,
     followRemedies,
     stageAnyDisaster,
+    outlastLocks,
     deleteEverything,
     checkLeftovers,
   ])
@@ -156,9 +160,9 @@ async function startStoppedVms(run: Run): Promise<void> {
 async function requireGuestIo(run: Run): Promise<void> {
   const before = new Map(run.testbed.listGuests().map(({ vmId, reads = 0 }) => [vmId, reads]));
   const listBlocked = (): string[] =>
-    run.testbed.listGuests().flatMap(({ vmId, reads = Infinity }) => {
+    run.testbed.listGuests().flatMap(({ vmId, reads = Infinity, isFrozen = false }) => {
       const vm = run.view.vms.get(vmId);
-      return vm?.state === "running" && reads < (before.get(vmId) ?? 0) + 2 ? vm.definition.name : [];
+      return vm?.state === "running" && (isFrozen || reads < (before.get(vmId) ?? 0) + 2) ? vm.definition.name : [];
     });
   if (!(await run.waitUntil(() => listBlocked().length === 0, RETRY_MS))) run.fail(`stuck: the I/O of ${listBlocked().join()} is blocked`);
 }
@@ -181,6 +185,21 @@ async function checkStoredBackups(run: Run): Promise<void> {
     if (backup === undefined || backup.missing === true) run.fail(`data loss: backup ${id} is gone from its store`);
     else if (backup.damaged !== undefined && !retention.hasDamage) run.fail(`data loss: backup ${id} has lost chunks without a fault`);
   }
+}
+
+async function attackLockedStores(run: Run): Promise<void> {
+  for (const { name } of listLockedStores(run.view)) await run.step(`attack-store ${name}`);
+}
+
+/** Until then, no backup in a locked store can be deleted. */
+async function outlastLocks(run: Run): Promise<void> {
+  if (listLockedStores(run.view).length === 0) return;
+  const hosts = run.testbed.hosts!;
+  hosts.skipTime(2 * LOCK_MS);
+  // At its next tick, the leader takes that for a clock jump.
+  const nowMs = hosts.wallMs;
+  await run.waitUntil(() => (run.view.trashClock.get("self")?.wallMs ?? 0) >= nowMs, RETRY_MS);
+  await run.roost("retention release --yes");
 }
 
 /** The model checks the content of what is restored. */

@@ -2,7 +2,8 @@
 import type { View } from "../../../src/model/view.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import type { DataModel } from "../data-model.ts";
-import { type FaultName, findVolumeToDelete, flipByte } from "../faults.ts";
+import { type FaultName, findVolumeToDelete } from "../faults.ts";
+import { type CallFailure, cancelCallFailures, planCallFailure } from "../platform/call-faults.ts";
 import { listMappings } from "../platform/device-mapper.ts";
 import { type Filesystem, listFiles } from "../platform/filesystem.ts";
 import { PATHS } from "../testbed.ts";
@@ -26,9 +27,17 @@ function findFilesystem({ cluster }: FaultTarget, name: string): Filesystem {
 
 export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args: string[]) => void>> = {
   "kill-agent": ({ cluster }, node) => cluster.getMachine(node).find("agent")?.exit(),
+  "kill-upgrade"({ cluster }) {
+    for (const machine of cluster.machines) machine.find("upgrade")?.exit();
+  },
   "kill-qemu"({ guests, view }, name) {
     for (const qemu of guests.listAll()) if (qemu.domain.vmId === view.vmIdByName.get(name)) qemu.exit();
   },
+  "guest-shutdown"({ guests, view }, name) {
+    for (const qemu of guests.listAll()) if (qemu.domain.vmId === view.vmIdByName.get(name)) guests.shutDown(qemu);
+  },
+  "fail-call": ({ cluster }, target, count, how) =>
+    planCallFailure(cluster.simulation, { target, remainingCalls: Number(count), how: how as CallFailure }),
   "power-off": ({ cluster }, node) => cluster.getMachine(node).powerOff(),
   partition: ({ cluster }, node) => cluster.simulation.isolate(cluster.getMachine(node)),
   "jump-clock": ({ cluster }, node, seconds) => void (cluster.getMachine(node).clockErrorMs = Number(seconds) * 1_000),
@@ -61,19 +70,12 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
   "foreign-backup": ({ stores }, backupId) => stores.addForeignBackup(backupId),
   "hide-store": ({ stores }, name) => stores.hideStore(name),
   "hide-manifests": ({ stores }, name, how) => stores.hideManifests(name, how),
-
-  "damage-chunk"({ cluster }, how, index) {
-    const { mounts } = cluster.machines[0]!;
-    const chunks = listFiles(mounts.get(PATHS.backups)).filter((file) => file.includes("chunks/"));
-    const path = `${PATHS.backups}/${chunks[Number(index) % chunks.length]}`;
-    if (chunks.length === 0) return;
-    if (how === "delete") mounts.unlink(path);
-    else mounts.get(path).setPage(0, flipByte(mounts.get(path).read()));
-  },
+  "damage-chunk": ({ stores }, how, index) => stores.damageChunk(how, Number(index)),
 };
 
 export function repair({ cluster, stores }: FaultTarget): void {
   stores.repair();
+  cancelCallFailures(cluster.simulation);
   cluster.simulation.heal();
   for (const machine of cluster.machines) {
     machine.clockErrorMs = 0;
