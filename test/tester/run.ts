@@ -383,6 +383,8 @@ export class Run {
     // A guest that is still booting would make a shutdown fail.
     await this.#waitForGuests();
     const [automaticCommands, userCommands] = [this.#automaticCommands, this.#userCommands];
+    // A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.
+    if ([...this.view.selfTests.values()].some(({ phase }) => phase !== "done")) return void (await this.#finish(this.#start(command)));
     const before = takeInventory(this.view, this.testbed);
     const dry = await this.#finish(this.#start({ ...command, words: [...command.words, "--dry-run"] }));
     if (this.#userCommands !== userCommands) this.fail(`dry run: roost ${command.words.join(" ")} changed the state`);
