@@ -135,7 +135,8 @@ t.test("a test does not outlive a run that is killed", async (t) => {
   const { root } = new Repository(t, { "test/a.test.ts": hang });
   const run = spawn(process.execPath, toWords([]), { cwd: root, stdio: "ignore" });
   const path = join(root, "pid.flag");
-  const test = await waitFor("the test to start", () => existsSync(path) && readProcess(Number(readFileSync(path, "utf8"))), 60_000);
+  const findTest = () => (existsSync(path) ? readProcess(Number(readFileSync(path, "utf8"))) : null);
+  const test = await waitFor("the test to start", findTest, 60_000);
   run.kill("SIGKILL");
   await t.resolves(waitFor("the test to end", () => !isAlive(test.pid, test.startTicks), 20_000));
 });
