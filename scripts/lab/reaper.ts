@@ -6,7 +6,8 @@ import { type ChildProcess, spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import { join } from "node:path";
 
-export type LabKind = "lab" | "debian-hosts";
+/** `daemons` are processes without namespaces that name the directory in their command line, such as keepers and Ceph's daemons. */
+export type LabKind = "lab" | "debian-hosts" | "daemons";
 
 const MAIN = join(import.meta.dirname, "reaper-main.ts");
 

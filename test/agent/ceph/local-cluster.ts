@@ -4,6 +4,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
+import { startReaper } from "../../../scripts/lab/reaper.ts";
 import { waitFor } from "../../../scripts/lab/wait.ts";
 import { CephAdmin } from "../../../src/agent/ceph/admin.ts";
 import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
@@ -22,6 +23,7 @@ export async function startLocalCluster(t: Test) {
   const { state, store, node, editNode } = cluster;
   const base = mkdtempSync(join(tmpdir(), "roost-ceph-"));
   chmodSync(base, 0o711);
+  startReaper("daemons", base);
   const subnet = `127.${randomInt(1, 255)}.${randomInt(255)}`;
   const names = ["n1", "n2", "n3"];
   const monitors = names.map((name, index) => ({ nodeId: node(name).id, address: `${subnet}.${index + 1}` }));

@@ -6,6 +6,7 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { unmountBelow } from "../../../scripts/lab/mounts.ts";
+import { startReaper, stopReaper } from "../../../scripts/lab/reaper.ts";
 import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { daemonEnvironment } from "../../../src/base/process/environment.ts";
 import { findFreePorts } from "../free-ports.ts";
@@ -24,6 +25,7 @@ export class Hosts {
 
   private constructor(root: string) {
     this.root = root;
+    startReaper("daemons", root);
   }
 
   static async create(): Promise<Hosts> {
@@ -59,6 +61,7 @@ export class Hosts {
     }
     await unmountBelow(this.root);
     await rm(this.root, { recursive: true, force: true, maxRetries: 5 });
+    stopReaper(this.root);
   }
 }
 
