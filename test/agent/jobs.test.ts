@@ -119,11 +119,12 @@ for (const operation of ["define", "start", "resume", "login"] as const) {
       );
     });
 
+    // A failed login is always retried.
+    if (operation === "login") continue;
     t.test(`a start that fails permanently ${at} ${operation} is rolled back, and the next one succeeds`, limits, async (t) => {
       const { agent, create, reaches, driver, domains, keeper, tasksOf, task, done, place, store } = await oneNode(t);
       agent.start();
       await agent.ready;
-      if (operation === "login") return; // not for good
       driver.injectFault({ operation, at, fail: new RoostError({ kind: "internal", reason: "no more threads" }) });
       await create(ID);
       const failed = await task(tasksOf(ID)[0]?.id ?? "", ended);

@@ -63,6 +63,7 @@ t.test("any value round-trips, and its encoding is deterministic", (t) => {
     if (JSON.stringify(plain(again)) !== JSON.stringify(plain(value))) return t.fail(`round ${round}: ${JSON.stringify(plain(value))}`);
     if (!Buffer.from(encodeValue(again, room)).equals(bytes)) return t.fail(`round ${round}: other bytes`);
   }
+  t.pass("500 random values");
   t.end();
 });
 

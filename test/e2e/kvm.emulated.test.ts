@@ -87,10 +87,18 @@ t.test("the tutorial under KVM", async (t) => {
     for (const { name } of hosts) t.match(await cluster.json(["node", "show", name]), { hardwareAccelerated: true, guardian: /^watchdog/ });
   });
 
-  await step("a guest on NFS boots under KVM and accepts a login", async (t) => {
+  await step("a jailed swtpm keeps a TPM's state in the pool", async (t) => {
     await roost(`pool create vms --nfs ${nas.ip}:/vms`);
     await waitForPool();
     await roost(`image import tiny ${image} --pool vms --wait`);
+    await roost("vm create tpm --image tiny --cpus 1 --memory 16MiB --tpm --network none --node h2 --wait");
+    t.match(await type(h2, "cat /sys/kernel/security/apparmor/profiles"), "swtpm (enforce)", "the host has a profile that would stop it");
+    t.notMatch(await type(h2, "ls /proc/$(pgrep -x swtpm)/root/etc"), "shadow", "it does not see the host's files");
+    await roost("vm delete tpm --now --yes --wait");
+    for (const host of hosts) t.equal(await type(host, "(dmesg | grep DENIED; true)"), "", `${host.name}: AppArmor has denied nothing`);
+  });
+
+  await step("a guest on NFS boots under KVM and accepts a login", async (t) => {
     await roost(`vm create web1 --image tiny --cpus 1 --memory 256MiB --ssh-key ${key}.pub --node h1 --wait`);
     t.match(await ssh('echo "I was here" > note.txt && sync && dmesg | grep Hypervisor'), /Hypervisor detected: KVM/);
     t.match(await type(h1, "cat /proc/$(pgrep qemu)/attr/current"), /^libvirt-.*enforce/, "AppArmor confines its QEMU");
@@ -140,13 +148,6 @@ t.test("the tutorial under KVM", async (t) => {
     await cluster.untilNodes("ready", ["h2"], ({ state }) => state === "ready", STEP_MS);
     await waitForPool();
     t.equal((await cluster.vm("web1")).node, "h1");
-  });
-
-  await step("a jailed swtpm keeps a TPM's state in the pool", async (t) => {
-    await roost("vm create tpm --image tiny --cpus 1 --memory 16MiB --tpm --network none --node h2 --wait");
-    t.match(await type(h2, "cat /sys/kernel/security/apparmor/profiles"), "swtpm (enforce)", "the host has a profile that would stop it");
-    t.notMatch(await type(h2, "ls /proc/$(pgrep -x swtpm)/root/etc"), "shadow", "it does not see the host's files");
-    await roost("vm delete tpm --now --yes --wait");
     for (const host of hosts) t.equal(await type(host, "(dmesg | grep DENIED; true)"), "", `${host.name}: AppArmor has denied nothing`);
   });
 

@@ -10,7 +10,7 @@ await cluster.create({ web: 128 });
 const web = await serveSite(t, cluster);
 const { page } = await web.open({ width: 1440, dark: false });
 
-await t.test("the timeline follows the cluster, and is paged and filtered", async () => {
+await t.test("the timeline follows the cluster, and is paged and filtered", async (t) => {
   await page.goto(`${web.origin}/activity`);
   await page.waitForSelector("td :text('Started web')");
   await cluster.create(Object.fromEntries(Array.from({ length: 40 }, (_, i) => [`batch${i}`, 128])));
@@ -18,7 +18,7 @@ await t.test("the timeline follows the cluster, and is paged and filtered", asyn
   await page.getByRole("button", { name: "Show older" }).click();
   await page.waitForSelector("td :text('Started web')");
   await page.getByLabel("Filter").fill("task.deploy batch39");
-  await page.waitForSelector("tbody tr:only-child:has-text('Started batch39')");
+  await t.resolves(page.waitForSelector("tbody tr:only-child:has-text('Started batch39')"));
 });
 
 await t.test("a failed request is reported once, whether or not its page shows the error", async (t) => {

@@ -21,7 +21,7 @@ async function nextFrame({ page }: Tab): Promise<void> {
   await page.evaluate("new Promise(requestAnimationFrame)");
 }
 
-t.test("the console says that it is connecting until it is connected", async () => {
+t.test("the console says that it is connecting until it is connected", async (t) => {
   const { page } = await web.open();
   const [requested, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   await page.route(/\/v1\/vms\//, async (route) => {
@@ -33,7 +33,7 @@ t.test("the console says that it is connecting until it is connected", async () 
   await requested.promise;
   await page.waitForSelector("[role=status]:text-is('Connecting…')");
   released.resolve();
-  await page.waitForSelector("[role=status]:has-text('web1 on n1')");
+  await t.resolves(page.waitForSelector("[role=status]:has-text('web1 on n1')"));
   await page.close();
 });
 

@@ -58,7 +58,7 @@ t.test("a user with a role in one vdc manages its VMs, and sees nothing about th
   await page.waitForSelector("h1:text-is('You do not have permission to view this page.')");
 });
 
-t.test("the login page leads to the identity provider, and back into the cluster", async () => {
+t.test("the login page leads to the identity provider, and back into the cluster", async (t) => {
   const { issuer, people } = await identityProvider(t, "secret", `${web.origin}/login/provider`);
   people.set("olga", { preferred_username: "olga", groups: ["ops"] });
   const rules = [{ claim: "groups", value: "ops", role: "operator", vdc: "" }];
@@ -71,7 +71,7 @@ t.test("the login page leads to the identity provider, and back into the cluster
   await page.keyboard.press("Enter");
   await page.click("text=Continue");
   await page.waitForSelector("button:has-text('Account: olga')");
-  await page.waitForSelector("a:text-is('theirs')");
+  await t.resolves(page.waitForSelector("a:text-is('theirs')"));
 });
 
 async function logIn(page: Page, user: string, password: string): Promise<void> {

@@ -38,7 +38,7 @@ t.test("a VM that somebody else creates appears by itself, and a waiting one say
   t.match(await tab.page.textContent("main"), /How to make it fit on n\d/);
 });
 
-t.test("a VM is stopped by keyboard alone", async () => {
+t.test("a VM is stopped by keyboard alone", async (t) => {
   const tab = await web.open();
   await navigate(tab.page, "/");
   await tab.page.keyboard.press("/");
@@ -54,7 +54,7 @@ t.test("a VM is stopped by keyboard alone", async () => {
   await tab.page.keyboard.press("Enter");
   await tab.page.waitForSelector("button:text-is('Start')");
   await cluster.settle();
-  await tab.page.waitForSelector(".st:text-is('stopped')");
+  await t.resolves(tab.page.waitForSelector(".st:text-is('stopped')"));
 });
 
 t.test("the VM list shows HA, labels and uptime, and a bulk stop asks first", async (t) => {
@@ -291,7 +291,7 @@ t.test("the create form sets the user, password, user data, IP address, labels a
   });
 });
 
-t.test("a VM is edited as text, with a preview of the consequences", async () => {
+t.test("a VM is edited as text, with a preview of the consequences", async (t) => {
   const tab = await web.open();
   await navigate(tab.page, "/vms/db1?tab=definition");
   await tab.page.click("text=Edit definition");
@@ -301,7 +301,7 @@ t.test("a VM is edited as text, with a preview of the consequences", async () =>
   await tab.page.fill("textarea", text.replace("memory: 8GiB", "memory: 9GiB"));
   await tab.page.waitForSelector("text=memory: 8GiB → 9GiB");
   await tab.page.click("text=Save changes");
-  await tab.page.waitForSelector("pre:has-text('memory: 9GiB')");
+  await t.resolves(tab.page.waitForSelector("pre:has-text('memory: 9GiB')"));
 });
 
 t.test("a viewer sees no button that changes anything, and the API refuses the same call", async (t) => {

@@ -34,13 +34,13 @@ await t.test("the search finds a floating IP, whose VM links to its load balance
   t.same(complaints, []);
 });
 
-await t.test("a certificate can be pasted", async () => {
+await t.test("a certificate can be pasted", async (t) => {
   await page.goto(`${web.origin}/certificates`);
   await page.getByRole("button", { name: "Create certificate" }).click();
   await page.selectOption("#form-ask-type", "Upload");
   for (const [field, text] of Object.entries({ name: "shop", ...selfSign("shop.example.org") })) await page.fill(`#form-${field}`, text);
   await page.locator("dialog button.main").click();
-  await page.getByRole("heading", { name: "1 certificate is healthy." }).waitFor();
+  await t.resolves(page.getByRole("heading", { name: "1 certificate is healthy." }).waitFor());
 });
 
 await t.test("the search finds users, volumes, snapshots and templates", async (t) => {

@@ -121,7 +121,7 @@ function saysWhatToDo(t: Test, error: RoostError | null, path: string, what: str
     t.fail(`${what}: was opened`);
     return;
   }
-  if (!error.message.includes(path) || error.hint === undefined) t.fail(`${what}: ${error.message} (${error.hint})`);
+  t.ok(error.message.includes(path) && error.hint !== undefined, `${what}: ${error.message} (${error.hint})`);
 }
 
 /**

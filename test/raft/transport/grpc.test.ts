@@ -185,7 +185,7 @@ t.test("a link reconnects after a reset", async (t) => {
   await getsThrough(a, b, "one");
   proxy.reset();
   await until(() => a.broken > 0, "it is noticed");
-  await getsThrough(a, b, "two");
+  await t.resolves(getsThrough(a, b, "two"));
 });
 
 for (const direction of ["there", "back"] as const) {
@@ -199,7 +199,7 @@ for (const direction of ["there", "back"] as const) {
     // The other way round is a link of its own and is not cut.
     await getsThrough(b, a, "other way");
     proxy.cut[direction] = false;
-    await getsThrough(a, b, "healed");
+    await t.resolves(getsThrough(a, b, "healed"));
   });
 }
 
@@ -385,7 +385,7 @@ t.test("peers accept a node certificate that is expired or not yet valid", async
     // Those that stand go on with the certificates of before.
     a.links.setPeers([], new Set());
     a.links.setPeers([b.peer], new Set());
-    await getsThrough(a, b, `${agoMs}`);
+    await t.resolves(getsThrough(a, b, `${agoMs}`));
   }
 });
 

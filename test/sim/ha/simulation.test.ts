@@ -50,10 +50,7 @@ t.test("the same seed produces the same history", async (t) => {
 
 for (const hardship of LINK_FAULTS) {
   t.test(`failover is correct under the link fault ${hardship}`, async (t) => {
-    for (let seed = 1; seed <= HEARING_SEEDS; seed++) {
-      const fault = runHearingSeed(seed, hardship);
-      if (fault !== null) t.fail(`seed ${seed}: ${fault}`);
-    }
+    for (let seed = 1; seed <= HEARING_SEEDS; seed++) t.equal(runHearingSeed(seed, hardship), null, `seed ${seed}`);
   });
 }
 
