@@ -53,7 +53,7 @@ import { checkDataLoss } from "./data-loss.ts";
 import type { ServiceMethods, ServiceName } from "../base/rpc/rpc.ts";
 import type { TimeRange } from "../base/time-range.ts";
 import type { FileBrowser } from "../agent/backup/file-browser.ts";
-import type { LoginThrottle } from "./auth/login-throttle.ts";
+import type { CodeThrottle, LoginThrottle } from "./auth/login-throttle.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -71,6 +71,7 @@ export interface ServerContext {
   log: Logger;
   localAudit: LocalAuditLog;
   loginThrottle: LoginThrottle;
+  codeThrottle: CodeThrottle;
   hooks: Hooks;
 }
 

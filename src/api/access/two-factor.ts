@@ -5,7 +5,7 @@ import { findUserByName, type User } from "../../model/access/user.ts";
 import { totpSecretPath } from "../../model/cluster/keyring.ts";
 import type { View } from "../../model/view.ts";
 import { requireStrongAuth } from "../auth/authorize.ts";
-import { requireSecondFactor, resetCodeThrottle } from "../auth/second-factor.ts";
+import { requireSecondFactor } from "../auth/second-factor.ts";
 import { createRecoveryCodes, describeTotpSecret, findTotpStep, hashRecoveryCode, isTotpSecret, TOTP_SECRET_BYTES } from "../auth/totp.ts";
 import { findUser, requireLongLived, requireSelfOrAdmin, requireUserCaller } from "../auth/user-admin.ts";
 import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
@@ -64,7 +64,8 @@ export const twoFactorMethods: ApiHandlers<"UserService", "CreateTotpSecret" | "
       { type: "user.enable-totp", userId: user.id, ifRevision: user.revision, totp, keepSession: sessionId ?? null },
       "",
     );
-    resetCodeThrottle(user.id);
+    // The failed attempts were against the former secret.
+    context.codeThrottle.clear(user.id);
     return { recoveryCodes };
   },
 

@@ -4,10 +4,7 @@ import type { User } from "../../model/access/user.ts";
 import { totpSecretPath } from "../../model/cluster/keyring.ts";
 import type { View } from "../../model/view.ts";
 import { type CallContext, propose, readState } from "../context.ts";
-import { CodeThrottle } from "./login-throttle.ts";
 import { findTotpStep, hashRecoveryCode, isRecoveryCode } from "./totp.ts";
-
-const throttle = new CodeThrottle();
 
 /**
  * Call it only after the password was verified, or a stranger could lock the user out.
@@ -28,21 +25,16 @@ export async function requireSecondFactor(context: CallContext, { id: userId, na
     return;
   }
   // Nothing is awaited between check and record, so parallel guesses are all counted.
-  throttle.check(userId, context.nowMs());
+  context.codeThrottle.check(userId, context.nowMs());
   const step = findTotpStep(context.vault.open(view, { place: totpSecretPath(userId), text: totp.secret }), code, context.nowMs());
   if (step === null) {
-    throttle.recordFailure(userId, context.nowMs());
+    context.codeThrottle.recordFailure(userId, context.nowMs());
     context.log.warn("incorrect one-time code after a correct password", { user: name, from: context.from });
     const hint = "check the clock on the device that generates your codes, or use a recovery code";
     throw denied("incorrect-code", "the code is incorrect", hint);
   }
   await propose(asUser, { type: "user.use-totp", userId, step }, "");
-  throttle.clear(userId);
-}
-
-/** Forgets the failed attempts against a user's former secret. */
-export function resetCodeThrottle(userId: string): void {
-  throttle.clear(userId);
+  context.codeThrottle.clear(userId);
 }
 
 async function readWithQuorum(context: CallContext): Promise<View> {

@@ -52,7 +52,7 @@ import type { Addresses } from "../../cluster/joining/addresses.ts";
 import { connectToVoters } from "../../cluster/secrets/resource-secrets.ts";
 import type { Store } from "../../cluster/store.ts";
 import { openFileBrowser } from "./backups.ts";
-import { LoginThrottle } from "../../api/auth/login-throttle.ts";
+import { CodeThrottle, LoginThrottle } from "../../api/auth/login-throttle.ts";
 
 /** For calls that are forwarded to another node. */
 const CONNECT_TIMEOUT_MS = 2_000;
@@ -87,6 +87,7 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
     log: log.child("api"),
     localAudit: new AuditFile(join(config.data, "audit", "notes.log"), { log: log.child("audit") }),
     loginThrottle: new LoginThrottle(),
+    codeThrottle: new CodeThrottle(),
     hooks: { ...createHooks(context, needs), readdress: (address, steps) => mover.readdress(address, steps) },
   };
   const api = await startApi(server, {

@@ -10,7 +10,7 @@ import { runRecordingReplay } from "../../../src/offline/planfile/replay.ts";
 import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
 import { placementCluster } from "../../support/cluster/placing.ts";
-import { LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
+import { CodeThrottle, LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
 
 type Cluster = Awaited<ReturnType<typeof placementCluster>>;
 
@@ -28,6 +28,7 @@ function contextOf(cluster: Cluster): CallContext {
     log: silentLogger,
     localAudit: { add: () => {}, read: () => Promise.resolve([]) },
     loginThrottle: new LoginThrottle(),
+    codeThrottle: new CodeThrottle(),
     hooks: IDLE_HOOKS,
     identity: { kind: "user", name: "root", grants: { role: "admin" }, endsMs: Infinity },
     from: "",

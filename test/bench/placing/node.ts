@@ -25,7 +25,7 @@ import { createPlacementController } from "../../../src/controllers/placement/co
 import { readCheckpointFile } from "../../../src/raft/transport/checkpoint-file.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
 import { testNode } from "../../support/cluster/builders.ts";
-import { LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
+import { CodeThrottle, LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
 
 export interface BenchNode {
   id: string;
@@ -154,6 +154,7 @@ await startApi(
     log: silentLogger,
     localAudit: { add: () => {}, read: () => Promise.resolve([]) },
     loginThrottle: new LoginThrottle(),
+    codeThrottle: new CodeThrottle(),
     hooks: { ...IDLE_HOOKS, lastEntry: async () => ({ lastIndex: replica.view().index, lastTerm: replica.view().term }) },
   },
   { socketPath: config.socket, tls: null },

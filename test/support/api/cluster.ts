@@ -19,7 +19,7 @@ import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { IDLE_HOOKS } from "./idle-hooks.ts";
 import { splitListen } from "../../../src/base/host-port.ts";
 import { createToken } from "../cluster/commands.ts";
-import { LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
+import { CodeThrottle, LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
 
 /** 2048 MiB, of which 256 are the node's own: 1792 MiB for VMs. */
 export function nodeInfo(changes: Partial<NodeInfo> = {}): NodeInfo {
@@ -137,6 +137,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
     log: silentLogger,
     localAudit: { add: (entry) => void notes.push(entry), read: () => Promise.resolve(notes) },
     loginThrottle: new LoginThrottle(),
+    codeThrottle: new CodeThrottle(),
     hooks: {
       ...IDLE_HOOKS,
       lastEntry: async () => ({ lastIndex: store.state.index, lastTerm: store.state.term }),
@@ -155,6 +156,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
         return {
           ...found,
           leftovers: found.leftovers ?? [],
+          listedPoolIds: found.listedPoolIds ?? [],
           missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })),
           volumes: found.volumes.map((file) => ({ sizeBytes: 0, ...file, vmId: "" })),
           detachedDisks: found.detachedDisks ?? [],

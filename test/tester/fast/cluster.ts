@@ -2,7 +2,7 @@
 import { dirname } from "node:path";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
 import type { Propose } from "../../../src/agent/vm/status-reporter.ts";
-import { LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
+import { CodeThrottle, LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
 import type { Hooks, ServerContext } from "../../../src/api/context.ts";
 import { startApi } from "../../../src/api/server.ts";
 import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
@@ -196,6 +196,7 @@ export class FastCluster extends SimulatedCluster {
       log,
       localAudit: { add: () => {}, read: async () => [] },
       loginThrottle: new LoginThrottle(),
+      codeThrottle: new CodeThrottle(),
       hooks: this.#createHooks(agent),
     };
     const identity = { ca: CA.certificatePem, cert: CA.certificatePem, key: "" };

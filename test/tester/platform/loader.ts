@@ -80,7 +80,7 @@ const MOSTLY_PURE = new Set(["node:crypto", "node:zlib"]);
  * A module-level collection, queue or lock. Each simulated process gets its own, because the nodes share the product's modules, and a killed
  * process would never release a lock.
  */
-const SHARED_OBJECT = /^const ([a-z]\w*) = (new (?:Map|Set|Semaphore|SerialQueue|Cache|\w+Throttle)(?:<.*>)?\([\w, ]*\));$/gm;
+const SHARED_OBJECT = /^const ([a-z]\w*) = (new (?:Map|Set|Semaphore|SerialQueue|Cache)(?:<.*>)?\([\w, ]*\));$/gm;
 const SHARED_VARIABLE = /^let (sharedThread|updateQueue|nextSlice|queued)(?:: .+?)? = (.+);$/gm;
 /** Their collections only cache what is the same in every process. */
 const PURE_CACHES = /base\/rpc\/(rpc|message-types)\.ts$|persistence\/digest\.ts$/;
