@@ -134,7 +134,7 @@ export async function removeNetwork(names: NetworkNames): Promise<void> {
       for (const pid of pids) kill(pid);
       return pids.length === 0;
     },
-    20_000,
+    15_000,
   );
   await tryRun(["ip", "link", "del", names.hostPort]);
   for (const ns of await labNamespaces(names)) await run(["ip", "netns", "del", ns]);

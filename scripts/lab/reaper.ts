@@ -3,8 +3,11 @@
  * timeout or Ctrl-C they would keep running, and take CPU time from every later test.
  */
 import { type ChildProcess, spawn } from "node:child_process";
+import { rm } from "node:fs/promises";
 import type { Socket } from "node:net";
 import { join } from "node:path";
+import { unmountBelow } from "./mounts.ts";
+import { kill, listDirProcesses } from "./processes.ts";
 
 /** `daemons` are processes without namespaces that name the directory in their command line, such as keepers and Ceph's daemons. */
 export type LabKind = "lab" | "debian-hosts" | "daemons";
@@ -23,6 +26,14 @@ export function startReaper(kind: LabKind, base: string): void {
   reaper.unref();
   (reaper.stdin as Socket).unref();
   reapersByBase.set(base, reaper);
+}
+
+/** Kills the processes that name the directory, and deletes it. */
+export async function removeDaemons(base: string): Promise<void> {
+  for (const { pid } of listDirProcesses(base)) kill(pid);
+  await unmountBelow(base);
+  await rm(base, { recursive: true, force: true, maxRetries: 5 });
+  stopReaper(base);
 }
 
 /** Call it when the lab has been removed, because another process may reuse the directory. */

@@ -5,7 +5,7 @@ import t from "tap";
 import { ensureDebianGuest } from "../../scripts/guest/debian.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
 import { run } from "../../scripts/lab/run.ts";
-import { ensurePackage } from "../../scripts/packages.ts";
+import { installPackages } from "../support/real/packages.ts";
 import { shellQuote } from "../../src/base/text/shell-quote.ts";
 import { loginGuest } from "../e2e/login-guest.ts";
 import { clusterForTest } from "../support/real/e2e.ts";
@@ -16,7 +16,7 @@ const BOOT_MS = 20 * 60_000;
 t.setTimeout(3_000_000);
 t.test("SSH clients and real guests", { skip: await labSkipReason(), timeout: 3_000_000 }, async (t) => {
   const say = (line: string): void => t.comment(line);
-  for (const name of ["ansible-core", "rsync"]) await ensurePackage(name, say);
+  installPackages(["ansible-core", "rsync"]);
   const cluster = await clusterForTest(t, "ansible", 1);
   await cluster.sampler.stop();
   const { base, contextPath } = cluster.lab;

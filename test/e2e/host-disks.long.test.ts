@@ -5,7 +5,7 @@ import { join } from "node:path";
 import t from "tap";
 import { BOOT_SECTOR_DISK_BYTES, bootSector } from "../../scripts/guest/boot-sector.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { ensurePackage } from "../../scripts/packages.ts";
+import { installPackages } from "../support/real/packages.ts";
 import { createLoopDevice, loopMissing, shell } from "../agent/ceph/loop-devices.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { readCephLogs } from "../support/real/cluster-storage.ts";
@@ -27,7 +27,7 @@ function fakeNfsExport(source: string): string {
 
 t.setTimeout(900_000);
 t.test("three hosts", { skip: cephMissing || loopMissing || (await labSkipReason()) }, async (t) => {
-  await ensurePackage("nfs-common", () => {});
+  installPackages(["nfs-common"]);
   const mountHelper = fakeNfsExport("nas:/vms");
   const devices = [1, 2, 3].map(() => createLoopDevice(t, "20G"));
   const cluster = await clusterForTest(t, "host-disks");

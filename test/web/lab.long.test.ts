@@ -11,13 +11,13 @@ import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../scripts/guest
 import { roostCommand } from "../../scripts/lab/agent.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { run } from "../../scripts/lab/run.ts";
-import { ensurePackage } from "../../scripts/packages.ts";
+import { installPackages } from "../support/real/packages.ts";
 import { codeBlocks, fillForm, findA11yProblems, newTab, submitForm, waitForRender, startBrowser } from "../support/web/browser.ts";
 import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/real/e2e.ts";
 
 t.setTimeout(2_400_000);
 const guest = await ensureGuest(() => {});
-await ensurePackage("python3-tuspy", () => {});
+installPackages(["python3-tuspy"]);
 // Nothing can be downloaded after this.
 await import("../support/real/private-network.ts");
 

@@ -4,7 +4,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
-import { startReaper } from "../../../scripts/lab/reaper.ts";
+import { removeDaemons, startReaper } from "../../../scripts/lab/reaper.ts";
 import { waitFor } from "../../../scripts/lab/wait.ts";
 import { CephAdmin } from "../../../src/agent/ceph/admin.ts";
 import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
@@ -52,7 +52,7 @@ export async function startLocalCluster(t: Test) {
     await round;
     admin.close();
     for (const { daemons, kill } of hosts) await daemons.settle().then(() => kill());
-    rmSync(base, { recursive: true, force: true });
+    await removeDaemons(base);
   });
 
   /** Runs the agents' loops until the condition holds. */

@@ -1,12 +1,11 @@
 /** Nodes as processes of their own on loopback, without namespaces: what survives kill -9 is what is on disk. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readdir, readFile, readlink, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { unmountBelow } from "../../../scripts/lab/mounts.ts";
-import { startReaper, stopReaper } from "../../../scripts/lab/reaper.ts";
+import { removeDaemons, startReaper } from "../../../scripts/lab/reaper.ts";
 import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { daemonEnvironment } from "../../../src/base/process/environment.ts";
 import { findFreePorts } from "../free-ports.ts";
@@ -51,17 +50,8 @@ export class Hosts {
 
   async close(): Promise<void> {
     for (const host of this.all) await host.kill();
-    // Keepers outlive their agents, and an upgrade starts an agent of its own. They work in folders of this test only.
-    for (const pid of await readdir("/proc")) {
-      if (!/^\d+$/.test(pid)) continue;
-      const words = (await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "")).split("\0");
-      const exe = await readlink(`/proc/${pid}/exe`).catch(() => "");
-      if ((words.includes("keeper") || words.includes("daemon")) && words.some((word) => word.startsWith(`${this.root}/`)) && exe !== "")
-        process.kill(Number(pid), "SIGKILL");
-    }
-    await unmountBelow(this.root);
-    await rm(this.root, { recursive: true, force: true, maxRetries: 5 });
-    stopReaper(this.root);
+    // Keepers outlive their agents, and an upgrade starts an agent of its own.
+    await removeDaemons(this.root);
   }
 }
 

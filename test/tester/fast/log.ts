@@ -7,7 +7,7 @@ import type { CommittedEntry } from "../../../src/cluster/consensus/thread/proto
 import type { Change, ProposeOptions, Store } from "../../../src/cluster/store.ts";
 import { encodeEnvelope } from "../../../src/state/codec.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import type { CommandResult } from "../../../src/state/outcome.ts";
+import type { CommandResult, Outcome } from "../../../src/state/outcome.ts";
 import { nodeRequestId } from "../../../src/state/requests/deduplication.ts";
 import { changedObjects } from "../../../src/state/state.ts";
 import { currentProcess, outsideProcesses, type Process } from "../platform/kernel.ts";
@@ -46,9 +46,7 @@ export class Log {
 
   /** Applies the command at once, with the time of the current process. */
   commit(origin: string, command: Command, options: ProposeOptions): CommandResult {
-    const outcome = this.append({ data: this.#encode(origin, command, options), membership: null }).outcomes[0]![1];
-    if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
-    return outcome.result;
+    return unwrap(this.#apply(this.#encode(origin, command, options)));
   }
 
   /** The store of the node whose agent is the current process. */
@@ -74,16 +72,26 @@ export class Log {
   /** Proposals overtake each other, and one is applied even if its process has exited since. */
   #propose(process: Process, data: Uint8Array): Promise<CommandResult> {
     const { queue, random } = process.simulation;
-    return new Promise((resolve, reject) => {
+    const applied = new Promise<Outcome>((resolve) => {
       queue.after(random.unit() * MAX_COMMIT_MS, () => {
-        const outcome = this.append({ data, membership: null }).outcomes[0]![1];
-        process.run(() => (outcome.ok ? resolve(outcome.result) : reject(new RoostError(outcome.fault, outcome.hint))));
+        const outcome = this.#apply(data);
+        process.run(() => resolve(outcome));
       });
     });
+    return applied.then(unwrap);
+  }
+
+  #apply(data: Uint8Array): Outcome {
+    return this.append({ data, membership: null }).outcomes[0]![1];
   }
 
   #encode(origin: string, command: Command, { timeoutMs: _, term = 0, ...options }: ProposeOptions): Uint8Array {
     const requestId = options.requestId ?? nodeRequestId(this.#judge.view.index, `r${++this.#proposals}`);
     return encodeEnvelope({ ...options, requestId, origin, atMs: Date.now(), term, command });
   }
+}
+
+function unwrap(outcome: Outcome): CommandResult {
+  if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
+  return outcome.result;
 }
