@@ -1,6 +1,6 @@
 /** The disruptive self-test: a drained node hangs with a canary on it (agent/self-test/hang.ts). */
 import { delay } from "../../base/clock.ts";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { formatDuration, MINUTE_MS } from "../../base/units.ts";
 import type { Hang__Output } from "../../gen/roost/v1/self_test.ts";
@@ -38,10 +38,9 @@ export async function checkDisruption(run: TestRun, node: Node): Promise<void> {
   const startedAtMs = clock.wallMs();
   let failover: Promise<boolean> | undefined;
   await run.check({ check: "watchdog", node }, async () => {
-    await run.probe(node, { probe: "hang" });
+    const readHang = await requestHang(run, node);
     const obstacle = pool?.shared === true ? checkExpirable(node) : "there is no shared pool";
     failover = run.check({ check: "failover", node }, () => (obstacle === null ? checkFailover(run, canary, seed) : skip(obstacle)));
-    const readHang = async () => (await run.probe(node, { probe: "read-hang" }).catch(ignore("RoostError")))?.hang ?? undefined;
     const hang = await poll(run, `waiting for ${node.name} to come back`, REBOOT_TIMEOUT_MS, readHang);
     const view = store.view();
     const wasFenced = (view.fencing.get(node.id)?.attempt?.beganAtMs ?? 0) >= startedAtMs;
@@ -50,6 +49,18 @@ export async function checkDisruption(run: TestRun, node: Node): Promise<void> {
     return verdict;
   });
   await failover;
+}
+
+/** Returns a function that reads the node's record, which returns nothing until the node is back. */
+export async function requestHang(run: Pick<TestRun, "probe">, node: Node): Promise<() => Promise<Hang__Output | undefined>> {
+  // A busy node may hang before its response has left. Only its record then says whether it did.
+  const response = await run.probe(node, { probe: "hang" }).catch(ignore(["unavailable", "timeout"]));
+  return async () => {
+    const reading = await run.probe(node, { probe: "read-hang" }).catch(ignore("RoostError"));
+    if (response === undefined && reading?.hang === null)
+      throw unavailable("unreachable", `the request to hang did not reach ${node.name}`, "repeat the test");
+    return reading?.hang ?? undefined;
+  };
 }
 
 /** A test that ends early has not read its node's record, which may prove that the guardian is late. @throws while the node is down */

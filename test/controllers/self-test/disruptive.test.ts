@@ -4,7 +4,11 @@ import { join } from "node:path";
 import t from "tap";
 import { openBootClock } from "../../../src/agent/keeper/boot-clock.ts";
 import { readHang } from "../../../src/agent/self-test/hang.ts";
-import { judgeHang } from "../../../src/controllers/self-test/disruptive.ts";
+import { unavailable } from "../../../src/base/errors.ts";
+import { judgeHang, requestHang } from "../../../src/controllers/self-test/disruptive.ts";
+import type { TestRun } from "../../../src/controllers/self-test/run.ts";
+import type { ProbeNodeResponse__Output } from "../../../src/gen/roost/v1/self_test.ts";
+import { testNode } from "../../support/cluster/builders.ts";
 import type { SelfTest } from "../../../src/model/self-test/self-test.ts";
 
 t.test("only a measured reset clears or condemns a guardian", async (t) => {
@@ -33,4 +37,18 @@ t.test("the record is read up to the line that the reset has torn", async (t) =>
   t.match(await read(`a ${openBootClock().bootId}\n-100\n`), { wasReset: false });
   t.equal(await read("b earlier-boot\n-100\n"), null, "of another test");
   t.equal(await read("a earlier-boot\n"), null, "it has not begun");
+});
+
+t.test("a node that hangs before it has responded is still judged by its record", async (t) => {
+  const record = { wasReset: true, lateMs: 0, uncertaintyMs: 20 };
+  const hangWithoutResponse = async (hang: typeof record | null) => {
+    const probe: TestRun["probe"] = async (_, request) => {
+      if (request.probe === "hang") throw unavailable("unreachable", "Connection dropped");
+      return { hang } as ProbeNodeResponse__Output;
+    };
+    const readHang = await requestHang({ probe }, testNode("n2", {}));
+    return await readHang();
+  };
+  t.same(await hangWithoutResponse(record), record);
+  await t.rejects(hangWithoutResponse(null), /did not reach n2/, "without a record, the request was lost");
 });
