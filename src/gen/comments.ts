@@ -1196,6 +1196,7 @@ export const comments: Readonly<Record<string, string>> = {
   "InspectNodeRequest.onlyVmId": "Check only this VM's disk files, and list no volumes.",
   "InspectNodeResponse.hypervisorProblem": "Why its hypervisor could not be queried. Empty on success.",
   "InspectNodeResponse.keeperProblem": "Why its keeper could not be queried. Empty on success.",
+  "InspectNodeResponse.listedPoolIds": "Only in these pools does a volume that is not among `volumes` count as absent.",
   "InspectNodeResponse.missingPools": "Pools that could not be listed.",
   "InspectNodeResponse.revision": "The node's revision at the time of the inspection.",
   "InspectNodeResponse.sessions": "Open hypervisor sessions, excluding this inspection's own.",

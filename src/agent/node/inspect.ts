@@ -3,7 +3,7 @@ import { deferAsync } from "../../base/defer.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
-import { type FailedCheck, type Inspection, VOLUMES_CHECK } from "../../model/health/doctor.ts";
+import type { FailedCheck, Inspection } from "../../model/health/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Leftovers } from "../capture/leftovers.ts";
 import type { Keeper } from "../keeper/client.ts";
@@ -37,7 +37,7 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
     return value;
   };
   const unlessOneVm = <T>(otherwise: T, work: () => Promise<T>) => (onlyVmId === "" ? work : () => Promise.resolve(otherwise));
-  const noVolumes = { volumes: [], missingPools: [] };
+  const noVolumes = { listedPoolIds: [], volumes: [], missingPools: [] };
   const [domains, kept, stored, detachedDisks, leftovers] = await Promise.all([
     silence === null
       ? tryInspect(
@@ -53,7 +53,7 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
     ),
     check(
       noVolumes,
-      VOLUMES_CHECK,
+      "the volumes",
       unlessOneVm(noVolumes, async () => listVolumes(await pools())),
     ),
     check([], "the open disk files", () => listDetachedDisks(deps, onlyVmId, unchecked)),
@@ -116,7 +116,8 @@ async function listDetachedDisks({ driver, listVms }: InspectDeps, onlyVmId: str
   return results.flat();
 }
 
-async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspection, "volumes" | "missingPools">> {
+async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspection, "listedPoolIds" | "volumes" | "missingPools">> {
+  const listedPoolIds: string[] = [];
   const volumes: Inspection["volumes"] = [];
   const missingPools: Inspection["missingPools"] = [];
   for (const storage of pools) {
@@ -126,9 +127,10 @@ async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspecti
       continue;
     }
     const listed = await tryInspect([], `listing pool ${storage.pool.name}`, () => storage.list());
-    if (listed.problem !== "") missingPools.push({ ...status, available: false, problem: listed.problem });
+    if (listed.problem === "") listedPoolIds.push(storage.pool.id);
+    else missingPools.push({ ...status, available: false, problem: listed.problem });
     for (const { name, allocatedBytes, sizeBytes } of listed.value)
       volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes });
   }
-  return { volumes, missingPools };
+  return { listedPoolIds, volumes, missingPools };
 }

@@ -338,7 +338,16 @@ async function inspect(context: CallContext, node: Node): Promise<Inspection> {
 
 function fromMessage(answer: InspectNodeResponse__Output): Inspection {
   return {
-    ...pick(answer, ["nodeId", "hypervisorProblem", "keeperProblem", "detachedDisks", "leftovers", "unchecked", "sessions"]),
+    ...pick(answer, [
+      "nodeId",
+      "hypervisorProblem",
+      "keeperProblem",
+      "listedPoolIds",
+      "detachedDisks",
+      "leftovers",
+      "unchecked",
+      "sessions",
+    ]),
     domains: answer.domains.map(({ vmId, generation, name, state }) => ({ vmId, generation, name, state })),
     registrations: answer.registrations.map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
     volumes: answer.volumes.map(({ poolId, name, allocatedBytes, sizeBytes }) => ({ poolId, name, allocatedBytes, sizeBytes })),

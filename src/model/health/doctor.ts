@@ -27,9 +27,6 @@ import { emulationFindings } from "./guest-performance.ts";
 import { holdFindings } from "./retention.ts";
 
 /** What was found on one node. */
-/** If this check has failed, the inspection lists no volumes, whatever the pools hold. */
-export const VOLUMES_CHECK = "the volumes";
-
 export interface Inspection {
   nodeId: string;
   domains: { vmId: string; generation: number; name: string; state: string }[];
@@ -38,6 +35,8 @@ export interface Inspection {
   /** VMs that are registered with the keeper. */
   registrations: { vmId: string; generation: number; phase: string }[];
   keeperProblem: string;
+  /** Only in these pools does a file that is not among `volumes` count as absent. */
+  listedPoolIds?: string[];
   /** The files in the pools that could be listed. */
   volumes: { poolId: string; name: string; allocatedBytes: number; sizeBytes?: number }[];
   missingPools: PoolStatus[];
@@ -397,10 +396,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
   /** `POOL NAME`, prefixed with the node for local pools. */
   const there = new Set<string>();
   const listed = new Set<string>();
-  for (const { nodeId, volumes, missingPools, unchecked = [] } of inspections) {
-    if (unchecked.some(({ what }) => what === VOLUMES_CHECK)) continue;
-    const missing = new Set(missingPools.map(({ poolId }) => poolId));
-    for (const pool of view.pools.values()) if (!missing.has(pool.id)) listed.add(pool.shared ? pool.id : `${nodeId} ${pool.id}`);
+  for (const { nodeId, volumes, listedPoolIds = [] } of inspections) {
+    for (const poolId of listedPoolIds) listed.add(view.pools.get(poolId)?.shared === true ? poolId : `${nodeId} ${poolId}`);
     for (const { poolId, name } of volumes)
       there.add(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`);
   }

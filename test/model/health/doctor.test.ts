@@ -1,5 +1,5 @@
 import t from "tap";
-import { diagnose, type Inspection, VOLUMES_CHECK } from "../../../src/model/health/doctor.ts";
+import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
 import { buildVmVolumes } from "../../../src/model/volume/volume.ts";
 import { clockFindings, medianOffsetMs } from "../../../src/model/health/clock-skew.ts";
 import type { Node } from "../../../src/model/node/node.ts";
@@ -9,7 +9,7 @@ import { diskIn } from "../../state/log.ts";
 import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
 
 function inspection(nodeId: string, changes: Partial<Inspection> = {}): Inspection {
-  const nothing = { domains: [], registrations: [], volumes: [], missingPools: [], sessions: 0 };
+  const nothing = { listedPoolIds: ["p-images", "p-local"], domains: [], registrations: [], volumes: [], missingPools: [], sessions: 0 };
   return { nodeId, hypervisorProblem: "", keeperProblem: "", ...nothing, ...changes };
 }
 
@@ -76,9 +76,8 @@ t.test("orphaned and lost volumes are found, but not in a pool that could not be
   const runs = { domains: [domain(1)] };
   t.same(codes([vm], [inspection("n1", runs)]), [`lost-volume: pool images: vm ${ID}`]);
   const missing = [{ poolId: "p-images", available: false, problem: "not mounted", totalBytes: 0, freeBytes: 0 }];
-  t.same(codes([vm], [inspection("n1", { ...runs, missingPools: missing })]), ["pool: n1: pool images"]);
-  const unchecked = [{ what: VOLUMES_CHECK, problem: "timed out" }];
-  t.match(codes([vm], [inspection("n1", { ...runs, unchecked })]), { length: 1, 0: /^unchecked/ }, "nor if a pool has hung the listing");
+  t.same(codes([vm], [inspection("n1", { ...runs, listedPoolIds: [], missingPools: missing })]), ["pool: n1: pool images"]);
+  t.same(codes([vm], [inspection("n2", { listedPoolIds: [] })]), [], "nor by a node that has not opened the pool, such as a witness");
   const stopped = withDisk("images", { state: "stopped", claim: null });
   t.same(codes([stopped], [inspection("n1", { volumes: [volume("p-images")] })]), [], "a stopped VM keeps its disks");
   t.same(codes([{ ...stopped, history: [] }], [inspection("n1")]), [], "one that never ran has none");

@@ -68,6 +68,7 @@ export function inspectHost(view: View, host: Host, storage: Storage): InspectNo
     nodeId: host.nodeId,
     domains: [...host.domains.values()].map(({ vmId, generation, name, state }) => ({ vmId, generation, name, state })),
     registrations: [...host.registered.values()].map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
+    listedPoolIds: [...view.pools.keys()],
     volumes,
     hypervisorProblem: "",
     keeperProblem: "",

@@ -606,6 +606,8 @@ export interface InspectNodeResponse__Output {
   detachedDisks: DetachedDisk__Output[];
   leftovers: Leftover__Output[];
   unchecked: FailedCheck__Output[];
+  /** Only in these pools does a volume that is not among `volumes` count as absent. */
+  listedPoolIds: string[];
 }
 export type InspectNodeResponse = Sent<InspectNodeResponse__Output>;
 
