@@ -147,6 +147,10 @@ export function wrongNode(code: string, reason: string, hint?: string): RoostErr
   return new RoostError({ kind: "precondition", code, reason, elsewhere: true }, hint);
 }
 
+export function isWrongNode(thrown: unknown): boolean {
+  return thrown instanceof RoostError && thrown.fault.kind === "precondition" && thrown.fault.elsewhere === true;
+}
+
 /** Converts any thrown value. Unknown errors become `internal`, with the original as the cause. */
 export function asRoostError(thrown: unknown): RoostError {
   if (thrown instanceof RoostError) return thrown;

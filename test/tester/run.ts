@@ -170,6 +170,8 @@ export class Run {
       if (agent) this.#registeredAgents.add(agent);
       if (agent || changes.some(({ table }) => table === "tasks" || table === "services")) this.#lastTaskChangeMs = this.#nowMs;
       if (changes.some(({ table }) => table === "tasks" || table === "diskReplicas")) this.#taskSteps++;
+      const isCalledLost = changes.some(({ table, row }) => table === "diskReplicas" && row?.sourceLost !== undefined);
+      if (isCalledLost && !this.testbed.hasLostFiles) fail(`false alarm: ${command.type} calls disks lost that no fault has touched`);
       if (actor.startsWith("user:")) this.#userCommands++;
       else if (AUTOMATIC.test(command.type)) this.#automaticCommands++;
       for (const { kind, subjectName, message } of events) this.#log(`    ${kind} ${subjectName}: ${formatText(message)}`);
@@ -419,8 +421,14 @@ export class Run {
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
-      isExcused("restore test without a pattern", task.action === "test-backup")
+      isExcused("restore test without a pattern", task.action === "test-backup") ||
+      this.#isBlockedByOldFile(message)
     );
+  }
+
+  #isBlockedByOldFile(reason: string): boolean {
+    const isRestoredAgain = (this.view.cluster?.generation ?? 1) > 2;
+    return isExcused("unknown file from an earlier recovery", isRestoredAgain && reason.includes("may be out of date"));
   }
 
   /** Powers a node off. If nothing else is wrong, each VM that was called HA-protected must then run elsewhere. */
@@ -441,10 +449,7 @@ export class Run {
       vmIds.flatMap((id) => {
         const vm = this.view.vms.get(id);
         const isRunning = this.testbed.listGuests().some((guest) => guest.vmId === id && guest.isRunning);
-        if (isRunning || vm === undefined) return [];
-        const isRestoredAgain = (this.view.cluster?.generation ?? 1) > 2;
-        if (isExcused("unknown file from an earlier recovery", isRestoredAgain && formatText(vm.reason).includes("may be out of date")))
-          return [];
+        if (isRunning || vm === undefined || this.#isBlockedByOldFile(formatText(vm.reason))) return [];
         const isScheduled = [...this.view.schedules.values()].some(({ action, vmIds: ids }) => action === "stop" && ids.includes(id));
         return isExcused("VM that need not come back", isScheduled || (!mustFit && vm.pendingReasons.length > 0)) ? [] : vm.definition.name;
       });

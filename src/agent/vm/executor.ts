@@ -9,7 +9,7 @@ import type { VmObservation } from "../../state/vm/commands.ts";
 import { unreportedSteps } from "./reconcile-cache.ts";
 import { ClaimLostError, JobTimeoutError, KeeperRejectedError, type OperationDeps, Operations } from "./operations.ts";
 import { jobTimeoutError, OUTCOME_UNKNOWN } from "./reconcile.ts";
-import { DiskLostError } from "./disks/disks.ts";
+import { DiskLostError, DiskOutdatedError } from "./disks/disks.ts";
 import { PoolStalledError } from "../../storage/errors.ts";
 import { DiskLockedError } from "./disks/pool-access.ts";
 import type { Action, DispatchedJob, Plan } from "./plan.ts";
@@ -354,6 +354,7 @@ function describeFailure(job: DispatchedJob, thrown: unknown, acted: boolean): T
   if (error instanceof JobTimeoutError) return jobTimeoutError(job, error.fault.kind === "timeout" ? error.fault.what : error.message);
   if (error instanceof DataLossError) return toTaskError(error, DATA_LOSS);
   if (error instanceof DiskLostError) return toTaskError(error, "disk-lost");
+  if (error instanceof DiskOutdatedError) return toTaskError(error, "disk-outdated");
   if (error instanceof DiskLockedError) return toTaskError(error, "disk-held");
   return toTaskError(error, error instanceof PoolStalledError ? POOL_STALLED : undefined);
 }

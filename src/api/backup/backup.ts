@@ -1,6 +1,7 @@
 /** Backups of VMs. */
 import { setImmediate } from "node:timers/promises";
 import { denied, getErrorCode, invalid, notFound, RoostError } from "../../base/errors.ts";
+import { pick } from "../../base/pick.ts";
 import { decryptStoreSecrets } from "../../cluster/secrets/resource-secrets.ts";
 import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
 import {
@@ -61,7 +62,7 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
     clusterId: getClusterId(view, backup),
     verifiedAtMs,
     damagedDisks: damaged ?? [],
-    test: backup.test === undefined ? null : { ...backup.test, message: formatText(backup.test.message) },
+    test: backup.test === undefined ? null : { ...pick(backup.test, ["atMs", "passed"]), message: formatText(backup.test.message) },
     usedBy: uses.get(id) ?? [],
     copyOf: isCopy(backup) ? getOriginalId(id) : "",
     lockedUntilMs: backup.lockedUntilMs ?? 0,

@@ -1,6 +1,6 @@
 /** Turns a VM's name into a backup that can be read now. The model chooses, and this tries the choice, because a store can fail unnoticed. */
 import { withTimeout } from "../../base/async/timeout.ts";
-import { asRoostError, notFound, RoostError } from "../../base/errors.ts";
+import { asRoostError, isWrongNode, notFound, RoostError } from "../../base/errors.ts";
 import type { SkippedBackup__Output } from "../../gen/roost/v1/backup.ts";
 import { findInStore, isIntact, type VmBackup } from "../../model/backup/backup.ts";
 import {
@@ -62,7 +62,7 @@ export class BackupChooser {
       this.#workingStores.add(backup.storeId);
     } catch (thrown) {
       context.signal.throwIfAborted();
-      if (!(thrown instanceof RoostError)) throw thrown;
+      if (!(thrown instanceof RoostError) || isWrongNode(thrown)) throw thrown;
       const isGone = (thrown.fault.kind === "not-found" || thrown.fault.kind === "damaged") && ++this.#missing < MAX_MISSING;
       this.#readErrors.set(isGone ? backup.id : backup.storeId, thrown.message);
     }
@@ -123,7 +123,7 @@ export async function readManifestOrNameCopy(context: CallContext, view: View, b
     return await readBackupManifest(context, backup);
   } catch (thrown) {
     const [copy] = listCopies(view, backup);
-    if (copy === undefined) throw thrown;
+    if (copy === undefined || isWrongNode(thrown)) throw thrown;
     const store = unfiltered(view).backupStores.get(copy.storeId)?.name ?? "";
     throw new RoostError(asRoostError(thrown).fault, `backup store ${store} has the same data as backup ${copy.id}; use that one`);
   }

@@ -4,6 +4,7 @@ import { findRow, rejectShortPrefix } from "../../base/ids.ts";
 import { isCopy, type VmBackup } from "../../model/backup/backup.ts";
 import { listStoreNodes } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
+import { voterRequiredError } from "../../state/authorization.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
 import { parseRelayedManifest } from "../../storage/backup/format.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
@@ -31,14 +32,18 @@ export function findBackupById(view: View, text: string, purpose: Purpose = "use
 /**
  * Reads a backup's manifest from its store, through another node if this one cannot reach it. It comes from outside the cluster, so validate
  * its VM definition before you use it.
+ * @throws RoostError for which `isWrongNode` is true if only a voter can read it. That says nothing about the store.
  */
 export async function readBackupManifest(context: CallContext, { id, storeId }: VmBackup): Promise<BackupManifest> {
   const view = unfiltered(context.store.view());
   const store = view.backupStores.get(storeId);
   if (store === undefined) throw notFound("backup", id, LIST_HINT);
   const nodes = listStoreNodes(view, store);
-  if (nodes.some((node) => node.id === context.nodeId)) return await context.hooks.backupStores.readManifest(id);
-  const [node] = nodes;
+  const hasSecrets = Object.keys(store.secrets).length === 0 || context.vault.canRead(view);
+  if (hasSecrets && nodes.some((node) => node.id === context.nodeId)) return await context.hooks.backupStores.readManifest(id);
+  if (view.nodes.get(context.nodeId)?.role !== "voter")
+    throw voterRequiredError(view, context.nodeId, `it cannot read backup store ${store.name}`);
+  const node = nodes.find((other) => other.id !== context.nodeId);
   if (node === undefined)
     throw unavailable("store-unreachable", `no node can reach backup store ${store.name}`, `see \`roost backup store show ${store.name}\``);
   const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };

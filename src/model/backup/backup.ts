@@ -77,6 +77,8 @@ export interface TrashedBackup {
 
 export interface BackupTest {
   atMs: number;
+  /** The revision that recorded it. This, and not the time, says which of two results is the later, because a clock may have been wrong. */
+  revision: number;
   passed: boolean;
   /** What proved that the guest booted, or why the test failed. */
   message: Text;

@@ -31,7 +31,7 @@ export function getBackupEvidence(view: View, vmId: string): BackupEvidence {
 }
 
 function supersedes(result: TestResult, failure: TestResult): boolean {
-  return result.passed && result.backupOrderMs >= failure.backupOrderMs && result.atMs >= failure.atMs;
+  return result.passed && result.backupOrderMs >= failure.backupOrderMs && result.revision >= failure.revision;
 }
 
 function listTestResults(backups: readonly VmBackup[]): TestResult[] {

@@ -96,7 +96,7 @@ export interface Job {
 }
 
 export interface TaskError<T extends Text = string> {
-  /** `timeout`, `disk-held`, `pool-stalled`, `cancelled`, `lost`, or the error's kind. */
+  /** `timeout`, `disk-held`, `disk-lost`, `disk-outdated`, `pool-stalled`, `cancelled`, `lost`, or the error's kind. */
   code: string;
   message: T;
   /** What to do; empty: nothing in particular. */

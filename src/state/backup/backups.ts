@@ -35,9 +35,10 @@ export function requireBackup(tx: Transaction, id: string): VmBackup {
   return backup;
 }
 
-export function recordBackupTest(tx: Transaction, backupId: string, test: BackupTest): void {
+export function recordBackupTest(tx: Transaction, backupId: string, outcome: Pick<BackupTest, "passed" | "message">): void {
   const backup = tx.get("vmBackups", backupId);
   if (backup === undefined) return;
+  const test = { ...outcome, atMs: tx.atMs, revision: tx.index };
   tx.put("vmBackups", backupId, { ...backup, test });
   if (tx.get("vms", backup.vmId) === undefined) return;
   const { failedTest, passedTest, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};

@@ -167,7 +167,7 @@ function enqueuePull(tx: Transaction, vm: Vm, skipDamaged: boolean): Task {
 }
 
 export function failTest(tx: Transaction, { backupId, taskId, message }: Command<"restore.fail-test">): CommandResult {
-  if (taskId === undefined) recordBackupTest(tx, backupId, { atMs: tx.atMs, passed: false, message });
+  if (taskId === undefined) recordBackupTest(tx, backupId, { passed: false, message });
   else if (requireTask(tx, taskId).action !== "test-backup") throw notFound("backup test", taskId);
   else tryUpdateTask(tx, requireTask(tx, taskId), { kind: "abandoned", error: { code: "timeout", message, hint: "" } });
   return {};
@@ -203,7 +203,7 @@ export function onTestEnded(tx: Transaction, task: Task): void {
   const { object, state, error, uses } = task;
   const { proof = "" } = getJobResult(task, "test-backup");
   const message = truncateText(error?.message ?? proof, MAX_RESULT_LENGTH);
-  if (state !== "cancelled") recordBackupTest(tx, uses?.[0]?.id ?? "", { atMs: tx.atMs, passed: state === "done", message });
+  if (state !== "cancelled") recordBackupTest(tx, uses?.[0]?.id ?? "", { passed: state === "done", message });
   deleteFinishedTest(tx, object.id);
 }
 

@@ -24,9 +24,9 @@ export function onStartUndone(vm: Vm, claim: Claim): Vm {
   return unmarkWritten(vm, claim.generation);
 }
 
-/** No node could start the VM until an operator restores or replaces the disk, so the start is not retried. */
+/** No node could start the VM until an operator restores, replaces or chooses the disk, so the start is not retried. */
 export function isPermanentError(error: StoredError | null): error is StoredError {
-  return error?.code === "disk-lost";
+  return error?.code === "disk-lost" || error?.code === "disk-outdated";
 }
 
 /** The VM is paused. The row says why, if a disk was the reason. */

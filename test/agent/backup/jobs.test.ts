@@ -170,7 +170,7 @@ t.test("a deletion that fails is finished later, and the proof of a restore ends
   const { backUp, run, faults, contents, store, state, vmId, lead, rows, scan, findings } = await setUp(t);
   await backUp("one");
   const tx = new Transaction(state, { requestId: "", origin: "", atMs: 0, actor: "test", term: 1 }, state);
-  recordBackupTest(tx, "one", { atMs: 7, passed: true, message: "" });
+  recordBackupTest(tx, "one", { passed: true, message: "" });
   for (const change of tx.changes()) state.write(change);
   faults.gate = () => Promise.reject(unavailable("injected", "the mount is gone"));
   await run({ type: "vm-backup.delete", backupIds: ["one"], now: true });

@@ -49,7 +49,18 @@ async function setUp(t: Test) {
       state.write({ table: "nodes", key: node.id, row: { ...node, info } });
     }
   };
-  return { state, web, nas, manifests, deadStores, backUp, writeStore, unmountNas, run: (line: string) => transcript(host, [line]) };
+  return {
+    state,
+    server,
+    web,
+    nas,
+    manifests,
+    deadStores,
+    backUp,
+    writeStore,
+    unmountNas,
+    run: (line: string) => transcript(host, [line]),
+  };
 }
 
 type World = Awaited<ReturnType<typeof setUp>>;
@@ -183,4 +194,13 @@ await t.test("a VM that does not exist may have been taken over, so its store is
   t.equal(hasScanned(), false);
   await run("restore db");
   t.equal(hasScanned(), true);
+});
+
+await t.test("a node that may not have a store's secrets names the voters, and does not take the store for unreadable", async (t) => {
+  const { state, server, nas, backUp, writeStore, run } = await setUp(t);
+  backUp(COPY, 2_000, { storeId: "far" });
+  writeStore({ ...nas, secrets: { key: "sealed" } });
+  server.vault.canRead = () => false;
+  state.write({ table: "nodes", key: server.nodeId, row: { ...state.nodes.get(server.nodeId)!, role: "follower" } });
+  t.match(await run("restore db --dry-run"), /is not a voter: it cannot read backup store nas/);
 });

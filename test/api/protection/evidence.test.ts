@@ -2,6 +2,7 @@
 import t, { type Test } from "tap";
 import { createProtectionChecker } from "../../../src/api/protection/checks.ts";
 import { unavailable } from "../../../src/base/errors.ts";
+import { DAY_MS } from "../../../src/base/units.ts";
 import { getBackupTimes } from "../../../src/model/backup/evidence.ts";
 import type { BackupStoreRow } from "../../../src/model/backup/store.ts";
 import { restoreFindings } from "../../../src/model/health/restores.ts";
@@ -40,9 +41,10 @@ async function setUp(t: Test) {
     const checkVm = createProtectionChecker(state, store.nowMs, { atMs: store.nowMs, revision: state.index, problems, seenBy });
     return checkVm(state.vms.get(state.vmIdByName.get(name)!)!);
   };
-  const recordTest = (backupId: string, passed: boolean): void => {
-    const tx = new Transaction(state, { requestId: "", origin: "", atMs: 0, actor: "test", term: 1 }, state);
-    recordBackupTest(tx, backupId, { atMs: ++store.nowMs, passed, message: "" });
+  let revision = state.index;
+  const recordTest = (backupId: string, passed: boolean, atMs = ++store.nowMs): void => {
+    const tx = new Transaction(state, { requestId: "", origin: "", atMs, actor: "test", term: 1 }, { index: ++revision, term: 1 });
+    recordBackupTest(tx, backupId, { passed, message: "" });
     for (const change of tx.changes()) state.write(change);
   };
   const drop = (id: string) => state.write({ table: "vmBackups", key: id, row: null });
@@ -69,6 +71,15 @@ await t.test("a pass of an older backup does not hide a failure, and a proof end
   t.match(check().test, { evidence: { backup: "good" } });
   drop("good");
   t.same(judge(), ["none", 0, false]);
+});
+
+await t.test("the later of two restore tests counts, even if the clock was ahead during the first", async (t) => {
+  const { cluster, state, backUp, recordTest } = await setUp(t);
+  await backUp("next");
+  recordTest("good", false, cluster.store.nowMs + 10 * DAY_MS);
+  t.equal(restoreFindings(state).length, 1);
+  recordTest("next", true);
+  t.same(restoreFindings(state), []);
 });
 
 await t.test("each failure of a store stands until the same work succeeds", async (t) => {

@@ -62,7 +62,7 @@ await t.test("a backup counts only while it is scheduled, current and intact", a
 
 await t.test("a restore test ages, and a failed one counts even after its backup is gone", async (t) => {
   t.match(check().test, { state: "warning", label: "none" });
-  change("first", { test: { atMs: store.nowMs, passed: true, message: "" } });
+  change("first", { test: { atMs: store.nowMs, revision: 1, passed: true, message: "" } });
   t.match([check().test, check(91 * DAY_MS).test], [{ state: "ok" }, { state: "warning" }]);
   await store.propose({ type: "restore.fail-test", backupId: "third", message: "no login prompt" }, { actor: "leader", term: store.term });
   state.write({ table: "vmBackups", key: "third", row: null });

@@ -227,6 +227,15 @@ t.test("a start on a pool that has just failed does not hold up the failover", a
   t.equal(log.vm("v").homeNodeId, "n3");
 });
 
+t.test("a disk that may be out of date fails the start, but is not called lost", async (t) => {
+  const cluster = new Cluster();
+  cluster.stop();
+  cluster.sync();
+  cluster.failStart("disk-outdated");
+  t.equal(cluster.log.vm("v").state, "failed");
+  t.equal(cluster.replica.sourceLost, undefined);
+});
+
 t.test("a missing disk is recreated only with consent, and is never synced over its replica", async (t) => {
   const cluster = new Cluster();
   const { log } = cluster;

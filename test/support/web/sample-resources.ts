@@ -116,7 +116,7 @@ async function seedBackups({ store, server }: AutoCluster, vmId: string, text: s
     }),
   };
   const variants: Partial<VmBackup>[] = [
-    { schedule: "nightly", test: { atMs: store.nowMs - 3_600_000, passed: true, message: text } },
+    { schedule: "nightly", test: { atMs: store.nowMs - 3_600_000, revision: 1, passed: true, message: text } },
     { description: text },
     { schedule: "nightly", damaged: ["vda"] },
     { vmId: "elsewhere", vmName: "crm", foreign: true },

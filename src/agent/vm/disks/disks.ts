@@ -58,6 +58,9 @@ type PlanOptions = CallOptions & Pick<AttachRequest, "isLookup">;
 /** The volume is missing, or lacks the guest's latest writes. It is never recreated, and older data is never used instead. */
 export class DiskLostError extends RoostError {}
 
+/** The volume is intact, but another file may have replaced it after the time of a restored state. Only an operator can choose between them. */
+export class DiskOutdatedError extends RoostError {}
+
 /** A disk, with everything that its definition refers to. */
 interface DiskPlan {
   disk: DiskDefinition;
@@ -97,7 +100,7 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
   const requested =
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
   const newer = only === undefined && options?.arriving !== true ? await checkNewerFiles(view, vm, pools.values()) : null;
-  if (newer !== null) throw new DiskLostError({ kind: "precondition", code: "newer-generation", reason: newer.reason }, newer.hint);
+  if (newer !== null) throw new DiskOutdatedError({ kind: "precondition", code: "newer-generation", reason: newer.reason }, newer.hint);
   const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
   const volumes = findVolumes(view, vm.id, requested.disks, pools);
   const nvramSource =
