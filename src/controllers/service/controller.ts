@@ -118,7 +118,9 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
   // If the range and the quota allow it, a replacement is ready before the old member leaves.
   const target = isRolling && wanted > 0 ? Math.min(role.max, wanted + 1) : wanted;
   const removable = sortForRemoval(now, status).filter((vm) => !isProtected(vm));
-  if (staying.length > target && removable.length > 0) return forVms("leave", removable.slice(0, staying.length - target));
+  const needed = target > 0 ? findNeededMember(status, removable) : undefined;
+  const surplus = removable.filter((vm) => vm !== needed).slice(0, Math.max(0, staying.length - target));
+  if (surplus.length > 0) return forVms("leave", surplus);
   const broken = isDisposable(role) ? removable.filter((vm) => isBroken(now, role, vm)) : [];
   if (broken.length > 0) return forVms("leave", broken);
 
@@ -143,6 +145,15 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
   const due = canStart(now, role) ? staying.filter((vm) => isStartDue(now, vm)) : [];
   const report = refusal === undefined ? [] : [{ kind: "report", refusal } as const];
   return [...report, ...(count > 0 ? [{ kind: "add", role: role.name, count } as const] : []), ...forVms("start", due)];
+}
+
+/** Members with deletion protection count toward the role's size, but may not be serving. Then the last removable one that is must stay. */
+function findNeededMember({ role, staying }: RoleStatus, removable: readonly MemberVm[]): MemberVm | undefined {
+  for (const isServing of [(vm: Vm) => isReady(vm, role), (vm: Vm) => vm.state === "running"]) {
+    const serving = staying.filter(isServing);
+    if (serving.length > 0) return serving.some(isProtected) ? undefined : removable.findLast(isServing);
+  }
+  return undefined;
 }
 
 /** Why the member must not leave before its replacement is ready, or null. */

@@ -453,6 +453,20 @@ tap.test("a service says that deletion protection keeps it from shrinking", asyn
   t.match(await roost("service list"), "VM shop-db-1 cannot be removed, because it has deletion protection");
 });
 
+tap.test("scaling in keeps the last ready member, if the protected one that must stay is not ready", async (t) => {
+  const { deploy, pass, roost, store } = await open(t);
+  await deploy(shop({ web: "min: 1, max: 4" }));
+  await roost("service scale shop web=3");
+  await pass(10);
+  await roost("vm protect shop-web-1");
+  await roost("vm stop shop-web-1");
+  await pass(2);
+  await roost("service scale shop web=1");
+  await pass(10);
+  const web = [...store.state.vms.values()].filter(({ member }) => member?.role === "web");
+  t.same(web.map(({ definition, state }) => `${definition.name} ${state}`).toSorted(), ["shop-web-1 stopped", "shop-web-2 running"]);
+});
+
 tap.test("deleting a service again with --now leaves no task running", async (t) => {
   const { deploy, pass, roost, store, trashed } = await open(t);
   await deploy(shop());
