@@ -525,7 +525,10 @@ export const REVERSIBLE: readonly ((pick: Picker) => Reversible)[] = [
     return { change: `${move} ${pool === "fast" ? "shared" : "fast"}`, undo: `${move} ${pool}` };
   },
   (pick) => {
-    const { name } = pick.vmRow(({ member }) => member === undefined).definition;
+    const { member, definition } = pick.vmRow((vm) => vm.member === undefined);
+    const { name } = definition;
+    // A service gives a deleted member's name to its replacement.
+    pick.require(member === undefined);
     pick.require(![...pick.view.trash.values()].some(({ vm }) => vm.definition.name === name));
     return pick.oneOf(
       { change: `vm delete ${name}`, undo: `vm undelete ${name}` },

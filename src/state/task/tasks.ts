@@ -33,6 +33,7 @@ import { cancelMigration } from "../vm/migration.ts";
 import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
 import { requireResumeCancellable } from "../vm/suspend.ts";
+import { requireDeletionCancellable } from "./volumes.ts";
 import { findExecutor } from "../../model/task/limits.ts";
 import { msg, quoteVerdict, truncateText } from "../../model/messages/message.ts";
 import { requireLeader } from "../cloud/clouds.ts";
@@ -229,6 +230,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
   if (task.object.kind === "service") cancelServiceTask(tx, task);
   if (task.object.kind === "storage") cancelStorageTask(tx, task);
   if (vm !== undefined) requireResumeCancellable(vm, task);
+  requireDeletionCancellable(tx, task);
   const after = updateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
   if (vm === undefined) return { taskIds: [task.id] };
   // Change the desired state too, or the restart policy would start the VM again.

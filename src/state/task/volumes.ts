@@ -1,6 +1,7 @@
 /** How the progress of a volume's task changes the volume's row. */
+import { precondition } from "../../base/errors.ts";
 import { getJobResult } from "../../model/task/worker-jobs.ts";
-import { describeSource, type Volume, volumeName } from "../../model/volume/volume.ts";
+import { describeSource, isInternalVolume, type Volume, volumeName } from "../../model/volume/volume.ts";
 import { backgroundQueue, isCaptureTask, useKey } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
@@ -24,10 +25,22 @@ export function startDeletion(tx: Transaction, volume: Volume, targetNodeId: str
   return enqueue(tx, { action: "delete-volume", volume, cause, targetNodeId });
 }
 
+/** A cancellation would only leave behind a file that no command shows. */
+export function requireDeletionCancellable(tx: Transaction, task: Task): void {
+  const volume = task.action === "delete-volume" ? tx.get("volumes", task.object.id) : undefined;
+  if (volume === undefined || !isInternalVolume(volume)) return;
+  const reason = `task ${task.id} cannot be cancelled, because it deletes a file that nothing can use any more`;
+  throw precondition("task-committed", reason, "it ends when its node can reach the pool, or when you delete that node");
+}
+
 export function onVolumeDeletionEnded(tx: Transaction, { state, object }: Task): void {
   const volume = tx.get("volumes", object.id);
   if (volume === undefined) return;
-  if (state !== "done") return tx.put("volumes", volume.id, { ...volume, state: "ready", revision: tx.index });
+  if (state !== "done") {
+    // No user can delete an internal volume, so the trash tries again.
+    const trashed = isInternalVolume(volume) && { removed: volume.removed ?? { vm: "", atMs: tx.atMs } };
+    return tx.put("volumes", volume.id, { ...volume, ...trashed, state: "ready", revision: tx.index });
+  }
   tx.put("volumes", volume.id, null);
   tx.emit("volume.deleted", volume.id, volumeName(volume), msg("deleted"));
 }

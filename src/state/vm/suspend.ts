@@ -163,9 +163,7 @@ export function discardImage(tx: Transaction, vm: Vm): Vm {
   const volume = tx.get("volumes", memoryImage?.volumeId ?? "");
   if (volume === undefined) return row;
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0] ?? vm.homeNodeId ?? "";
-  // If this task is cancelled, the trash deletes it.
-  const removed = { ...volume, removed: { vm: vm.definition.name, atMs: tx.atMs } };
-  startDeletion(tx, removed, targetNodeId, msg("saved-memory", { vm: vm.definition.name }));
+  startDeletion(tx, volume, targetNodeId, msg("saved-memory", { vm: vm.definition.name }));
   return row;
 }
 

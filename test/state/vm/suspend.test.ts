@@ -159,6 +159,13 @@ t.test("a force stop or a deletion discards the image", async (t) => {
   }
 });
 
+t.test("the deletion of a discarded image cannot be cancelled, because no command would show the file", async (t) => {
+  const log = suspended();
+  log.ok(desire("force-shutdown"));
+  const task = [...log.state.tasks.values()].find(({ action }) => action === "delete-volume")!;
+  t.match(log.refused({ type: "task.cancel", taskId: task.id }), { code: "task-committed" });
+});
+
 t.test("it resumes only on a node that can load the image", async (t) => {
   const log = suspended();
   log.hello("n2", { ...INFO, hardwareAccelerated: false });
