@@ -6,7 +6,7 @@ import { hash, randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
-import { conflict, notFound, unavailable } from "../../base/errors.ts";
+import { conflict, notFound, RoostError, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
@@ -70,6 +70,16 @@ export class Devices {
 
   /** The result must not be changed. */
   async read(): Promise<Catalog> {
+    try {
+      return await this.#read();
+    } catch (cause) {
+      // A volume manager's error does not say which pool it is about.
+      if (!(cause instanceof RoostError) || cause.fault.kind !== "unavailable" || cause instanceof PoolStalledError) throw cause;
+      throw unavailable(cause.fault.code, `pool ${this.#pool.name} is unavailable: ${cause.message}`, cause.hint, { cause });
+    }
+  }
+
+  async #read(): Promise<Catalog> {
     return await this.#readOwn(this.#isOpen ? this.#file! : await this.#enqueue(() => this.#open()));
   }
 
@@ -158,8 +168,8 @@ export class Devices {
   }
 
   /**
-   * A node releases a device that its VM has closed, after an unplug or a disk move, only at its next check. This waits for that, so that the
-   * caller is not refused. It decides nothing: `revoke` still does.
+   * A node releases a device that a job or its VM has closed, as after an unplug or a resize, only at its next check. This waits for that, so that
+   * the caller is not refused. It decides nothing: `revoke` still does.
    */
   async waitForRelease(device: string, signal?: AbortSignal): Promise<void> {
     const { nodeId, members } = this.options;
@@ -168,8 +178,9 @@ export class Devices {
     while (performance.now() < deadlineMs && signal?.aborted !== true) {
       const { users, volumes } = await this.read();
       const [name = ""] = [...volumes].find(([, volume]) => volume.device === device) ?? [];
-      const others = users.filter((user) => user.device === device && user.nodeId !== nodeId && user.isWriter);
-      if (!others.some((user) => members.hasLeft!(name, user) && !members.listFailed().includes(user.nodeId))) return;
+      const others = users.filter((user) => user.device === device && user.nodeId !== nodeId);
+      const isLeaving = (user: DeviceUser): boolean => user.owner === JOB.owner || (user.isWriter && members.hasLeft!(name, user));
+      if (!others.some((user) => isLeaving(user) && !members.listFailed().includes(user.nodeId))) return;
       await sleep(RELEASE_POLL_MS, signal);
     }
   }
@@ -227,7 +238,7 @@ export class Devices {
   /** Regains write access after an eviction, and cleans up after crashes and finished jobs. Returns what has failed, and will be retried. */
   async maintain(): Promise<unknown[]> {
     const failures: unknown[] = [];
-    const catalog = await this.read();
+    const catalog = await this.#read();
     if (this.store.sharing !== undefined) {
       await this.#enqueue(() => this.#join());
       await this.#evictRemoved(this.store.sharing).catch((error: unknown) => failures.push(error));
