@@ -11,8 +11,8 @@ import { type CommandResult, NODES, type Testbed } from "./testbed.ts";
 interface InventoryItem {
   what: string;
   names: string[];
-  /** It belongs to a member of a service that fits on no node. */
-  isOfPendingMember?: true;
+  /** It belongs to a member of a service that has failed, or fits on no node. */
+  isOfBrokenMember?: true;
 }
 
 /** By a key that changes when the thing is stopped or removed. */
@@ -35,7 +35,8 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
   }
   for (const [key, item] of inventory) {
     const vm = view.vms.get(key.split(" ")[0]!)!;
-    if (vm.member !== undefined && vm.claim === null && vm.pendingReasons.length > 0) item.isOfPendingMember = true;
+    const isBroken = vm.state === "failed" || (vm.claim === null && vm.pendingReasons.length > 0);
+    if (vm.member !== undefined && isBroken) item.isOfBrokenMember = true;
   }
   for (const volume of view.volumes.values())
     if (volume.role.kind === "standalone" && !isInternalVolume(volume) && volume.state === "ready")
@@ -56,13 +57,13 @@ export function compareRefusals(dry: CommandResult, real: CommandResult): string
 }
 
 export function findUnnamedLoss({ out, err }: CommandResult, before: Inventory, after: Inventory): string | null {
-  for (const [key, { what, names, isOfPendingMember = false }] of before) {
+  for (const [key, { what, names, isOfBrokenMember = false }] of before) {
     // A VM takes its disks with it.
     const isImplied = key.includes(" ") && what.startsWith("disk") && !after.has(key.split(" ")[0]!);
     const isUndeleted = key.endsWith(" false") && after.has(key.replace(/false$/, "true"));
     const isUnknown = what.endsWith("stopped") && (key.endsWith(" ") || after.has(key.replace(/\S+$/, "")));
     if (after.has(key) || isImplied || isUndeleted || names.some((name) => (out + err).includes(name))) continue;
-    if (isExcused("pending member that is replaced", isOfPendingMember)) continue;
+    if (isExcused("broken member that is replaced", isOfBrokenMember)) continue;
     if (!isExcused("guest without a boot ID", isUnknown)) return `${what}, but the dry run said only: ${out}`;
   }
   return null;

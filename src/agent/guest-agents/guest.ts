@@ -5,7 +5,7 @@ import { asRoostError, exhausted, getErrorCode, precondition, type RoostError, u
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { GuestAgentError, type GuestAgents } from "../../hypervisor/guest-agents.ts";
-import { filterGuestAddresses } from "../../model/vm/guest-agent.ts";
+import { filterGuestAddresses, notQuiescedError } from "../../model/vm/guest-agent.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
@@ -271,14 +271,6 @@ function isRefusal(thrown: unknown): boolean {
 /** A string that changes whenever the VM is frozen or paused, also by a suspend. */
 function pauseFingerprint({ frozen, history, memoryImage }: Vm): string {
   return `${frozen?.endedMs} ${memoryImage?.volumeId} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
-}
-
-function notQuiescedError({ definition: { name } }: Vm): RoostError {
-  return precondition(
-    "not-quiesced",
-    `VM ${name} is not quiesced`,
-    "if you quiesced it, it was thawed early: discard any snapshot or copy made since then, and retry with a longer `--for`",
-  );
 }
 
 export function vmGoneError(): RoostError {

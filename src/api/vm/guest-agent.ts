@@ -3,7 +3,7 @@ import { findDriver } from "../../hypervisor/drivers.ts";
 import type { Guest } from "../../agent/guest-agents/guest.ts";
 import { invalid, precondition, type RoostError, throwIfInvalid } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
-import { QUIESCE_MS, quiescedUntilMs } from "../../model/vm/guest-agent.ts";
+import { notQuiescedError, QUIESCE_MS, quiescedUntilMs } from "../../model/vm/guest-agent.ts";
 import { validateGuestPassword, validateSshKeys } from "../../model/vm/cloud-init.ts";
 import type { Node } from "../../model/node/node.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -69,6 +69,8 @@ export const guestService: ApiHandlers<"GuestService"> = {
       const hint = `wait until it thaws automatically; run \`roost vm show ${name}\` to see when that will be`;
       throw precondition("quiesced-by-other", `VM ${name} was quiesced by ${owner}, who may be copying its disks`, hint);
     }
+    // A real call leaves that to the VM's node, which may know of a freeze that it could not report.
+    if (context.isDryRun === true && owner === undefined) throw notQuiescedError(place.vm);
     const done = callGuest(context, place, {
       local: (guest) => guest.unquiesce(),
       remote: (call, vm, limits) => call("GuestService", "UnquiesceVm", { vm }, limits),

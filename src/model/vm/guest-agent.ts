@@ -1,8 +1,10 @@
 /** What the cluster knows about a running guest from its guest agent. Pure. */
+import { precondition, type RoostError } from "../../base/errors.ts";
 import { parseIp } from "../network/ipv4.ts";
 import { findNetworkByName, toIpv6 } from "../network/network.ts";
 import type { View } from "../view.ts";
 import type { Guest, GuestAddress } from "./records.ts";
+import type { Vm } from "./vm.ts";
 
 export const QUIESCE_MS = { least: 1_000, usual: 30_000, most: 600_000 } as const;
 const MAX_ADDRESSES_PER_NIC = 4;
@@ -50,4 +52,12 @@ export function listDisplayAddresses6(view: View, nics: readonly { network?: str
 /** Wall clock; 0: it is not quiesced. */
 export function quiescedUntilMs({ quiesced }: Guest = {}): number {
   return quiesced === undefined ? 0 : quiesced.sinceMs + quiesced.forMs;
+}
+
+export function notQuiescedError({ definition: { name } }: Vm): RoostError {
+  return precondition(
+    "not-quiesced",
+    `VM ${name} is not quiesced`,
+    "if you quiesced it, it was thawed early: discard any snapshot or copy made since then, and retry with a longer `--for`",
+  );
 }
