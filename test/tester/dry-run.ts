@@ -41,7 +41,8 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
   for (const volume of view.volumes.values())
     if (volume.role.kind === "standalone" && !isInternalVolume(volume) && volume.state === "ready")
       add(`${volume.id} ${volume.removed === undefined}`, `volume ${volume.name} was removed`, volume.name ?? volume.file, volume.image);
-  for (const { id, name } of view.snapshots.values()) add(id, `snapshot ${name} was deleted`, name);
+  // Like an unfinished volume, an unfinished snapshot has no data that anybody could miss.
+  for (const { id, name, state } of view.snapshots.values()) if (state === "ready") add(id, `snapshot ${name} was deleted`, name);
   for (const id of view.vmBackups.keys()) add(id, `backup ${id} was deleted`, id.replaceAll("-", "").slice(0, 8));
   // Only an import in place takes a device away. A file that is taken over becomes a volume.
   for (const file of NODES.flatMap((node) => testbed.listPoolFiles(node, "local")))
