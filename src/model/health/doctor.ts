@@ -7,16 +7,16 @@ import { groupNicsByMac } from "../network/mac.ts";
 import { isResponsive, isWebDownProblem, type Node, type PoolStatus } from "../node/node.ts";
 import { resumeAtMs } from "../volume/io-errors.ts";
 import { poolMountFindings } from "../pool/mount.ts";
-import { listPossibleNvramDisks } from "../volume/nvram.ts";
+import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool } from "../pool/pool.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
-import { findAttachedVolume, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
+import { findAttachedVolume, locateDisk, mustExist, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
 import { taskFindings } from "./tasks.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk, RESCUE_FIRST } from "../volume/detached-disks.ts";
-import { listDefinitions, type Vm } from "../vm/vm.ts";
+import { type DiskDefinition, listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
 import { awaitedSurveyFindings, describeNewerFile, heldTrashFindings, unsearchedPoolFindings } from "./recovery.ts";
@@ -385,9 +385,21 @@ function describePool(view: View, poolId: string, nodeId: string | null): string
 }
 
 /** What to do about a stopped VM's lost disk, from the newest data to none. */
-function describeRecovery(view: View, vm: Vm, target: string): string {
+/** Undefined if the disk has no file yet, or the next start recreates it. */
+function findExpectedFile(view: View, vm: Vm, disk: DiskDefinition): string | undefined {
+  // UEFI and TPM state need not have a row.
+  if (isNvram(disk)) return mustExist(view, vm, disk) ? locateDisk(view, vm.id, disk).file : undefined;
+  const volume = findAttachedVolume(view, vm.id, disk);
+  return volume?.state === "planned" || vm.givenUp?.includes(disk.target) === true ? undefined : volume?.file;
+}
+
+function describeRecovery(view: View, vm: Vm, disk: DiskDefinition): string {
   const { name } = vm.definition;
-  const restore = view.vmBackupsByVm.has(vm.id) ? `restore it with \`roost restore ${name} --disk ${target}\`` : "put the file back";
+  const { target } = disk;
+  const command = isNvram(disk)
+    ? `restore the whole VM with \`roost restore ${name}\``
+    : `restore it with \`roost restore ${name} --disk ${target}\``;
+  const restore = view.vmBackupsByVm.has(vm.id) ? command : "put the file back";
   return `${describeFailover(view, vm) ?? restore}; if the data is permanently lost, run \`roost vm replace-disk ${name} ${target}\``;
 }
 
@@ -406,13 +418,10 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     // These have findings of their own, which say how to keep the data.
     if (detached.has(vm.id) || view.diskReplicas.get(vm.id)?.sourceLost !== undefined) continue;
     if (!STATES_WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
-    for (const disk of vm.definition.disks) {
-      const volume = findAttachedVolume(view, vm.id, disk);
+    for (const disk of [...vm.definition.disks, ...listNvramDisks(vm.definition)]) {
       const poolId = view.poolIdByName.get(disk.pool);
-      if (volume === undefined || volume.state === "planned" || poolId === undefined) continue;
-      // The next start recreates it.
-      if (vm.givenUp?.includes(disk.target) === true) continue;
-      const name = volume.file;
+      const name = findExpectedFile(view, vm, disk);
+      if (name === undefined || poolId === undefined) continue;
       const shared = view.pools.get(poolId)?.shared === true;
       const nodeId = vm.claim?.nodeId ?? vm.homeNodeId;
       const place = shared ? poolId : `${nodeId ?? ""} ${poolId}`;
@@ -423,7 +432,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         where: describePool(view, poolId, nodeId),
         ...findingSubject("vm", vm.definition.name),
         what: `volume ${name} no longer exists in ${describePool(view, poolId, nodeId)}`,
-        do: vm.claim === null ? describeRecovery(view, vm, disk.target) : RESCUE_FIRST,
+        do: vm.claim === null ? describeRecovery(view, vm, disk) : RESCUE_FIRST,
       });
     }
   }

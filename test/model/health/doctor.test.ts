@@ -71,6 +71,14 @@ t.test("a shared pool whose mount is unsafe for HA is reported", async (t) => {
   t.match(diagnose(view, []), [{ code: "pool-mount", severity: "error", where: "n1, n2", subject: "pool images" }]);
 });
 
+t.test("lost TPM state is found, but not lost UEFI variables, which the next start recreates", async (t) => {
+  const stopped = withDisk("images", { state: "stopped", claim: null });
+  const vm: Vm = { ...stopped, definition: { ...stopped.definition, firmware: "uefi", tpm: true } };
+  const disk = volume("p-images");
+  t.same(codes([vm], [inspection("n1", { volumes: [disk] })]), [`lost-volume: pool images: vm ${ID}`]);
+  t.same(codes([vm], [inspection("n1", { volumes: [disk, volume("p-images", `vm-${ID}-tpm.raw`)] })]), []);
+});
+
 t.test("orphaned and lost volumes are found, but not in a pool that could not be listed", async (t) => {
   const vm = withDisk("images");
   const runs = { domains: [domain(1)] };
