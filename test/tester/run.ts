@@ -417,7 +417,7 @@ export class Run {
     return (
       isExcused(
         "failure over a lost file",
-        this.testbed.hasLostFiles && /is missing|no longer exists|was deleted or replaced/.test(message),
+        this.testbed.hasLostFiles && /is missing|no longer exists|was deleted or replaced|^file "\S+" not found/.test(message),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||

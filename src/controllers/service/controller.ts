@@ -120,9 +120,9 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
   const removable = sortForRemoval(now, status).filter((vm) => !isProtected(vm));
   const needed = target > 0 ? findNeededMember(status, removable) : undefined;
   const surplus = removable.filter((vm) => vm !== needed).slice(0, Math.max(0, staying.length - target));
-  if (surplus.length > 0) return forVms("leave", surplus);
+  if (surplus.length > 0) return planLeaving(status, surplus);
   const broken = isDisposable(role) ? removable.filter((vm) => isBroken(now, role, vm)) : [];
-  if (broken.length > 0) return forVms("leave", broken);
+  if (broken.length > 0) return planLeaving(status, broken);
 
   const counted = members.filter((vm) => countsTowardMax(now.view, vm));
   const isRemoving = counted.length > staying.length;
@@ -136,7 +136,7 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
   let refusal: string | undefined;
   for (const vm of candidates) {
     const blocker = isReplaced(vm) ? null : checkLeavingFirst(now, status, vm);
-    if (blocker === null) return forVms("leave", [vm]);
+    if (blocker === null) return planLeaving(status, [vm]);
     refusal ??= `VM ${vm.definition.name} is not replaced yet, because ${blocker}`;
   }
 
@@ -145,6 +145,12 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
   const due = canStart(now, role) ? staying.filter((vm) => isStartDue(now, vm)) : [];
   const report = refusal === undefined ? [] : [{ kind: "report", refusal } as const];
   return [...report, ...(count > 0 ? [{ kind: "add", role: role.name, count } as const] : []), ...forVms("start", due)];
+}
+
+function planLeaving({ role, ready }: RoleStatus, vms: readonly MemberVm[]): ServiceStep[] {
+  const vmIds = vms.slice(0, MAX_STEP_VMS).map(({ id }) => id);
+  const keepsServing = ready.some(({ id }) => !vmIds.includes(id));
+  return [{ kind: "leave", vmIds, ...(keepsServing && { keepsServing: role.name }) }];
 }
 
 /** Members with deletion protection count toward the role's size, but may not be serving. Then the last removable one that is must stay. */

@@ -15,7 +15,8 @@ const step = tagged("kind", {
   /** Creates stopped members. */
   add: { role: text, count: wholeNumber },
   start: members,
-  leave: members,
+  /** With `keepsServing`, the plan has counted on another ready member of that role, and is void without one. */
+  leave: { ...members, keepsServing: optional(text) },
   stop: members,
   "force-stop": members,
   trash: members,

@@ -2,7 +2,7 @@
 import { conflict } from "../../base/errors.ts";
 import { generateMac } from "../../model/network/mac.ts";
 import { type Peers, withServiceEnv } from "../../model/service/context.ts";
-import { isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
+import { findRole, isReady, isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
 import { countsTowardMax } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
@@ -40,6 +40,7 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
         updateMember(tx, vm, { leaving: { sinceMs: tx.atMs } });
         tx.emit("service.member", serviceId, service.name, msg("removing-member", { vm: vm.definition.name }));
       });
+      if (step.keepsServing !== undefined) requireReadyMember(tx, service, step.keepsServing);
       break;
     case "stop":
     case "force-stop":
@@ -138,6 +139,14 @@ export function addMembers(tx: Transaction, service: Service, counts?: Record<st
       if (ids.length > 0) tx.put("policies", policy.id, { ...policy, members: [...policy.members, ...ids], revision: tx.index });
     }
   return added.map(({ id }) => tx.requireVm(id));
+}
+
+/** A member may have crashed or been stopped since the controller made its plan. */
+function requireReadyMember(tx: Transaction, service: Service, roleName: string): void {
+  const role = findRole(service, roleName);
+  const members = listMembers(tx.state, service).filter(({ member }) => member.role === roleName);
+  if (role === undefined || !members.some(({ id }) => isReady(tx.requireVm(id), role)))
+    throw conflict("service-changed", `role ${roleName} would have no ready member left`);
 }
 
 /** The lowest free numbers, so that a replacement has the DNS name of its predecessor if that is gone. */

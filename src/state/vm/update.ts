@@ -80,6 +80,12 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
   const vm = tx.requireVm(command.vmId);
   const { name, protected: before = false } = vm.definition;
   if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
+  if (command.protected && (vm.restoreTest ?? vm.isCanary) !== undefined)
+    throw precondition(
+      "vm-temporary",
+      `VM ${name} cannot be protected, because it is deleted when its test ends`,
+      "to keep a VM from a backup, use `roost restore`",
+    );
   if (before === command.protected) return { ids: [vm.id] };
   const set = (whole: VmDefinition): VmDefinition => {
     const { protected: _, ...definition } = whole;

@@ -330,7 +330,7 @@ t.test("the copy of a test is isolated, and always deleted", async (t) => {
   const copy = vm(names().find((name) => name.startsWith("app-test-"))!);
   t.same([copy.state, copy.definition.nics, copy.definition.labels, copy.underHa], ["running", [], {}, false]);
   t.same(tasks("finish-restore"), [], "it fetches nothing");
-  await root("ProtectVm", { vm: copy.id, protected: true }, "VmService");
+  await t.rejects(root("ProtectVm", { vm: copy.id, protected: true }, "VmService"), /cannot be protected/);
   await ann("CancelTask", { task }, "TaskService");
   requireCleanedUp("after a cancel");
   t.equal(result(), undefined);

@@ -9,7 +9,7 @@ import { isDispatched, type Job } from "../../../src/model/task/task.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { worded } from "../../support/messages.ts";
 import { createPlacementController } from "../../../src/controllers/placement/controller.ts";
-import { createServiceController } from "../../../src/controllers/service/controller.ts";
+import { createServiceController, planService } from "../../../src/controllers/service/controller.ts";
 import { createTaskController } from "../../../src/controllers/task/controller.ts";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
@@ -465,6 +465,19 @@ tap.test("scaling in keeps the last ready member, if the protected one that must
   await pass(10);
   const web = [...store.state.vms.values()].filter(({ member }) => member?.role === "web");
   t.same(web.map(({ definition, state }) => `${definition.name} ${state}`).toSorted(), ["shop-web-1 stopped", "shop-web-2 running"]);
+});
+
+tap.test("a member does not leave if the one that was to stay has been stopped since the plan", async (t) => {
+  const { deploy, pass, roost, store } = await open(t);
+  await deploy(shop({ web: "min: 1, max: 4" }));
+  await roost("service scale shop web=2");
+  await pass(10);
+  await roost("service scale shop web=1");
+  const service = [...store.state.services.values()][0]!;
+  const step = planService(store.state, service, store.nowMs).find(({ kind }) => kind === "leave")!;
+  await roost("vm stop shop-web-1");
+  const command = { type: "service.step", serviceId: service.id, revision: service.revision, step } as const;
+  await t.rejects(store.propose(command, { actor: "service:shop", term: store.term }), /no ready member left/);
 });
 
 tap.test("deleting a service again with --now leaves no task running", async (t) => {
