@@ -124,7 +124,9 @@ export function findLeak(view: View, user: string, command: string, output: stri
     return findVdc(row) === user || isForAll ? [] : (("definition" in row ? row.definition.name : row.name) ?? []);
   });
   const [typed, shown] = [new Set(command.split(/[^\w-]+/)), new Set(output.split(/[^\w-]+/))];
-  return names.find((name) => shown.has(name) && !typed.has(name));
+  // Each vdc has its own names for volumes.
+  const isAlsoOwn = (name: string): boolean => [...view.volumes.values()].some((volume) => volume.vdc === user && volume.name === name);
+  return names.find((name) => shown.has(name) && !typed.has(name) && !isAlsoOwn(name));
 }
 
 /** A new instance has an image that an admin has mapped, and in vSphere its vdc has a port group. */
