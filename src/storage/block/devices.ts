@@ -157,14 +157,18 @@ export class Devices {
       owner === JOB.owner ||
       generation < (catalog.fences.get(owner) ?? 0) ||
       members?.hasEnded({ owner, generation }) === true;
-    for (const [nodeId, users] of Map.groupBy(catalog.users.filter(matches), (user) => user.nodeId)) {
+    const revoked = catalog.users.filter(matches);
+    for (const [nodeId, users] of Map.groupBy(revoked, (user) => user.nodeId)) {
       if (nodeId === ownId || this.store.sharing === undefined) await this.#requireClosed(users);
       else if (members?.isRemoved(nodeId) || (members?.listFailed().includes(nodeId) && users.every(isExpendable)))
         await this.store.sharing.evict(nodeId);
       else throw this.#inUseError(nodeId);
     }
+    // All users of a device on one node share a mapping. If any of them stayed, the node would reconnect it for the revoked one too.
+    const sharesMapping = (user: DeviceUser): boolean =>
+      user.owner !== READER.owner && revoked.some(({ device, nodeId }) => device === user.device && nodeId === user.nodeId);
     // A VM that is about to start here has not opened its devices yet.
-    catalog.users = catalog.users.filter((user) => !matches(user) || user.nodeId === ownId);
+    catalog.users = catalog.users.filter((user) => !sharesMapping(user) || user.nodeId === ownId);
   }
 
   /**
@@ -197,8 +201,10 @@ export class Devices {
     if (released.length === 0) return;
     const mappings = await this.#listMappings();
     catalog.users = catalog.users.filter((user) => !matches(user));
+    // A job, such as a resize, does not explain why the device is still open.
+    const withoutJobs = { ...catalog, users: catalog.users.filter(({ owner }) => owner !== JOB.owner) };
     for (const user of released)
-      if (user.isWriter && mappings.get(user.device) === true && !this.isUser(catalog, user.device))
+      if (user.isWriter && mappings.get(user.device) === true && !this.isUser(withoutJobs, user.device))
         catalog.users.push({ ...user, ...JOB, formerly: { owner: user.owner, generation: user.generation } });
   }
 

@@ -84,16 +84,7 @@ class BlockPool implements StoragePool {
     });
     const { thin } = this.#store;
     if (thin !== undefined) Object.assign(this, createSnapshots(devices, thin), { increments: createIncrements(pool, devices, thin) });
-    if (pool.shared)
-      this.fence = ({ owner, generation }) =>
-        devices.transact(async (catalog) => {
-          const isOwn = (user: DeviceUser): boolean => user.nodeId === devices.options.nodeId;
-          const isEarlier = (user: VolumeHolder): boolean => user.owner === owner && user.generation < generation;
-          if (catalog.marks.has(owner) || catalog.users.some((user) => isEarlier(user.formerly ?? user)))
-            catalog.fences.set(owner, Math.max(generation, catalog.fences.get(owner) ?? 0));
-          await devices.release(catalog, (user) => isEarlier(user) && isOwn(user));
-          await devices.revoke(catalog, (user) => isEarlier(user.formerly ?? user) && user.isWriter && !isOwn(user));
-        });
+    if (pool.shared) this.fence = (holder) => this.#fence(holder);
   }
 
   async status(): Promise<PoolStatus> {
@@ -252,6 +243,21 @@ class BlockPool implements StoragePool {
   async file(name: string): Promise<string> {
     await this.#describe(name);
     throw unsupportedError(this.pool, "using a volume as a file");
+  }
+
+  async #fence({ owner, generation }: VolumeHolder): Promise<void> {
+    const { devices } = this;
+    const isOwn = (user: DeviceUser): boolean => user.nodeId === devices.options.nodeId;
+    const isEarlier = (user: VolumeHolder): boolean => user.owner === owner && user.generation < generation;
+    const hasEarlier = ({ users }: Catalog): boolean => users.some((user) => isEarlier(user.formerly ?? user));
+    // A caller that gave up while the lock was busy must not have to queue for it again.
+    const seen = await devices.read();
+    if ((seen.fences.get(owner) ?? 0) >= generation && !hasEarlier(seen)) return;
+    await devices.transact(async (catalog) => {
+      if (catalog.marks.has(owner) || hasEarlier(catalog)) catalog.fences.set(owner, Math.max(generation, catalog.fences.get(owner) ?? 0));
+      await devices.release(catalog, (user) => isEarlier(user) && isOwn(user));
+      await devices.revoke(catalog, (user) => isEarlier(user.formerly ?? user) && user.isWriter && !isOwn(user));
+    });
   }
 
   async #check(): Promise<PoolStatus> {

@@ -61,6 +61,44 @@ await t.test("a fence covers a generation that detached while its disk was open"
   t.ok(storage.isEvicted("a"));
 });
 
+for (const hasDetached of [false, true])
+  await t.test(`a fence outlasts an online resize, if the guest has ${hasDetached ? "" : "not "}detached`, { skip }, async (t) => {
+    const { members, openOn, a, path } = await setUp(t, true);
+    const b = await openOn("b");
+    // Both nodes share this kernel, so b disconnects a's mapping when it joins. The resize connects it again.
+    await b.list();
+    await using guest = await open(path, "rs+");
+    await a.growInUse!("disk.raw", 2 * MIB);
+    await guest.write("fresh", 0);
+    if (hasDetached) await a.detach(holder);
+    members.listFailed = () => ["a"];
+    await b.fence!({ ...holder, generation: 2 }, AbortSignal.timeout(30_000));
+    members.listFailed = () => [];
+    t.match(await a.status(), { available: true });
+    await t.rejects(guest.write("stale", 0), { code: "EPERM" }, "the guest cannot write after its node has rejoined");
+  });
+
+await t.test("a fence outlasts another VM's use of the same disk", { skip }, async (t) => {
+  const { members, openOn, a, path } = await setUp(t, true);
+  const b = await openOn("b");
+  await using guest = await open(path, "rs+");
+  await a.attach("disk.raw", { format: "raw", exclusive: false, shareable: true, holder: { owner: "vm-2", generation: 1 } });
+  members.listFailed = () => ["a"];
+  await b.fence!({ ...holder, generation: 2 }, AbortSignal.timeout(30_000));
+  members.listFailed = () => [];
+  t.match(await a.status(), { available: true });
+  await t.rejects(guest.write("stale", 0), { code: "EPERM" });
+});
+
+await t.test("a fence that is in force needs no lock", { skip }, async (t) => {
+  const { storage, a } = await setUp(t, true);
+  await a.marks.add(holder.owner, holder.generation);
+  await a.fence!(holder, AbortSignal.timeout(30_000));
+  storage.evict("a");
+  await t.resolves(a.fence!(holder, AbortSignal.timeout(30_000)));
+  await t.rejects(a.fence!({ ...holder, generation: 2 }, AbortSignal.timeout(30_000)), /evicted/);
+});
+
 await t.test("a removed node loses its access", { skip }, async (t) => {
   const { storage, members, openOn, a } = await setUp(t, true);
   await (await openOn("b")).list();

@@ -147,7 +147,10 @@ export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awa
     await until(a.pool, ({ warnings }) => warnings?.[0]?.what.includes("1 of 2 paths"));
     await a.machine.must(write(1));
     await t.rejects(start(b.pool, 2), /in use on node a/, "a healthy node is not evicted");
-    await a.machine.must(`exec 7<${path} && ${transport.queueForEver}`);
+    await a.machine.must(`exec 7<${path}`);
+    // The resize is a second user of the mapping, and must not keep it alive.
+    await a.pool.growInUse!("raw", 13 * MIB);
+    await a.machine.must(transport.queueForEver);
     await san.cutPaths(a.machine, 2);
     await a.machine.run(`${write(2)} >/late 2>&1 & late=$!`);
     b.members.failed = ["a"];
