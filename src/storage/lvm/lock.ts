@@ -7,7 +7,8 @@
  *    the one that raises its flag later sees the other's.
  * 3. A node lowers its flag, or registers again, only when nothing that it began under the lock can still write.
  *
- * So the lock is taken from a node in the same step as its ability to write. Timeouts only decide when that is done.
+ * So the lock is taken from a node in the same step as its ability to write. Timeouts only decide when that is done, and
+ * ./lock-queue.ts only decides when a node tries.
  */
 import { hash } from "node:crypto";
 import { type Clock, delay } from "../../base/clock.ts";
@@ -15,6 +16,7 @@ import { isExpected, settled } from "../../base/failures.ts";
 import type { Sharing } from "../block/store.ts";
 import { evictedError, PoolStalledError } from "../errors.ts";
 import type { PoolMembers } from "../pool.ts";
+import { countAhead, RENEW_TICKET_MS, type Rival, takeTicket } from "./lock-queue.ts";
 
 export const MAX_FLAGS = 4096;
 /** An eviction pauses the node's VMs until it has joined again, so a node that seems healthy gets this long. */
@@ -22,7 +24,10 @@ const MAX_HOLD_MS = 60_000;
 /** Not zero, because a node counts as failed until it has rejoined, for which it needs the lock. */
 const MAX_FAILED_HOLD_MS = 5_000;
 const MAX_WAIT_MS = 80_000;
-const RETRY_MS = 50;
+/** A waiting node reads the flags again after this long for each node ahead of it. */
+const POLL_MS = 15;
+/** Starts the value of a flag that is lowered, but shows a ticket. */
+const WAITING = "waiting";
 
 /** Persistent reservations, as in SCSI and NVMe. Keys have 16 hex digits. */
 export interface Reservations {
@@ -38,8 +43,8 @@ export interface Reservations {
 export interface LockEffects {
   key: string;
   reservations: Reservations;
-  /** A flag is empty while it is lowered. */
-  readFlag(key: string): Promise<string>;
+  /** One for each key. A flag that was never written is empty. */
+  readFlags(keys: readonly string[]): Promise<string[]>;
   writeFlag(value: string): Promise<void>;
   /** Resolves once no command that this node has begun can still write, including those of an earlier agent. */
   drain(): Promise<void>;
@@ -63,13 +68,17 @@ export function isKeyOf(nodeId: string, key: string): boolean {
 
 export class SanLock implements Sharing {
   readonly #effects: LockEffects;
+  readonly #countAhead: typeof countAhead;
+  #lastKeys: string[] = [];
   /** This node's flag is lowered, and it has no command in flight. */
   #isIdle = false;
   /** By key: the last value of another node's flag, and since when it has had that. */
   readonly #seen = new Map<string, { value: string; sinceMs: number }>();
 
-  constructor(effects: LockEffects) {
+  /** @param advise lets the simulation show that bad advice does no harm */
+  constructor(effects: LockEffects, advise = countAhead) {
     this.#effects = effects;
+    this.#countAhead = advise;
   }
 
   async join(disconnect: () => Promise<void>): Promise<void> {
@@ -120,6 +129,7 @@ export class SanLock implements Sharing {
 
   async #recover(keys: string[]): Promise<void> {
     const own = this.#effects.key;
+    this.#lastKeys = keys.filter((key) => key !== own);
     // After a restore of the cluster's state, a forgotten node can have the same flag as this one.
     for (const key of keys) if (key !== own && parseFlagNumber(key) === parseFlagNumber(own)) await this.#preempt(key);
     await this.#release();
@@ -131,35 +141,68 @@ export class SanLock implements Sharing {
     this.#isIdle = true;
   }
 
+  /** Rule 2, and the only way to get the lock. */
+  async #tryLock(ticket: number): Promise<boolean> {
+    await this.#writeFlag("raised", ticket);
+    const rivals = await this.#readRivals(await this.#listKeys());
+    if (!rivals.some(({ isRaised }) => isRaised)) return true;
+    await this.#writeFlag(WAITING, ticket);
+    return false;
+  }
+
+  /** Decides only when to try. So it may go by an old list of keys, which is slower to get than the flags. */
   async #acquire(): Promise<void> {
-    const effects = this.#effects;
-    const { clock, reservations } = effects;
+    const { key, clock } = this.#effects;
+    let ticket: number | undefined;
+    let renewedAtMs = -Infinity;
     for (const deadlineMs = clock.monotonicMs() + MAX_WAIT_MS; clock.monotonicMs() < deadlineMs;) {
-      await effects.writeFlag(String(effects.random()));
-      const rivals = await this.#listRivals();
-      if (rivals.length === 0) return;
-      await effects.writeFlag("");
-      const failed = effects.members.listFailed();
-      for (const { key, sinceMs } of rivals)
-        if (clock.monotonicMs() - sinceMs > (failed.some((nodeId) => isKeyOf(nodeId, key)) ? MAX_FAILED_HOLD_MS : MAX_HOLD_MS)) {
-          await reservations.reserve();
-          await this.#preempt(key);
-        }
-      await delay(clock, effects.random() * RETRY_MS * 2 ** Math.min(rivals.length, 5));
+      const rivals = await this.#readRivals(this.#lastKeys);
+      ticket ??= takeTicket(rivals);
+      const ahead = this.#countAhead({ key, ticket }, rivals);
+      if (ahead === 0 && (await this.#tryLock(ticket))) return;
+      if (clock.monotonicMs() - renewedAtMs > RENEW_TICKET_MS) {
+        await this.#writeFlag(WAITING, ticket);
+        await this.#evictStuck(rivals, await this.#listKeys());
+        renewedAtMs = clock.monotonicMs();
+      }
+      await delay(clock, Math.min((ahead + this.#effects.random()) * POLL_MS, RENEW_TICKET_MS));
     }
     throw new PoolStalledError({ kind: "timeout", what: "waiting for the lock of the volume group", afterMs: MAX_WAIT_MS });
   }
 
-  async #listRivals(): Promise<{ key: string; sinceMs: number }[]> {
-    const { key: own, reservations, clock } = this.#effects;
+  async #evictStuck(rivals: readonly Rival[], keys: readonly string[]): Promise<void> {
+    const { members, reservations } = this.#effects;
+    const failed = members.listFailed();
+    for (const { key, isRaised, unchangedMs } of rivals) {
+      const limitMs = failed.some((nodeId) => isKeyOf(nodeId, key)) ? MAX_FAILED_HOLD_MS : MAX_HOLD_MS;
+      if (!isRaised || unchangedMs <= limitMs || !keys.includes(key)) continue;
+      await reservations.reserve();
+      await this.#preempt(key);
+    }
+  }
+
+  /** Those of the other nodes. Throws if this one has been evicted. */
+  async #listKeys(): Promise<string[]> {
+    const { key: own, reservations } = this.#effects;
     const keys = await reservations.listKeys();
     if (!keys.includes(own)) throw evictedError();
-    const rivals = [];
-    for (const key of keys.filter((one) => one !== own)) {
-      const value = await this.#effects.readFlag(key);
-      if (this.#seen.get(key)?.value !== value) this.#seen.set(key, { value, sinceMs: clock.monotonicMs() });
-      if (value !== "") rivals.push({ key, sinceMs: this.#seen.get(key)!.sinceMs });
-    }
-    return rivals;
+    return (this.#lastKeys = keys.filter((key) => key !== own));
+  }
+
+  /** The random part lets others tell one write from the next. */
+  #writeFlag(state: "raised" | typeof WAITING, ticket: number): Promise<void> {
+    return this.#effects.writeFlag(`${state} ${ticket} ${this.#effects.random()}`);
+  }
+
+  async #readRivals(keys: readonly string[]): Promise<Rival[]> {
+    const values = keys.length === 0 ? [] : await this.#effects.readFlags(keys);
+    const nowMs = this.#effects.clock.monotonicMs();
+    return keys.map((key, i) => {
+      const value = values[i]!;
+      if (this.#seen.get(key)?.value !== value) this.#seen.set(key, { value, sinceMs: nowMs });
+      const [state, ticket] = value.split(" ");
+      const isRaised = value !== "" && state !== WAITING;
+      return { key, isRaised, ticket: Number(ticket) || 0, unchangedMs: nowMs - this.#seen.get(key)!.sinceMs };
+    });
   }
 }

@@ -70,7 +70,7 @@ class SharedVolumeGroup implements BlockStore {
     this.sharing = new SanLock({
       key: this.#key,
       reservations: this.#lun,
-      readFlag: async (key) => (await this.#catalog!.read(locateFlag(key), FLAG_BYTES)).toString().replaceAll("\0", ""),
+      readFlags: (keys) => readFlags(this.#catalog!, keys.map(locateFlag)),
       writeFlag: (value) => this.#catalog!.write(locateFlag(this.#key), Buffer.from(sign(value))),
       drain: () => this.#drain(),
       members,
@@ -216,6 +216,13 @@ class SharedVolumeGroup implements BlockStore {
     // This is refused while a write to the catalog hangs.
     await this.#catalog?.read(0, BLOCK_BYTES);
   }
+}
+
+/** One read covers them all. The nodes' numbers are small, so their flags are close together. */
+async function readFlags(device: RawDevice, offsets: readonly number[]): Promise<string[]> {
+  const start = Math.min(...offsets);
+  const blocks = await device.read(start, Math.max(...offsets) - start + FLAG_BYTES);
+  return offsets.map((offset) => blocks.toString("latin1", offset - start, offset - start + FLAG_BYTES).replaceAll("\0", ""));
 }
 
 /** A command that holds no lock fails if it reads the metadata while another node is writing it. */

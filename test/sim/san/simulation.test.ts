@@ -1,5 +1,6 @@
 // @lane background
 import t from "tap";
+import { simulateContention } from "./contention.ts";
 import { MUTATIONS, simulate } from "./simulation.ts";
 
 const FIRST = Number(process.env["ROOST_SEED"] ?? 1);
@@ -26,4 +27,16 @@ for (const [name, mutate] of Object.entries(MUTATIONS))
     let violation = "";
     for (let seed = 1; seed <= 100 && !violation.includes("overwrote"); seed++) violation = (await simulate(seed, mutate)).violation ?? "";
     t.match(violation, "overwrote");
+  });
+
+for (const load of [
+  { nodes: 32, startsPerNode: 10 },
+  { nodes: 8, startsPerNode: 10, crashedNodes: 3 },
+])
+  t.test(`${load.nodes} nodes take turns, beside ${load.crashedNodes ?? 0} that crashed while waiting`, async (t) => {
+    const { workMs, elapsedMs, longestWaitMs, mostOvertakes, timeouts, evictions } = await simulateContention(load);
+    t.same({ timeouts, evictions }, { timeouts: 0, evictions: 0 });
+    t.ok(elapsedMs < 1.5 * workMs, `${Math.round(workMs / 1000)} s of work take ${Math.round(elapsedMs / 1000)} s`);
+    // A node that is just taking its ticket can miss another's.
+    t.ok(mostOvertakes <= load.nodes + 2, `a node waits for at most ${mostOvertakes} others, and ${Math.round(longestWaitMs / 1000)} s`);
   });

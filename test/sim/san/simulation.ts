@@ -1,6 +1,6 @@
 /**
  * Nodes change one volume group's metadata under the real `SanLock`. Hosts pause between any two steps, lose the LUN with commands queued, and
- * restart their agents with commands still running. The failure detector is wrong at random.
+ * restart their agents with commands still running. The failure detector is wrong at random, and with odd seeds so is the queue.
  *
  * A change reads the metadata's version and writes the next one, as LVM does. So two changes have overlapped if a write is not based on the
  * version that it replaces.
@@ -8,6 +8,7 @@
 import { settled } from "../../../src/base/failures.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { type LockEffects, parseFlagNumber, SanLock, toKey } from "../../../src/storage/lvm/lock.ts";
+import { countAhead } from "../../../src/storage/lvm/lock-queue.ts";
 import { EventQueue } from "../event-queue.ts";
 import { evictedError } from "../../../src/storage/errors.ts";
 
@@ -16,13 +17,14 @@ const CALM_MS = 300_000;
 const COMMAND_TIMEOUT_MS = 10_000;
 
 export const MUTATIONS = {
-  "ignore the flags": (effects) => ({ ...effects, readFlag: async () => "" }),
+  "ignore the flags": (effects) => ({ ...effects, readFlags: async (keys) => keys.map(() => "") }),
   "do not wait for old commands": (effects) => ({ ...effects, drain: async () => {} }),
   "do not reserve the LUN": (effects) => ({ ...effects, reservations: { ...effects.reservations, reserve: async () => {} } }),
   "take the lock after a timeout, without a fence": (effects) => {
     const expired = new Set<string>();
-    const listKeys = async () => (await effects.reservations.listKeys()).filter((key) => !expired.delete(key));
-    return { ...effects, reservations: { ...effects.reservations, listKeys, preempt: async (key) => void expired.add(key) } };
+    const listKeys = async () => (await effects.reservations.listKeys()).filter((key) => !expired.has(key));
+    const preempt = async (key: string) => void expired.add(key);
+    return { ...effects, reservations: { ...effects.reservations, listKeys, preempt }, drain: () => (expired.clear(), effects.drain()) };
   },
 } satisfies Record<string, (effects: LockEffects) => LockEffects>;
 
@@ -79,7 +81,8 @@ export async function simulate(seed: number, mutate = (effects: LockEffects) => 
         reserve: () => send(() => void (requireRegistered(), (lun.isReserved = true))),
         preempt: (other) => send(() => void (requireRegistered(), lun.keys.delete(other))),
       },
-      readFlag: (other) => send(() => lun.flags.get(parseFlagNumber(other)) ?? ""),
+      // A large read is not atomic.
+      readFlags: (others) => Promise.all(others.map((other) => send(() => lun.flags.get(parseFlagNumber(other)) ?? ""))),
       writeFlag: (value) => send(() => void (lun.isReserved && requireRegistered(), lun.flags.set(flag, value))),
       drain: async () => void (await Promise.allSettled(commands)),
       members: { listFailed: () => nodeIds.filter(() => happens(0.05)) },
@@ -87,8 +90,10 @@ export async function simulate(seed: number, mutate = (effects: LockEffects) => 
       random: () => random.unit(),
     });
 
+    const advise: typeof countAhead = (own, rivals) => (seed % 2 === 1 && happens(0.5) ? 0 : countAhead(own, rivals));
+
     // The forgotten node is switched off in the end.
-    for (let lock = new SanLock(effects); nodeIds.includes(nodeId) || queue.now < FAULTY_MS; await sleep(random.below(5_000))) {
+    for (let lock = new SanLock(effects, advise); nodeIds.includes(nodeId) || queue.now < FAULTY_MS; await sleep(random.below(5_000))) {
       const crash = Promise.withResolvers<"crashed">();
       const work = async (): Promise<void> => {
         const command = settled(change()).finally(() => commands.delete(command));
@@ -97,7 +102,7 @@ export async function simulate(seed: number, mutate = (effects: LockEffects) => 
         await Promise.race([command, sleep(COMMAND_TIMEOUT_MS)]);
       };
       if (random.below(2) === 0) await settled(lock.join(async () => {}));
-      if ((await Promise.race([settled(lock.lock(work)), crash.promise])) === "crashed") lock = new SanLock(effects);
+      if ((await Promise.race([settled(lock.lock(work)), crash.promise])) === "crashed") lock = new SanLock(effects, advise);
     }
   }
 

@@ -171,7 +171,7 @@ export class SanStore extends Store {
         reserve: () => this.#write(() => {}),
         preempt: (other) => this.#write(() => keys.delete(other)),
       },
-      readFlag: (other) => this.read(() => flags.get(other) ?? ""),
+      readFlags: (others) => this.read(() => others.map((other) => flags.get(other) ?? "")),
       writeFlag: (value) => this.#write(() => flags.set(key, value)),
       drain: async () => {},
       members: members!,
