@@ -72,6 +72,11 @@ export interface StoragePool {
   resize(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo>;
   /** Enlarges a volume that a guest on this node is using, before its hypervisor is told. Absent if the hypervisor enlarges it itself. */
   growInUse?(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo>;
+  /**
+   * Gives more space to a qcow2 volume for which a guest on this node has got `ENOSPC`. Its size stays. Does nothing for a raw volume. Absent if
+   * images grow by themselves. Throws `exhausted`.
+   */
+  extendImage?(name: string): Promise<void>;
   /** Returns false if the volume did not exist, or is not the one that was meant. Throws `conflict` while a process has it open. */
   delete(name: string, options?: DeleteOptions): Promise<boolean>;
   /**
@@ -104,8 +109,8 @@ export interface Adoption {
   /** Changes nothing. */
   inspect(original: string): Promise<ForeignVolume>;
   /**
-   * Makes it a volume without a copy, and hides it from its program. Until the volume is first used, `delete` gives it back, and the same task
-   * can adopt it again under another name. After a failure, the caller must `delete` it.
+   * Makes it a volume without a copy, and hides it from its program. Until one of the task's volumes is written to or copied, `delete` gives it
+   * back, and the same task can adopt it again under another name. After a failure, the caller must `delete` it.
    */
   adopt(name: string, want: { original: string; sizeBytes: number; taskId: string }, options: CreateVolumeOptions): Promise<void>;
 }

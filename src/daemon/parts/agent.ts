@@ -32,6 +32,7 @@ import type { VmVolumes } from "../../agent/vm/operations.ts";
 import { detachVolumes, recordClients } from "../../agent/vm/disks/pool-access.ts";
 import { DiskRescuer } from "../../agent/vm/disks/rescue.ts";
 import { createPoolSurveyor } from "../../agent/pool/survey.ts";
+import { createImageExtender } from "../../agent/vm/disks/extend-images.ts";
 import { createDiskFencer } from "../../agent/vm/disks/fence-unplaced.ts";
 import { createMarkSweeper } from "../../agent/vm/disks/orphaned-marks.ts";
 import { SeedStore } from "../../agent/vm/cloud-init/seed.ts";
@@ -147,6 +148,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     blockDevices: context.config.blockDevices,
   });
   controllers.start(createDiskFencer({ nodeId, store: replica, pools: () => pools.byName, clock }));
+  controllers.start(createImageExtender({ nodeId, store: replica, pools: () => pools.byName }));
   controllers.start(
     new DiskRescuer({ nodeId, store: replica, pools: () => pools.byName, hypervisor: agentHypervisor, clock, log: log.child("disks") }),
   );

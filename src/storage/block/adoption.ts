@@ -2,12 +2,14 @@
  * Takes over another program's devices by renaming them (docs/design/import.md#in-place). Such a device is the only copy of its data, so it is
  * never scratch, and the catalog records its old name before it loses that.
  */
+import { existsSync } from "node:fs";
 import { basename } from "node:path";
 import { precondition, unavailable } from "../../base/errors.ts";
 import { checkVolumeName } from "../names.ts";
 import type { Adoption, ForeignVolume } from "../pool.ts";
 import type { BlockVolume, Catalog } from "./catalog.ts";
 import { createDeviceName, type Devices } from "./devices.ts";
+import { hasWrites } from "./host.ts";
 import type { ForeignDevices } from "./store.ts";
 
 export function createAdoption(devices: Devices, foreign: ForeignDevices): Adoption {
@@ -47,17 +49,35 @@ export function createAdoption(devices: Devices, foreign: ForeignDevices): Adopt
   };
 }
 
-/** Needs the lock. Makes an adopted volume the pool's own for good. */
-export async function endLoan({ store }: Devices, volume: BlockVolume): Promise<void> {
-  if (volume.loan !== undefined) await store.foreign?.keep?.(volume.device);
-  delete volume.loan;
+/** Needs the lock. Makes an adopted volume the pool's own for good, along with the others of its VM, which are of no use without it. */
+export async function endLoans({ store }: Devices, { volumes }: Catalog, { loan }: BlockVolume): Promise<void> {
+  if (loan === undefined) return;
+  for (const volume of volumes.values()) {
+    if (volume.loan?.taskId !== loan.taskId) continue;
+    await store.foreign?.keep?.(volume.device);
+    delete volume.loan;
+  }
 }
 
-/** Needs the lock. Returns false unless the volume is on loan. After a crash, its device may have either name. */
-export async function giveBack({ store }: Devices, { volumes }: Catalog, name: string): Promise<boolean> {
-  const { device = "", loan } = volumes.get(name) ?? {};
+/** A reboot resets the kernel's counters. A write that is missed for that reason leaves the loan in force, which destroys nothing. */
+export async function endWrittenLoans(devices: Devices): Promise<void> {
+  if (devices.store.foreign === undefined) return;
+  for (const volume of (await devices.read()).volumes.values())
+    if (volume.loan !== undefined && (await hasWrites(devices.toPath(volume.device))))
+      await devices.transact((catalog) => endLoans(devices, catalog, volume));
+}
+
+/** Needs the lock. Returns false unless the volume is on loan. After a crash, its device may have either name. Throws `conflict` while it is open. */
+export async function giveBack(devices: Devices, catalog: Catalog, name: string): Promise<boolean> {
+  const { foreign } = devices.store;
+  const { device = "", loan } = catalog.volumes.get(name) ?? {};
   // A shared pool adopts nothing, whatever another node has written to its catalog.
-  if (loan === undefined || store.foreign === undefined) return false;
-  for (const { id } of await store.foreign.find(device)) await store.foreign.rename(id, loan.id);
-  return volumes.delete(name);
+  if (loan === undefined || foreign === undefined) return false;
+  if (existsSync(devices.toPath(device))) {
+    await devices.requireIdle(catalog, device);
+    await devices.unmap(catalog, device);
+  }
+  for (const { id } of await foreign.find(device)) await foreign.rename(id, loan.id);
+  catalog.users = catalog.users.filter((user) => user.device !== device);
+  return catalog.volumes.delete(name);
 }

@@ -35,11 +35,13 @@ export interface BlockVolume {
   format: VolumeFormat;
   /** What a guest sees. */
   sizeBytes: number;
+  /** What its device has been extended by, because its qcow2 image had filled it. */
+  extraBytes?: number;
   /** Nobody has been allowed to write to it yet. */
   isPristine?: true;
   /** A checkpoint that was taken twice, so it may not be the instant that its backup has. */
   isAmbiguous?: true;
-  /** It was adopted, and has not been used yet (./adoption.ts). `id` is the full name that it had. */
+  /** It was adopted, and has not been written to or copied yet (./adoption.ts). `id` is the full name that it had. */
   loan?: { id: string; taskId: string };
 }
 
@@ -58,6 +60,7 @@ const volumeSchema = objectSchema<BlockVolume>({
   device: text,
   format: oneOf("raw", "qcow2"),
   sizeBytes: wholeNumber,
+  extraBytes: optional(wholeNumber),
   isPristine: optional(oneOf(true)),
   isAmbiguous: optional(oneOf(true)),
   loan: optional(object({ id: text, taskId: text })),
@@ -102,6 +105,14 @@ export function toDependentName({ device }: BlockVolume, label: string): string 
 export function listDependents({ volumes }: Catalog, name: string, labelPrefix = ""): string[] {
   const volume = volumes.get(name);
   return volume === undefined ? [] : [...volumes.keys()].filter((other) => other.startsWith(toDependentName(volume, labelPrefix)));
+}
+
+/** The names of the volumes that have such a dependent. */
+export function listWithDependents({ volumes }: Catalog, labelPrefix: string): string[] {
+  const prefixes = new Set([...volumes.keys()].map((name) => name.slice(0, name.indexOf("/") + 1 + labelPrefix.length)));
+  return [...volumes].flatMap(([name, volume]) =>
+    !name.startsWith(".") && prefixes.has(toDependentName(volume, labelPrefix)) ? name : [],
+  );
 }
 
 interface Version {

@@ -12,9 +12,18 @@ import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { PoolStalledError } from "../errors.ts";
 import type { ResolvedOpenOptions, VolumeHolder } from "../pool.ts";
-import { type BlockVolume, type Catalog, CatalogFile, createCatalog, type DeviceUser, listDependents } from "./catalog.ts";
+import {
+  type BlockVolume,
+  type Catalog,
+  CatalogFile,
+  createCatalog,
+  type DeviceUser,
+  listDependents,
+  listWithDependents,
+} from "./catalog.ts";
 import { disconnectMapping, installUdevRules, listMappings, removeMapping, setMapping, toMappingPath } from "./host.ts";
 import { roundUp } from "./raw-device.ts";
+import { ALIAS, Removals } from "./removal.ts";
 import type { BlockStore, Sharing } from "./store.ts";
 
 /** A caller that is not a task has this long to open the device that it has asked for. */
@@ -28,12 +37,10 @@ const MAX_QUEUE_MS = 300_000;
 export const JOB: VolumeHolder = { owner: ".job", generation: 0 };
 /** A reader blocks no other user. It only delays the reuse of a deleted volume's space, so that it never reads another volume's data. */
 export const READER: VolumeHolder = { owner: ".reader", generation: 0 };
-/** After a device's name: a second mapping, with the size to which it is growing. */
-export const GROWN = "+";
 
 /** A qcow2 image also needs space for its tables and bitmaps, and for the clusters that a crash leaks. */
-export function computeDeviceBytes({ format, sizeBytes }: Omit<BlockVolume, "device">): number {
-  return format === "raw" ? sizeBytes : roundUp(1.1 * sizeBytes + 4 * MIB, MIB);
+export function computeDeviceBytes({ format, sizeBytes, extraBytes = 0 }: Omit<BlockVolume, "device">): number {
+  return format === "raw" ? sizeBytes : roundUp(1.1 * sizeBytes + 4 * MIB + extraBytes, MIB);
 }
 
 export function createDeviceName(label: string): string {
@@ -50,6 +57,7 @@ export class Devices {
   readonly #pool: Pool;
   readonly #prefix: string;
   readonly #queue = new SerialQueue();
+  readonly #removals = new Removals(this);
   #file: CatalogFile | undefined;
   #isOpen = false;
   /** The sizes of the mappings that this process has connected. */
@@ -215,7 +223,7 @@ export class Devices {
     await this.transact(({ scratch }) => scratch.set(device, this.options.nodeId));
     const release = async (): Promise<void> => {
       this.#held.delete(device);
-      await settled(this.#removeScratch(device));
+      await settled(this.read().then((catalog) => this.#removals.remove(catalog, [device])));
     };
     return { device, [Symbol.asyncDispose]: release };
   }
@@ -263,17 +271,14 @@ export class Devices {
 
   /** Removes the scratch devices that nobody needs. Returns what has failed. */
   async sweep(): Promise<unknown[]> {
-    const failures: unknown[] = [];
-    const { nodeId, members } = this.options;
-    for (const [device, owner] of (await this.read()).scratch) {
-      const isAbandoned = owner === nodeId || this.store.sharing === undefined ? !this.#held.has(device) : members?.isRemoved(owner);
-      if (isAbandoned === true) await this.#removeScratch(device).catch((error: unknown) => failures.push(error));
-    }
-    return failures;
+    const catalog = await this.read();
+    const unneeded = [...catalog.scratch.keys()].filter((device) => !this.#held.has(device));
+    return await this.#removals.remove(catalog, unneeded);
   }
 
-  close(): Promise<void> {
-    return this.#enqueue(async () => {
+  async close(): Promise<void> {
+    await this.#removals.stop();
+    await this.#enqueue(async () => {
       for (const device of (await this.#listMappings()).keys()) await this.unmap(createCatalog(""), device);
       if (this.#file !== undefined) await this.store.close();
       this.#file = undefined;
@@ -302,7 +307,7 @@ export class Devices {
     const { nodeId, members } = this.options;
     const { atMs, work } = this.#requests.get(device) ?? this.#noteRequest(device);
     const isBusy =
-      mappings.get(device) === true || mappings.has(device + GROWN) || this.#held.has(device) || performance.now() - atMs < OPEN_WITHIN_MS;
+      mappings.get(device) === true || mappings.has(device + ALIAS) || this.#held.has(device) || performance.now() - atMs < OPEN_WITHIN_MS;
     if (!mappings.has(device) || (!isBusy && !members?.listWork().some((id) => work.includes(id))))
       return () => this.unmap(catalog, device);
     const job = catalog.users.find((user) => user.device === device && user.nodeId === nodeId && user.owner === JOB.owner);
@@ -314,30 +319,13 @@ export class Devices {
 
   /** The cluster may forget a volume whose device is gone without deleting it. Until then, its checkpoints may be all that is left of its data. */
   async #retireOrphans(catalog: Catalog): Promise<void> {
-    const names = [...catalog.volumes.keys()].filter(
-      (name) => !name.startsWith(".") && listDependents(catalog, name, "checkpoint/").length > 0,
-    );
-    for (const name of (await this.options.members?.listDeleted(names)) ?? []) {
+    const deleted = (await this.options.members?.listDeleted(listWithDependents(catalog, "checkpoint/"))) ?? [];
+    if (deleted.length === 0) return;
+    const existing = await this.store.list();
+    for (const name of deleted) {
       const { device } = this.require(catalog, name);
-      if (!(await this.store.list()).has(device))
-        await this.transact((locked) => locked.volumes.get(name)?.device === device && this.retire(locked, name));
+      if (!existing.has(device)) await this.transact((locked) => locked.volumes.get(name)?.device === device && this.retire(locked, name));
     }
-  }
-
-  async #removeScratch(device: string): Promise<void> {
-    const { nodeId: ownId, members } = this.options;
-    const isRead = (user: DeviceUser): boolean =>
-      user.device === device && user.nodeId !== ownId && members?.isRemoved(user.nodeId) !== true;
-    const isDue = ({ scratch, users }: Catalog): boolean => scratch.has(device) && !users.some(isRead);
-    if (!isDue(await this.read())) return;
-    await this.transact(async (catalog) => {
-      if (!isDue(catalog)) return;
-      if (catalog.scratch.get(device) !== ownId) await this.store.sharing?.evict(catalog.scratch.get(device)!);
-      await this.unmap(catalog, device);
-      await this.store.remove(device);
-      catalog.scratch.delete(device);
-      catalog.users = catalog.users.filter((user) => user.device !== device);
-    });
   }
 
   async #open(): Promise<CatalogFile> {

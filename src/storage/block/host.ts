@@ -14,6 +14,10 @@ import type { ByteRange } from "../pool.ts";
 /** Generous, because killing a volume manager's tool can leave its metadata in need of repair. */
 export const TOOL_TIMEOUT_MS = 120_000;
 const SECTOR_BYTES = 512;
+const DISCARD_STEP_BYTES = 2 ** 28;
+/** Positions in a device's `stat` (Linux's Documentation/block/stat.rst). */
+const SECTORS_WRITTEN = 6;
+const SECTORS_DISCARDED = 13;
 
 /** Otherwise the host would probe a guest's disk, assemble its RAID arrays, and link its file systems' UUIDs. It follows 55-dm.rules. */
 // Not in /run, because an adopted volume may be activated at boot.
@@ -93,6 +97,24 @@ export async function writeZeros(path: string, { offset, length }: ByteRange, ti
     signal,
   });
   await flushDevice(path);
+}
+
+/** Tells the storage that all of a device is unused. It does so in steps, so that guests' I/O gets its turn, and an abort is quick. */
+export async function discardBlocks(path: string, length: number, timeoutMs: number, signal: AbortSignal): Promise<void> {
+  await runProgram("blkdiscard", ["--force", `--step=${DISCARD_STEP_BYTES}`, "--offset=0", `--length=${length}`, path], {
+    privileges: PRIVILEGES.blockDevice,
+    parentDeathSignal: "KILL",
+    what: "discarding a volume",
+    timeoutMs,
+    signal,
+  });
+}
+
+/** Whether the kernel has counted a write or a discard since the device appeared. False if it does not exist. */
+export async function hasWrites(path: string): Promise<boolean> {
+  const counters = await nullIfMissing(realpath(path).then((node) => readFile(`/sys/block/${basename(node)}/stat`, "utf8")));
+  const fields = counters?.trim().split(/\s+/) ?? [];
+  return [SECTORS_WRITTEN, SECTORS_DISCARDED].some((field) => Number(fields[field]) > 0);
 }
 
 /** Until disposal, its pool counts it as in use. */

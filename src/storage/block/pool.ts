@@ -1,8 +1,9 @@
 /** A pool whose volumes are block devices of a volume manager (./store.ts). See docs/design/block-storage.md. */
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
-import { asRoostError, invalid, notFound, RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, exhausted, invalid, notFound, RoostError, unavailable } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
+import { MIB } from "../../base/units.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
 import { chooseFormat, type Pool } from "../../model/pool/pool.ts";
 import { copyVolume, measureVolume, runQemuImg } from "../copy/copy-volume.ts";
@@ -28,12 +29,13 @@ import {
   type VolumeInfo,
   type VolumeLocation,
 } from "../pool.ts";
-import { createAdoption, endLoan, giveBack } from "./adoption.ts";
+import { createAdoption, endLoans, endWrittenLoans, giveBack } from "./adoption.ts";
 import type { BlockVolume, Catalog, DeviceUser } from "./catalog.ts";
-import { computeDeviceBytes, Devices, GROWN, JOB, READER } from "./devices.ts";
+import { computeDeviceBytes, Devices, JOB, READER } from "./devices.ts";
 import { flushDevice, writeZeros } from "./host.ts";
 import { BLOCK_BYTES, openRawDevice } from "./raw-device.ts";
 import { createIncrements } from "./increments.ts";
+import { ALIAS } from "./removal.ts";
 import { createSnapshots } from "./snapshots.ts";
 import type { BlockStore, DeviceSize } from "./store.ts";
 import { staleError } from "../errors.ts";
@@ -42,6 +44,9 @@ import { staleError } from "../errors.ts";
 const MAX_CHECK_MS = 90_000;
 /** Within these bounds, a good result counts for a few times as long as it took, so that an overloaded host is not kept busy with checks. */
 const CHECK_TTL_MS = { min: 2_000, max: 20_000 };
+
+/** An image that has filled its device gets a tenth of its size, but at least this. */
+const MIN_EXTENSION_BYTES = 64 * MIB;
 
 /** By node and pool. A pool is opened again whenever its row changes, but must keep its lock and its scratch devices. */
 const opened = new Map<string, BlockPool>();
@@ -60,6 +65,7 @@ class BlockPool implements StoragePool {
   readonly marks: GenerationMarks;
   readonly needsPolling: boolean;
   readonly fence?: NonNullable<StoragePool["fence"]>;
+  readonly extendImage?: NonNullable<StoragePool["extendImage"]>;
   readonly adoption?: Adoption;
   readonly #store: BlockStore;
   readonly #growths = new SerialQueue();
@@ -84,6 +90,7 @@ class BlockPool implements StoragePool {
     });
     const { thin } = this.#store;
     if (thin !== undefined) Object.assign(this, createSnapshots(devices, thin), { increments: createIncrements(pool, devices, thin) });
+    if (thin === undefined) this.extendImage = (name) => this.#growths.run(() => this.#extendImage(name));
     if (pool.shared) this.fence = (holder) => this.#fence(holder);
   }
 
@@ -171,15 +178,16 @@ class BlockPool implements StoragePool {
         await devices.revoke(catalog, (user) => user.device === volume.device && user.nodeId !== devices.options.nodeId);
         await this.#store.grow(volume.device, computeDeviceBytes({ ...volume, sizeBytes }));
         await devices.grant(catalog, volume, JOB);
+        await endLoans(devices, catalog, volume);
         return volume;
       });
-      const grown = { device: old.device, format: old.format, sizeBytes };
+      const grown = { device: old.device, format: old.format, sizeBytes, ...(old.extraBytes && { extraBytes: old.extraBytes }) };
       const requireUnchanged = (catalog: Catalog): void => {
         const now = this.devices.require(catalog, name);
         if (now.device !== old.device || now.sizeBytes !== old.sizeBytes || (this.pool.shared && !devices.isUser(catalog, old.device)))
           throw unavailable("cancelled", `${name} changed while it was being resized`);
       };
-      const alias = this.#needsZeroing(old) && sizeBytes > old.sizeBytes ? old.device + GROWN : null;
+      const alias = this.#needsZeroing(old) && sizeBytes > old.sizeBytes ? old.device + ALIAS : null;
       if (alias !== null) {
         // The guest's own mapping must not show the new part before it is zeroed.
         const path = await devices.transact((catalog) => (requireUnchanged(catalog), devices.map(catalog, grown, alias)));
@@ -198,6 +206,7 @@ class BlockPool implements StoragePool {
 
   async delete(name: string, { stamp }: DeleteOptions = {}): Promise<boolean> {
     checkFileName(name);
+    await endWrittenLoans(this.devices);
     return await this.devices.discard(async (catalog) => {
       const volume = catalog.volumes.get(name);
       if (volume === undefined || (stamp !== undefined && (volume.device !== stamp || volume.isPristine !== true))) return false;
@@ -222,7 +231,8 @@ class BlockPool implements StoragePool {
       if (exclusive) await this.devices.requireIdle(catalog, current.device);
       await this.devices.grant(catalog, current, holder ?? (exclusive ? JOB : READER), holder !== undefined && !readonly);
       if (exclusive || (holder !== undefined && !readonly)) delete current.isPristine;
-      await endLoan(this.devices, current);
+      // A guest may fail to start, or to find its disk. Only its first write ends a loan.
+      if (holder === undefined) await endLoans(this.devices, catalog, current);
       return current;
     });
     if (exclusive) await this.#repairImage(name, volume);
@@ -260,10 +270,31 @@ class BlockPool implements StoragePool {
     });
   }
 
+  /** A thin array that is full reports the same error as a full device. So there is a limit, which no image needs to exceed. */
+  async #extendImage(name: string): Promise<void> {
+    const { devices } = this;
+    const { freeBytes } = await this.#store.check();
+    await devices.transact(async (catalog, commit) => {
+      const volume = devices.require(catalog, name);
+      const { format, sizeBytes, extraBytes = 0 } = volume;
+      if (format === "raw" || extraBytes >= sizeBytes || !devices.isUser(catalog, volume.device)) return;
+      const stepBytes = Math.min(Math.max(Math.ceil(sizeBytes / 10), MIN_EXTENSION_BYTES), freeBytes);
+      if (stepBytes === 0)
+        throw exhausted("pool-full", `${name} needs more space, but pool ${this.pool.name} is full`, "grow its LUN, or delete volumes");
+      volume.extraBytes = extraBytes + stepBytes;
+      await this.#store.grow(volume.device, computeDeviceBytes(volume));
+      // First, or a later mapping could be too small for what the guest writes now.
+      await commit();
+      await devices.map(catalog, volume);
+    });
+  }
+
   async #check(): Promise<PoolStatus> {
     let status: PoolStatus;
     try {
-      const [failure] = (await this.devices.maintain()).map(asRoostError);
+      const failures = await this.devices.maintain();
+      await endWrittenLoans(this.devices).catch((error: unknown) => failures.push(error));
+      const [failure] = failures.map(asRoostError);
       const { warnings, ...space } = await this.#store.check();
       if (failure)
         warnings.push({ what: `a volume cannot be reconnected or cleaned up: ${failure.message}`, do: "if this lasts, check `dmesg`" });
@@ -298,7 +329,9 @@ class BlockPool implements StoragePool {
     await options.confirm?.(volume.device);
     await this.devices.transact(async (catalog) => {
       await requireFree(catalog);
-      if (!catalog.scratch.delete(volume.device)) throw unavailable("cancelled", `another node has discarded the unfinished ${name}`);
+      if (catalog.scratch.get(volume.device) !== this.devices.options.nodeId)
+        throw unavailable("cancelled", `another node has discarded the unfinished ${name}`);
+      catalog.scratch.delete(volume.device);
       if (catalog.volumes.has(name)) this.devices.retire(catalog, name);
       catalog.volumes.set(name, { ...volume, isPristine: true });
     });

@@ -6,7 +6,7 @@ import type { ByteRange, Checkpoint, StoragePool } from "../pool.ts";
 import { type BlockVolume, type Catalog, listDependents, toDependentName } from "./catalog.ts";
 import type { Devices } from "./devices.ts";
 import type { ThinDevices } from "./store.ts";
-import { endLoan } from "./adoption.ts";
+import { endLoans } from "./adoption.ts";
 
 export function createSnapshots(devices: Devices, thin: ThinDevices): Required<Pick<StoragePool, "prepareSnapshot" | "checkpoints">> {
   const listChanges = async (since: string | null, { device, sizeBytes }: BlockVolume): Promise<ByteRange[] | null> => {
@@ -35,7 +35,7 @@ export function createSnapshots(devices: Devices, thin: ThinDevices): Required<P
       const requireSource = async (catalog: Catalog): Promise<BlockVolume> => {
         const source = devices.require(catalog, name);
         if (!isInUse) await devices.revoke(catalog, (user) => user.device === source.device && user.isWriter);
-        await endLoan(devices, source);
+        await endLoans(devices, catalog, source);
         return source;
       };
       await devices.transact(requireSource);

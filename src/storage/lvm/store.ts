@@ -63,7 +63,8 @@ class SharedVolumeGroup implements BlockStore {
     const options = { wwid, key: this.#key, wrapper, readSignatures };
     this.#lun = isNvmeWwid(wwid) ? new NvmeLun(options) : new ScsiLun(options);
     const args = [`--devices=${this.#lun.path}`, "--nohints"];
-    this.#writer = new VolumeGroup(name, { args: [...args, "--config=backup/archive=0"], wrapper });
+    // With the host's `issue_discards`, `lvremove` would discard under the lock, for long enough to get this node evicted.
+    this.#writer = new VolumeGroup(name, { args: [...args, "--config=backup/archive=0 devices/issue_discards=0"], wrapper });
     this.#reader = new VolumeGroup(name, { args: [...args, "--config=global/metadata_read_only=1 backup/backup=0 backup/archive=0"] });
     const locateFlag = (key: string): number => CATALOG_BYTES + parseFlagNumber(key) * BLOCK_BYTES;
     const sign = (flag: string): string => `${flag.padEnd(FLAG_BYTES, "\0")}node ${nodeId} ${this.#lun.signature ?? ""}\n`;

@@ -10,6 +10,7 @@ const STORES = [
     source: "pve/data",
     path: "/dev/pve/vm-100-disk-0",
     list: "lvs",
+    create: "lvcreate -V8M -n vm-100-disk-0 -T pve/data",
     refusal: /thick/,
     setUp: [
       "vgcreate pve /dev/vdb && lvcreate -L256M -T pve/data",
@@ -22,6 +23,7 @@ const STORES = [
     source: "rpool",
     path: "/dev/zvol/rpool/data/vm-100-disk-0",
     list: "zfs list",
+    create: "zfs create -V8M rpool/data/vm-100-disk-0",
     refusal: /linked clone/,
     setUp: [
       "modprobe zfs && zpool create -m none rpool /dev/vdc && zfs create rpool/data",
@@ -31,11 +33,11 @@ const STORES = [
   },
 ];
 
-t.setTimeout(900_000);
+t.setTimeout(1_500_000);
 await using host = await StorageHost.boot({ disks: [2 ** 30, 2 ** 30], hasZfs: true });
 const run = (line: string): Promise<string> => host.machine.must(`udevadm settle; ${line}`);
-for (const { kind, source, path, list, refusal, setUp } of STORES)
-  await t.test(kind, { timeout: 450_000 }, async (t) => {
+for (const { kind, source, path, list, create, refusal, setUp } of STORES)
+  await t.test(kind, { timeout: 700_000 }, async (t) => {
     for (const line of [...setUp, `echo original | dd of=${path} conv=fsync,nocreat`]) await run(line);
     const row = { id: kind, name: kind, kind, settings: { source }, shared: false, createdAtMs: 0, revision: 1 };
     const pool = await host.openPool(row, { nodeId: "a", mayInitialise: true });
@@ -53,12 +55,25 @@ for (const { kind, source, path, list, refusal, setUp } of STORES)
     t.match(await run(`head -c9 ${path}`), "original", "it is given back");
 
     await adopt(0);
+    const started = await pool.attach("a.raw", { format: "raw", exclusive: true, holder: { owner: "vm-1", generation: 1 } });
+    t.equal(await host.bytes.read(started, 0, 8), "original");
+    await pool.delete("a.raw");
+    t.match(await run(list), "vm-100-disk-0", "also after a start that wrote nothing");
+
+    await adopt(0);
     const location = await pool.attach("a.raw", { format: "raw", exclusive: true });
     if (kind === "zfs") t.match(await run("zfs list -Ho name,refreservation"), /vm\.100\.disk\.0\s+none/, "snapshots need no extra space");
     await pool.clone(location, "b.raw", { format: "raw", sizeBytes: null }, { confirm: null });
     await pool.delete("a.raw");
     t.notMatch(await run(list), /vm.100.disk.0/, "once it has been used, it is deleted like any volume");
     t.equal(await host.bytes.read(await pool.attach("b.raw", { format: "raw", exclusive: true }), 0, 8), "original");
+
+    await run(`${create} && udevadm settle`);
+    await adopt(0);
+    const used = await pool.attach("a.raw", { format: "raw", exclusive: true, holder: { owner: "vm-1", generation: 2 } });
+    await host.bytes.write(used, 0, "written");
+    await pool.delete("a.raw");
+    t.notMatch(await run(list), /vm.100.disk.0/, "or once a guest has written to it");
 
     const { volumeStores, disks, problems } = await host.discover();
     t.ok(

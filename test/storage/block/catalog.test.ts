@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import t from "tap";
 import { settled } from "../../../src/base/failures.ts";
-import { CATALOG_BYTES, CatalogFile, createCatalog } from "../../../src/storage/block/catalog.ts";
+import { CATALOG_BYTES, CatalogFile, createCatalog, listWithDependents, toDependentName } from "../../../src/storage/block/catalog.ts";
 import { createDeviceName } from "../../../src/storage/block/devices.ts";
 
 const SECOND_COPY = CATALOG_BYTES / 2;
@@ -67,4 +67,15 @@ t.test("a catalog that another node has forged is refused", async (t) => {
     { users: null },
   ];
   for (const forgery of forgeries) await t.rejects(read(forgery), /catalog is damaged/, JSON.stringify(forgery));
+});
+
+t.test("the volumes with checkpoints are found without a pass over the catalog for each", async (t) => {
+  const catalog = createCatalog("pool");
+  for (const [name, label] of Object.entries({ a: "checkpoint/daily/1", b: "increment/0", c: "checkpoint/weekly/2" })) {
+    const volume = { device: createDeviceName(name), format: "raw", sizeBytes: 512 } as const;
+    catalog.volumes.set(name, volume).set(toDependentName(volume, label), { ...volume, device: createDeviceName(name) });
+  }
+  const passes = t.capture(catalog.volumes, "keys", catalog.volumes.keys.bind(catalog.volumes));
+  t.same(listWithDependents(catalog, "checkpoint/"), ["a", "c"]);
+  t.equal(passes().length, 1);
 });

@@ -14,6 +14,7 @@ const limits = { fileMs: 30_000, statusMs: 30_000, toolMs: 30_000, copyMs: 60_00
 const holder = { owner: "vm-1", generation: 1 };
 const skip = loopSkipReason();
 process.env["PATH"] = `${LOOP_BIN}:${process.env["PATH"]}`;
+t.setTimeout(120_000);
 
 /** Node a has attached a volume for `holder`. */
 async function setUp(t: Test, shared: boolean) {

@@ -1,5 +1,5 @@
 /** Shared LVM on two emulated hosts, each with two paths to a SAN. */
-import { writeFile } from "node:fs/promises";
+import { stat, writeFile } from "node:fs/promises";
 import type { Test } from "tap";
 import { waitFor } from "../../../scripts/lab/lab.ts";
 import { createSwitch, createTap, freeSubnet, networkNames, removeNetwork } from "../../../scripts/lab/network.ts";
@@ -119,6 +119,16 @@ export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awa
       t.notMatch(await b.machine.must(`qemu-io -r -f ${format} -c 'read -P 0 0 12M' ${await attach(b.pool, format)}`), "failed");
     }
     t.equal(await b.machine.must(`tail -c 4 ${await attach(b.pool, "qcow2")}`), "SSSS", "although the LUN has some");
+  });
+
+  await step("a deleted volume's blocks go back to the array", async (t) => {
+    const countBlocks = async (): Promise<number> => (await stat(`${san.host.work}/disk0`)).blocks;
+    await a.pool.create("doomed", { format: "qcow2", sizeBytes: 16 * MIB }, NOW);
+    await a.machine.must(`qemu-io -t none -f qcow2 -c 'write -P 9 0 16M' ${await attach(a.pool, "doomed")}`);
+    const before = await countBlocks();
+    await a.pool.delete("doomed");
+    const freedBytes = 512 * (before - (await countBlocks()));
+    t.ok(freedBytes >= 15 * MIB, `${freedBytes} bytes were freed`);
   });
 
   await step("the host does not see a guest's volume group, and deactivates what it does not use", async (t) => {

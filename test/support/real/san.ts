@@ -75,6 +75,8 @@ export class San extends SanTarget {
     await san.configure(sizeMib, [
       `mkdir -p ${BACKSTORE} ${PORTAL_GROUP}/lun/lun_0 && cd ${BACKSTORE}`,
       `echo udev_path=/dev/mapper/lun >control && echo 1 >enable && echo ${SERIAL} >wwn/vpd_unit_serial`,
+      // Thin provisioning, with UNMAP.
+      "echo 1 >attrib/emulate_tpu",
       `cd ${PORTAL_GROUP} && ln -s ${BACKSTORE} lun/lun_0/lun && echo 0 >attrib/authentication`,
       ...san.portals.map((ip) => `mkdir np/${ip}:3260`),
       "echo 1 >enable",

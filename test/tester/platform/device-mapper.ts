@@ -8,6 +8,8 @@ const SECTOR_BYTES = 512;
 /** Shows the start of a file or of another device. */
 export class BlockDevice extends Inode {
   isConnected = true;
+  /** Its `stat` in sysfs, which says only whether it has been written to. */
+  readonly counters = new Inode(new Filesystem("sysfs", this.filesystem.readClock), "file");
 
   /** @param readFault how its I/O fails, if that is not as its target's does */
   constructor(target: Inode, sizeBytes: number, readFault = () => target.filesystem.fault) {
@@ -31,6 +33,11 @@ export class BlockDevice extends Inode {
     super.write(position, data);
   }
 
+  override setPage(number: number, data: Buffer): void {
+    super.setPage(number, data);
+    if (this.counters.size === 0) this.counters.write(0, Buffer.from("0 0 0 0 1 0 1"));
+  }
+
   /** Nothing refuses a second writer, so the product must never start one. */
   override lock(process: Process, mode: "read" | "write"): void {
     const { machines, observer } = process.simulation;
@@ -49,6 +56,14 @@ export function listMappings({ mounts }: Machine): Map<string, BlockDevice> {
   return mounts.get("/dev/mapper").children as Map<string, BlockDevice>;
 }
 
+function addMapping(name: string, mapping: BlockDevice): void {
+  const { machine } = currentProcess();
+  listMappings(machine).set(name, mapping);
+  const directory = new Inode(mapping.counters.filesystem, "directory");
+  directory.children.set("stat", mapping.counters);
+  machine.mounts.get("/sys/block").children.set(name, directory);
+}
+
 export async function dmsetup(args: string[]): Promise<string | void> {
   const mappings = listMappings(currentProcess().machine);
   const [command, name = ""] = args.filter((arg) => !arg.startsWith("--"));
@@ -56,7 +71,7 @@ export async function dmsetup(args: string[]): Promise<string | void> {
   const [, sectors, path] = /--table=0 (\d+) linear (\S+)/.exec(args.join(" ")) ?? [];
   const [mapping, sizeBytes] = [mappings.get(name), Number(sectors) * SECTOR_BYTES];
   if (path !== undefined && sizeBytes > getInode(path).size) throw new Error(`${path} is too small`);
-  if (command === "create" && mapping === undefined) mappings.set(name, new BlockDevice(getInode(path!), sizeBytes));
+  if (command === "create" && mapping === undefined) addMapping(name, new BlockDevice(getInode(path!), sizeBytes));
   else if (mapping === undefined) throw new Error("No such device or address");
   else if (command === "reload") mapping.size = sizeBytes;
   else if (command === "resume" || command === "wipe_table") mapping.isConnected = command === "resume";

@@ -177,7 +177,7 @@ export class Mounts {
   }
 
   clearTemporary(): void {
-    for (const path of ["/run", "/tmp", "/dev/mapper"]) this.mount(path, new Filesystem("tmpfs", this.#readClock));
+    for (const path of ["/run", "/tmp", "/dev/mapper", "/sys/block"]) this.mount(path, new Filesystem("tmpfs", this.#readClock));
   }
 
   findFilesystem(path: string): Filesystem {
