@@ -141,6 +141,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "storage/backup/tombstones.ts": 1,
     "storage/block/devices.ts": 1,
     "storage/block/pool.ts": 1,
+    "storage/block/removal.ts": 1,
     "storage/dir/increments.ts": 1,
     "storage/dir/pool.ts": 1,
     "storage/iscsi/backing.ts": 1,

@@ -16,8 +16,6 @@ t.test("thin LVM and ZFS under KVM", async (t) => {
       "lvcreate --size 192M --errorwhenfull y --thinpool pve/data",
       ...[0, 1].map((i) => `lvcreate --virtualsize 32M --name vm-100-disk-${i} pve/data`),
       "dd if=/mnt/writer.raw of=/dev/pve/vm-100-disk-0 bs=1M conv=fsync",
-      // Its threads for file I/O would have the lowest priority, and starve on this busy host.
-      "modprobe spl spl_taskq_thread_priority=0",
       "modprobe zfs && zpool create -m none tank /tank",
     ])
       await h1.machine.must(line);
@@ -43,7 +41,7 @@ t.test("thin LVM and ZFS under KVM", async (t) => {
 
   await cluster.step("it moves to ZFS while it runs, and has every acknowledged block", async (t) => {
     await cluster.roost("vm move-disks old --pool tank --wait");
-    await cluster.roost("snapshot create old late --wait");
+    await cluster.profile("snapshot create old late --wait", h1, "tank");
     await cluster.expectBlocks(t, "old", h1, await cluster.waitForWrites("old", h1));
   });
 });

@@ -52,7 +52,8 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
         // A restored state also lacks the volumes that were created after its backup.
         return [...unknown].filter((name) => cluster?.generation === 1 || seen.has(name));
       };
-      for (const name of seen.difference(new Set(names))) seen.delete(name);
+      const asked = new Set(names);
+      for (const name of seen) if (!asked.has(name)) seen.delete(name);
       if (listUnknown(view()).length === 0) return [];
       return await store.read({ timeoutMs: READ_TIMEOUT_MS }).then(listUnknown, ignore(ANY_OPERATIONAL, []));
     },

@@ -10,6 +10,7 @@ import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import type { ByteRange } from "../pool.ts";
+import { openWithRetries } from "./raw-device.ts";
 
 /** Generous, because killing a volume manager's tool can leave its metadata in need of repair. */
 export const TOOL_TIMEOUT_MS = 120_000;
@@ -119,7 +120,7 @@ export async function hasWrites(path: string): Promise<boolean> {
 
 /** Until disposal, its pool counts it as in use. */
 export function holdDevice(path: string): Promise<AsyncDisposable> {
-  return open(path);
+  return openWithRetries(path, constants.O_RDONLY);
 }
 
 export async function flushDevice(path: string): Promise<void> {

@@ -55,6 +55,7 @@ export function openBlockPool(pool: Pool, options: ResolvedOpenOptions, createSt
   const key = `${options.nodeId} ${pool.id}`;
   const block = opened.get(key) ?? new BlockPool(pool, new Devices(pool, createStore(), options));
   block.devices.options = options;
+  block.devices.store.update?.(pool);
   opened.set(key, block);
   return block;
 }
@@ -98,7 +99,8 @@ class BlockPool implements StoragePool {
     if (this.#checked !== undefined && performance.now() < this.#checked.untilMs) return this.#checked.status;
     const { result, startMs } = (this.#checking ??= { result: this.#check(), startMs: performance.now() });
     const status = await withTimeout(result, this.devices.options.limits.statusMs, "checking a pool").catch(ignore("timeout"));
-    if (status === undefined && performance.now() - startMs > MAX_CHECK_MS) return this.#toFailure("its storage is not responding");
+    if (status === undefined && performance.now() - startMs > MAX_CHECK_MS)
+      return this.#toFailure(this.#store.openingDelay ?? "its storage is not responding");
     return status ?? this.#checked?.status ?? this.#toFailure("it is being opened");
   }
 

@@ -58,7 +58,7 @@ export function openRawDevice(path: string, limitMs: number): RawDevice {
   };
 }
 
-function openWithRetries(path: string, flags: number, attempts = 30): Promise<FileHandle> {
+export function openWithRetries(path: string, flags: number, attempts = 30): Promise<FileHandle> {
   return open(path, flags).catch((error: NodeJS.ErrnoException) => {
     if (error.errno !== -ERESTARTSYS || attempts === 1) throw error;
     return openWithRetries(path, flags, attempts - 1);

@@ -3,7 +3,7 @@
  * that (docs/design/block-storage.md). Calls that change something never overlap.
  */
 import type { PoolWarning } from "../../model/node/node.ts";
-import type { PoolSpace } from "../../model/pool/pool.ts";
+import type { Pool, PoolSpace } from "../../model/pool/pool.ts";
 import type { ByteRange, ForeignVolume } from "../pool.ts";
 import type { RawDevice } from "./raw-device.ts";
 
@@ -12,6 +12,8 @@ export interface BlockStore {
   readonly thin?: ThinDevices;
   /** Absent if only this node reaches the storage. */
   readonly sharing?: Sharing;
+  /** Why opening it can take long, as a clause for an operator. Null while it is not being opened. */
+  readonly openingDelay?: string | null;
   /** Absent if it cannot tell whether another program or host is using a device. */
   readonly foreign?: ForeignDevices;
   /**
@@ -19,6 +21,8 @@ export interface BlockStore {
    * @param mayInitialise allows creating it, and formatting a disk that is empty
    */
   open(mayInitialise: boolean): Promise<RawDevice>;
+  /** Takes note of the pool's current row. */
+  update?(pool: Pool): void;
   /** Throws if the store is unusable. */
   check(): Promise<StoreHealth>;
   /** By name, including those of other programs. */

@@ -1,10 +1,12 @@
 /** The `lvm-thin` pool driver: logical volumes in a thin pool of this node. See docs/how-to/lvm-and-zfs.md. */
+import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { basename } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { deferAsync } from "../../base/defer.ts";
 import { unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
+import { ProgramError } from "../../base/process/run.ts";
 import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { CATALOG_BYTES } from "../block/catalog.ts";
@@ -23,11 +25,14 @@ import type { BlockStore, DeviceSize, ForeignDevices, StoreHealth, ThinDevices }
 import { INACTIVE, VolumeGroup } from "../lvm/volume-group.ts";
 import type { ByteRange, ResolvedOpenOptions, StoragePool } from "../pool.ts";
 import { openForeignVolumes } from "./foreign.ts";
+import { readRaidHealth } from "./raid.ts";
 
 /** The only thin pool that roost creates itself. */
 const OWN_THIN_POOL = "roost-thin";
 /** Earlier than for data, because a thin pool without metadata space may need a repair. */
 const METADATA_WARN_PERCENT = 70;
+/** Any command that activates or deactivates a thin pool runs `thin_check`, which can take hours. Killing it would only start it again. */
+const THIN_CHECK_TIMEOUT_MS = 24 * 3_600_000;
 
 export async function openThinPool(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
   return openBlockPool(pool, options, () => new ThinPool(pool));
@@ -36,6 +41,7 @@ export async function openThinPool(pool: Pool, options: ResolvedOpenOptions): Pr
 class ThinPool implements BlockStore, ThinDevices {
   readonly thin: ThinDevices = this;
   readonly foreign: ForeignDevices;
+  openingDelay: string | null = null;
   readonly #disk: string | null;
   readonly #group: VolumeGroup;
   readonly #name: string;
@@ -49,7 +55,7 @@ class ThinPool implements BlockStore, ThinDevices {
     const source = parseSource(pool);
     const [group = "", name = OWN_THIN_POOL] = source.name.split("/");
     this.#disk = source.disk;
-    this.#group = new VolumeGroup(group, { args: ["--config=backup/archive=0"] });
+    this.#group = new VolumeGroup(group, { args: ["--config=backup/archive=0"], changeTimeoutMs: THIN_CHECK_TIMEOUT_MS });
     this.foreign = openForeignVolumes(this.#group, name);
     this.#name = name;
     this.#fullName = `${group}/${name}`;
@@ -57,8 +63,13 @@ class ThinPool implements BlockStore, ThinDevices {
   }
 
   async open(mayInitialise: boolean): Promise<RawDevice> {
-    if (mayInitialise) await this.#initialise();
-    return openRawDevice(await this.activate(this.#catalog), TOOL_TIMEOUT_MS);
+    this.openingDelay = `LVM is activating thin pool ${this.#fullName}, and may take hours to check its metadata; do not interrupt \`thin_check\``;
+    try {
+      if (mayInitialise) await this.#initialise();
+      return openRawDevice(await this.activate(this.#catalog), TOOL_TIMEOUT_MS);
+    } finally {
+      this.openingDelay = null;
+    }
   }
 
   async check(): Promise<StoreHealth> {
@@ -68,8 +79,7 @@ class ThinPool implements BlockStore, ThinDevices {
     if (row?.segtype !== "thin-pool") throw unavailable("pool-unavailable", `${name} is not a thin pool`);
     if (row.zero !== "zero")
       throw unavailable("pool-unavailable", `thin pool ${name} would show guests old data`, `run \`lvchange --zero y ${name}\``);
-    if (!["", "out_of_data"].includes(row.lv_health_status))
-      throw unavailable("pool-unavailable", `LVM reports thin pool ${name} as ${row.lv_health_status}`, "see `roost docs lvm-and-zfs`");
+    const warnings = await this.#checkHealth(row.lv_health_status);
     const [totalBytes, metadataPercent] = [Number(row.lv_size), Math.floor(Number(row.metadata_percent))];
     const warning = {
       what: `the metadata of thin pool ${name} is ${metadataPercent}% full`,
@@ -78,7 +88,11 @@ class ThinPool implements BlockStore, ThinDevices {
     const isShort = metadataPercent >= METADATA_WARN_PERCENT;
     // It is full when either runs out.
     const usedPercent = Math.max(Number(row.data_percent), isShort ? metadataPercent : 0);
-    return { totalBytes, freeBytes: Math.round(totalBytes * (1 - usedPercent / 100)), warnings: isShort ? [warning] : [] };
+    return {
+      totalBytes,
+      freeBytes: Math.round(totalBytes * (1 - usedPercent / 100)),
+      warnings: isShort ? [...warnings, warning] : warnings,
+    };
   }
 
   /** LVM knows only what active volumes take, so the others count in full. */
@@ -128,9 +142,41 @@ class ThinPool implements BlockStore, ThinDevices {
 
   grow: BlockStore["grow"] = (device, sizeBytes) => this.#group.grow(device, sizeBytes);
   remove: BlockStore["remove"] = (device) => this.#group.remove(device);
-  activate: BlockStore["activate"] = (device) => this.#group.activate(device);
   deactivate: BlockStore["deactivate"] = (device) => this.#group.deactivate(device);
   close: BlockStore["close"] = () => this.deactivate(this.#catalog);
+
+  /** No other host resizes a volume, so an active one needs no refresh, which LVM refuses while a disk is missing. */
+  async activate(device: string): Promise<string> {
+    if (existsSync(this.#group.toPath(device))) return this.#group.toPath(device);
+    return await this.#group.activate(device).catch(async (error: unknown) => {
+      if (!(error instanceof ProgramError && error.stderr.includes("partial LV"))) throw error;
+      if ((await readRaidHealth(this.#group, this.#name)) !== "degraded") throw this.#missingDisksError();
+      return await this.#group.activate(device, "--activationmode=partial");
+    });
+  }
+
+  /** Throws if the thin pool is unusable. @param reported its `lv_health_status` */
+  async #checkHealth(reported: string): Promise<StoreHealth["warnings"]> {
+    const raid = await readRaidHealth(this.#group, this.#name);
+    if (reported === "partial" && raid !== "degraded") throw this.#missingDisksError();
+    const health = reported === "partial" ? await this.#readKernelHealth() : reported;
+    if (!["", "out_of_data"].includes(health))
+      throw unavailable("pool-unavailable", `LVM reports thin pool ${this.#fullName} as ${health}`, "see `roost docs lvm-and-zfs`");
+    if (raid !== "degraded") return [];
+    const what = `the RAID below thin pool ${this.#fullName} is degraded, and LVM creates no volumes or snapshots while a disk is missing`;
+    return [{ what, do: "replace the failed disk; see `roost docs lvm-and-zfs`" }];
+  }
+
+  /** In LVM's words. LVM itself says only `partial`, whatever else is wrong. */
+  async #readKernelHealth(): Promise<string> {
+    const status = await runHostTool("dmsetup", "dmsetup", "status", "--noflush", `${this.#group.toPath(this.#name)}-tpool`);
+    return / (?:rw|out_of_data_space) /.test(status) ? "" : status.includes(" ro ") ? "metadata_read_only" : "failed";
+  }
+
+  #missingDisksError(): Error {
+    const hint = "bring back the disks that `pvs` lists as unknown";
+    return unavailable("pool-unavailable", `a part of thin pool ${this.#fullName} is on missing disks`, hint);
+  }
 
   /** Creates what is missing, so it can be repeated after a crash. */
   async #initialise(): Promise<void> {

@@ -12,6 +12,8 @@ export interface LvmOptions {
   args?: readonly string[];
   /** A command that runs the rest of its arguments. */
   wrapper?: readonly string[];
+  /** For all commands but reports. */
+  changeTimeoutMs?: number;
 }
 
 export class VolumeGroup {
@@ -24,8 +26,9 @@ export class VolumeGroup {
   }
 
   async run(command: string, ...args: string[]): Promise<string> {
-    const { args: common = [], wrapper = [] } = this.#options;
-    const options = { what: command, package: "lvm2", timeoutMs: TOOL_TIMEOUT_MS, maxBytes: 2 ** 26 };
+    const { args: common = [], wrapper = [], changeTimeoutMs = TOOL_TIMEOUT_MS } = this.#options;
+    const timeoutMs = ["pvs", "vgs", "lvs"].includes(command) ? TOOL_TIMEOUT_MS : changeTimeoutMs;
+    const options = { what: command, package: "lvm2", timeoutMs, maxBytes: 2 ** 26 };
     return (await runProgram("lvm", [command, ...common, ...args], { ...options, privileges: PRIVILEGES.blockDevice, enter: wrapper }))
       .stdout;
   }
@@ -55,10 +58,10 @@ export class VolumeGroup {
   }
 
   /** It may be active already, with the size that it had before another node grew it. */
-  async activate(volume: string): Promise<string> {
+  async activate(volume: string, ...options: string[]): Promise<string> {
     const path = this.toPath(volume);
     const args = existsSync(path) ? ["--refresh"] : ["--activate=y", "--ignoreactivationskip"];
-    await this.run("lvchange", ...args, `${this.name}/${volume}`);
+    await this.run("lvchange", ...args, ...options, `${this.name}/${volume}`);
     return path;
   }
 

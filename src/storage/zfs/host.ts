@@ -10,7 +10,7 @@ import { installUdevRules, runHostTool, updateHostFile } from "../block/host.ts"
 export const ZVOL_ID = "/lib/udev/zvol_id";
 /** Not in /run, because zvols appear before the agent starts. */
 const UDEV_RULES_PATH = "/etc/udev/rules.d/55-roost-zfs.rules";
-const UDEV_RULES = `KERNEL=="zd*", ACTION!="remove", PROGRAM=="${ZVOL_ID} $devnode", RESULT=="*/roost-${"[0-9a-f]".repeat(12)}-*", \
+const UDEV_RULES = `KERNEL=="zd*", ACTION!="remove", PROGRAM=="${ZVOL_ID} $devnode", RESULT=="*/roost-catalog|*/roost-${"[0-9a-f]".repeat(12)}-*", \
 ENV{UDEV_DISABLE_PERSISTENT_STORAGE_RULES_FLAG}="1", OPTIONS:="nowatch"\n`;
 const LVM_CONFIG_PATH = "/etc/lvm/lvmlocal.conf";
 const LVM_FILTER = '"r|^/dev/zvol/.*/roost-[^/]*$|"';

@@ -13,11 +13,12 @@ import { MIB } from "../../base/units.ts";
 import type { PoolWarning } from "../../model/node/node.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { CATALOG_BYTES } from "../block/catalog.ts";
-import { parseSource, requireEmptyDisk, runHostTool, TOOL_TIMEOUT_MS } from "../block/host.ts";
+import { holdDevice, parseSource, requireEmptyDisk, runHostTool, TOOL_TIMEOUT_MS } from "../block/host.ts";
 import { openBlockPool } from "../block/pool.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../block/raw-device.ts";
 import type { BlockStore, DeviceSize, ForeignDevices, StoreHealth, ThinDevices } from "../block/store.ts";
 import type { ByteRange, ResolvedOpenOptions, StoragePool } from "../pool.ts";
+import { chooseBlockSize } from "./block-size.ts";
 import { compareSnapshots, subtractRanges } from "./changes.ts";
 import { openForeignZvols } from "./foreign.ts";
 import { hideZvolsFromLvm, listRows, prepareHost, zfs, ZVOL_ID } from "./host.ts";
@@ -48,6 +49,7 @@ class ZfsDataset implements BlockStore, ThinDevices {
   /** By clone: the holes that the last comparison has found in it. */
   readonly #holes = new Map<string, ByteRange[]>();
   #hostWarnings: PoolWarning[] = [];
+  #heldCatalog: AsyncDisposable | undefined;
 
   constructor(pool: Pool, copyMs: number) {
     ({ disk: this.#disk, name: this.#name } = parseSource(pool));
@@ -69,7 +71,7 @@ class ZfsDataset implements BlockStore, ThinDevices {
       if (!mayInitialise) throw unavailable("pool-unavailable", `dataset ${this.#name} has not been initialized`);
       await this.create(CATALOG, CATALOG_BYTES, `-oreservation=${CATALOG_RESERVE_BYTES}`);
     }
-    return openRawDevice(await this.activate(CATALOG), TOOL_TIMEOUT_MS);
+    return openRawDevice(await this.#holdCatalog(), TOOL_TIMEOUT_MS);
   }
 
   async check(): Promise<StoreHealth> {
@@ -93,7 +95,8 @@ class ZfsDataset implements BlockStore, ThinDevices {
 
   /** A zvol's size must be a multiple of its block size. */
   async create(device: string, sizeBytes: number, ...options: string[]): Promise<void> {
-    await zfs("create", "-s", `-V${roundUp(sizeBytes, MIB)}`, ...ZVOL_OPTIONS, ...options, this.#toDataset(device));
+    const blockBytes = chooseBlockSize(await zpool("status", this.#name.split("/")[0]!));
+    await zfs("create", "-s", `-V${roundUp(sizeBytes, MIB)}`, `-b${blockBytes}`, ...ZVOL_OPTIONS, ...options, this.#toDataset(device));
   }
 
   async grow(device: string, sizeBytes: number): Promise<void> {
@@ -140,7 +143,26 @@ class ZfsDataset implements BlockStore, ThinDevices {
 
   async deactivate(): Promise<void> {}
 
-  async close(): Promise<void> {}
+  async close(): Promise<void> {
+    await this.#releaseCatalog();
+  }
+
+  /**
+   * Returns its path. The first open of a zvol needs ZFS's global lock, and the last close after a write waits until the whole pool has been
+   * synced. Each access to the catalog would do both, also while a guest is paused for a snapshot.
+   */
+  async #holdCatalog(): Promise<string> {
+    await this.#releaseCatalog();
+    const path = await this.activate(CATALOG);
+    this.#heldCatalog = await holdDevice(path);
+    return path;
+  }
+
+  async #releaseCatalog(): Promise<void> {
+    const held = this.#heldCatalog;
+    this.#heldCatalog = undefined;
+    await held?.[Symbol.asyncDispose]();
+  }
 
   /** Returns false if it has somebody else's snapshots. */
   async #destroy(device: string): Promise<boolean> {

@@ -46,4 +46,24 @@ await t.test("in an existing pool", async (t) => {
   await expectWarnings(t, pool, /has found damaged data/);
 });
 
+await t.test("on RAIDZ", async (t) => {
+  await host.machine.must("truncate -s 128M /raidz{1..5} && zpool create -o ashift=12 -m none wide raidz1 /raidz{1..5}");
+  const pool = await openLocalPool(host, "zfs", "wide");
+  t.teardown(async () => {
+    await pool.forget!();
+    await host.machine.must("udevadm settle && zpool destroy wide && rm /raidz?");
+  });
+  await createVolume(pool, "disk", MIB);
+  t.match(await host.machine.must("zfs list -Hr -t volume -o name,volblocksize wide"), /-disk\s+32K/);
+
+  const readTxg = async (): Promise<number> => parseInt(await host.machine.must("tail -n1 /proc/spl/kstat/zfs/wide/txgs"));
+  // From now on, the pool syncs only when somebody waits for that.
+  await host.machine.must("echo 3600 >/sys/module/zfs/parameters/zfs_txg_timeout && zpool sync wide");
+  const before = await readTxg();
+  for (let generation = 1; generation <= 10; generation++) await pool.marks.add("vm-1", generation);
+  const synced = (await readTxg()) - before;
+  await host.machine.must("echo 5 >/sys/module/zfs/parameters/zfs_txg_timeout && zpool sync wide");
+  t.ok(synced < 10, `10 changes of the catalog have waited for ${synced} transaction groups`);
+});
+
 await thinPoolContract(t, host, { kind: "zfs", source: "/dev/vdb", listCommand: LIST });

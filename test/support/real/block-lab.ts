@@ -16,8 +16,30 @@ const STEP_MS = 600_000;
 const SLOW_RAFT = "--raft-tick-ms=1000";
 /** libvirt would compile a profile for each disk, and not respond for longer than the agent waits. */
 const NO_APPARMOR = { "etc/libvirt/qemu.conf": 'security_driver = "none"\n' };
+/** Several of ZFS's threads would have the lowest priority, and starve on a host whose only CPU is busy with a guest. */
+const NO_IDLE_THREADS = { "etc/modprobe.d/spl.conf": "options spl spl_taskq_thread_priority=0\n" };
 /** Prints the number of blocks on a disk, or fails at a gap. */
 const COUNT_BLOCKS = `perl -e 'open F, shift; for ($n = 1; seek F, $n * ${BLOCK_BYTES}, 0 and read F, $_, 4; $n++) { $_ = unpack "V" or next; $_ == ++$c && $c == $n or die "gap" } print $c + 0, "\\n"'`;
+/** Its argument is a ZFS pool. It runs until /run/profile.stop exists. */
+const PROFILER = String.raw`readCpu() { cat /proc/[0-9]*/stat 2>/dev/null | tr -d '()' | awk '{ print $1, $2, $(NF - 38) + $(NF - 37), $(NF - 33) }'; }
+head -n1 /proc/stat
+readCpu >/run/profile.cpu
+echo "Every 10 s: the processes that run or wait for I/O, and ZFS's tools (age, state, nice, kernel function, command)"
+while [ ! -e /run/profile.stop ]; do
+  date +%T
+  ps -eo etimes=,stat=,ni=,wchan:22=,args= | awk '$5 != "ps" && ($2 ~ /^[RD]/ || $5 ~ /(zfs|zpool|zvol_id|dmsetup|udevadm)$/)' | cut -c1-120
+  sleep 10
+done
+head -n1 /proc/stat
+echo "CPU time in 1/100 s, nice and name of the busiest processes"
+readCpu | awk 'NR == FNR { before[$1] = $3; next } { print $3 - before[$1], $4, $2 }' /run/profile.cpu - | sort -rn | head -n12
+echo "The slowest transaction groups (stime is the time to sync, in ns)"
+grep -h ^txg /proc/spl/kstat/zfs/$1/txgs
+sort -rnk12 /proc/spl/kstat/zfs/$1/txgs | head -n8
+zpool history -i $1 | tail -n40 | cut -c1-140
+grep . /sys/module/spl/parameters/spl_taskq_thread_priority /proc/pressure/*
+journalctl --no-pager -o short -n40 -u 'roost*' | cut -c1-200
+`;
 
 /** Not `t.comment`, which waits for the end of a step. */
 const say = (text: string): void => console.log(`${Math.round(process.uptime())}s ${text.trim()}`.replaceAll(/^/gm, "# "));
@@ -44,7 +66,7 @@ export class BlockLab {
   static async up(t: Test, voters: 1 | 3): Promise<BlockLab> {
     const work = await mkdtemp(join(tmpdir(), "roost-block-"));
     await chmod(work, 0o755);
-    const disk = await buildKvmDisk(work, say, NO_APPARMOR, STORAGE_ROOT, (root) => installZfs(root, say));
+    const disk = await buildKvmDisk(work, say, { ...NO_APPARMOR, ...NO_IDLE_THREADS }, STORAGE_ROOT, (root) => installZfs(root, say));
     const share = join(work, "share");
     await mkdir(join(share, "backups"), { recursive: true });
     await writeFile(join(share, "writer.raw"), blockWriterDisk({ isSlow: true }));
@@ -69,6 +91,19 @@ export class BlockLab {
 
   async roost(line: string, input = ""): Promise<void> {
     say(`$ roost ${line}\n${await this.#cluster.must([...line.split(" "), "--timeout", "10m"], { timeoutMs: STEP_MS, input })}`);
+  }
+
+  /** Runs a command, and prints where a host with ZFS has spent the time, also if the command fails. */
+  async profile(line: string, { machine }: KvmHost, zfsPool: string): Promise<void> {
+    await writeFile(join(this.share, "profile.sh"), PROFILER);
+    await machine.must(`cp /mnt/profile.sh /run && { bash /run/profile.sh ${zfsPool} >/run/profile 2>&1 & }`);
+    const startMs = performance.now();
+    try {
+      await this.roost(line);
+    } finally {
+      say(`That took ${Math.round((performance.now() - startMs) / 1000)} s.`);
+      say(await machine.run("touch /run/profile.stop; wait $!; cat /run/profile"));
+    }
   }
 
   createHost(number: number): Promise<KvmHost> {
