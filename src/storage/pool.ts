@@ -325,6 +325,8 @@ export interface OpenOptions {
   /** Returns a member's name by ID, or null for a non-member. If absent, any node named in a marker counts as a member. */
   nodeName?: (nodeId: string) => string | null;
   poolName?: (poolId: string) => string | null;
+  /** Whether a VM on this node uses the pool. */
+  hasVms?: () => boolean;
   /** The name of the pool that has its volumes on this LUN. */
   findLunOwner?: (lunId: string) => string | undefined;
   /** The host directories that the API may access. If absent, all are allowed, for tests. */

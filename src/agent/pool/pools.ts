@@ -18,7 +18,7 @@ import { formatsLun, getPoolSource, hasFiles, isOnWholeDisk, type Pool, poolLoca
 import { listRawFiles } from "../../model/pool/raw-files.ts";
 import { isWritten } from "../../model/volume/written-disks.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import { openPool } from "../../storage/drivers.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
@@ -236,6 +236,7 @@ export class PoolManager {
       members: describeMembers(this.#store, this.#nodeId, pool.id),
       rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
+      hasVms: () => listClaimedVms(this.#store.view(), this.#nodeId).some((vm) => listRequiredPools(vm.definition).includes(pool.name)),
       findLunOwner: (lunId) => [...this.#store.view().pools.values()].find((other) => formatsLun(other, lunId))?.name,
       poolName: (id) => named(this.#store.view().pools.get(id)),
     });

@@ -3,7 +3,7 @@ import { hasPolicies } from "../../model/pool/storage-policy.ts";
 import { throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
 import type { View } from "../../model/view.ts";
-import type { VmDefinition } from "../../model/vm/vm.ts";
+import type { DiskDefinition, VmDefinition } from "../../model/vm/vm.ts";
 
 /** A VM that is being created or updated. */
 export interface VmCandidate {
@@ -46,6 +46,17 @@ export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[
       .filter((bridge) => !known.has(bridge))
       .map((bridge) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does; ${there}`),
   );
+}
+
+/** QEMU's NVMe controller has no error policy. @param before the VM's disks so far, which have had their warning */
+export function warnUnpausableDisks({ name, disks }: VmDefinition, before: readonly DiskDefinition[] = []): string[] {
+  const isNew = ({ target }: DiskDefinition): boolean => !before.some((old) => old.target === target && old.bus === "nvme");
+  return disks
+    .filter((disk) => disk.bus === "nvme" && isNew(disk))
+    .map(
+      ({ target }) =>
+        `${name}: if the pool of NVMe disk ${target} fails or is full, the guest gets I/O errors and may lose writes; on any other bus it would pause`,
+    );
 }
 
 /** A VM from a template or a backup may have a policy that was meant for another pool, so this is only a warning. */

@@ -18,7 +18,7 @@ import type { View } from "../../model/view.ts";
 import { listDefinitions, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { definitionObstacle } from "../../controllers/ha/forecast.ts";
 import type { Command } from "../../state/commands.ts";
-import { checkMacs, warnUnknownBridges } from "./admission.ts";
+import { checkMacs, warnUnknownBridges, warnUnpausableDisks } from "./admission.ts";
 import { validateCloudConfig } from "./cloud-config.ts";
 import { findCachedResult, type CallContext, propose, readState } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
@@ -43,6 +43,7 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   const warnings = [
     ...checkMacs(view, [candidate], UNCHANGED_HINT),
     ...warnUnknownBridges(view, [candidate]),
+    ...warnUnpausableDisks(candidate.definition, (vm.nextDefinition ?? vm.definition).disks),
     ...rerunWarnings(view, vm, candidate.definition),
   ];
   const seen = request.revision === 0 ? {} : { revision: request.revision };

@@ -23,7 +23,7 @@ import { asState, findDeletion, findNode, findVm, paginate, type Purpose } from 
 import { trashMethods } from "./trash.ts";
 import { adoptMethods } from "./adopt.ts";
 import { changeVm } from "./update.ts";
-import { checkMacs, type VmCandidate, warnIgnoredPolicies, warnUnknownBridges } from "./admission.ts";
+import { checkMacs, type VmCandidate, warnIgnoredPolicies, warnUnknownBridges, warnUnpausableDisks } from "./admission.ts";
 import { describeVmWait } from "../messages/wait-reasons.ts";
 import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { mapSliced, pauseIfSlow, runPacedOnce, runSlicedIfSlow } from "../time-slicing.ts";
@@ -283,6 +283,7 @@ export const vmService: ApiHandlers<"VmService"> = {
       ...checkMacs(view, candidates, "nothing was created"),
       ...warnUnknownBridges(view, candidates),
       ...warnIgnoredPolicies(view, candidates),
+      ...candidates.flatMap(({ definition }) => warnUnpausableDisks(definition)),
     ];
     await runSlicedIfSlow(context, requireNewPlaceable(view, candidates, only, request));
     if (origin.copyFrom !== null) {

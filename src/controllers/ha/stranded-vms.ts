@@ -1,9 +1,11 @@
-/** Decides which VMs a node kills and releases because it has lost their storage. One that cannot restart elsewhere is better off waiting. */
+/** Decides which VMs a node kills and releases because it has lost their storage. One that cannot restart elsewhere usually waits. */
 import { listVmDataPools } from "../../model/ceph/failures.ts";
 import { findLocalPool, listRequiredPools } from "../../model/placement/constraints.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
+import { isSameLun, type Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
+import { findInPlaceFile } from "../../model/volume/own-disk.ts";
 import { forecastFailure } from "./forecast.ts";
 
 /** When the storage itself fails or returns, the nodes notice that one after the other. Meanwhile it looks as if only some had lost it. */
@@ -24,14 +26,30 @@ export class StrandedVms {
     const affected = listClaimedVms(view, this.#nodeId).filter((vm) => isHanging(vm) || this.#hasLostPool(view, vm));
     const vms = affected.length === 0 ? [] : this.#filterRecoverable(view, affected);
     this.#sinceMs = new Map(vms.map(({ id }) => [id, this.#sinceMs.get(id) ?? nowMs]));
-    return new Set(vms.filter((vm) => isHanging(vm) || nowMs - this.#sinceMs.get(vm.id)! >= LOST_POOL_MS).map(({ id }) => id));
+    const due = vms.filter((vm) => isHanging(vm) || nowMs - this.#sinceMs.get(vm.id)! >= LOST_POOL_MS);
+    return new Set([...due, ...this.#listOnWrongLun(view)].map(({ id }) => id));
+  }
+
+  /** Such a guest writes to somebody else's volume, and has that volume's data in its caches. So it must end, even if it cannot restart. */
+  #listOnWrongLun(view: View): Vm[] {
+    const replaced = (view.nodes.get(this.#nodeId)?.info?.pools ?? []).flatMap(({ poolId, available, lunId }) => {
+      const pool = view.pools.get(poolId);
+      return pool === undefined || available || lunId === undefined || isSameLun(pool.lunId, lunId) ? [] : pool.name;
+    });
+    return replaced.flatMap((name) => listClaimedVms(view, this.#nodeId).filter((vm) => listRequiredPools(vm.definition).includes(name)));
   }
 
   /** A mounted pool does not count, because a release must wait for its pending writes (docs/explanation/never-twice.md, rule 21). */
-  #hasLostPool({ nodes, pools }: View, { diskTrouble, definition }: Vm): boolean {
-    if (diskTrouble?.cause !== "io-error") return false;
+  #hasLostPool({ nodes, pools }: View, { state, diskTrouble, definition }: Vm): boolean {
+    // QEMU cannot pause for an NVMe disk, and passes a failed device's errors to the guest.
+    const nvmeDisks = state === "running" ? definition.disks.filter(({ bus }) => bus === "nvme") : [];
+    if (diskTrouble?.cause !== "io-error" && nvmeDisks.length === 0) return false;
+    const isAffectedBy = (pool: Pool): boolean =>
+      diskTrouble?.cause === "io-error"
+        ? listRequiredPools(definition).includes(pool.name)
+        : getPoolDriver(pool).hasNetworkDisks !== true && nvmeDisks.some((disk) => (findInPlaceFile(disk) ?? disk).pool === pool.name);
     const lost = nodes.get(this.#nodeId)?.info?.pools.flatMap(({ poolId, available }) => (available ? [] : (pools.get(poolId) ?? [])));
-    return lost?.some((pool) => getPoolDriver(pool).isRemote && listRequiredPools(definition).includes(pool.name)) === true;
+    return lost?.some((pool) => getPoolDriver(pool).isRemote && isAffectedBy(pool)) === true;
   }
 
   #filterRecoverable(view: View, vms: readonly Vm[]): Vm[] {

@@ -28,6 +28,8 @@ export interface PoolDriver {
   isThick?: true;
   /** Written zeros take space, so the copy of a running VM's disk takes its full size. */
   storesZeros?: true;
+  /** Its lock and its fence rest on the persistent reservations of a LUN. */
+  usesReservations?: true;
   /** The pool is one LUN, and records its identifier in `Pool.lunId`. */
   hasLunId: boolean;
   /** Why it cannot keep its data in this pool, or null. Only for a driver with a `backing-pool` setting (./backing.ts). */

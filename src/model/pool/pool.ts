@@ -21,6 +21,8 @@ export interface Pool {
   secrets?: Readonly<Record<string, string>>;
   /** The identifiers of a SAN's LUN, separated by commas. Unless an admin sets it, it is what the first node to open the LUN saw. */
   lunId?: string;
+  /** An admin accepts that the array forgets its reservations when it restarts. */
+  allowVolatileReservations?: true;
   /** True: all nodes see the same files, so a VM with its disks there can be recovered elsewhere. */
   shared: boolean;
   /** Two nodes have seen this shared pool at once. From then on a directory without its marker is a missing mount, never marked again. */
@@ -91,6 +93,11 @@ export function isLunId(text: string): boolean {
   return /^[\w.:,-]{5,4096}$/.test(text);
 }
 
+/** Whether a LUN with the identifiers `seen` is the one that was recorded, if any was. A firmware update may add identifiers. */
+export function isSameLun(recorded: string | undefined, seen: string): boolean {
+  return recorded?.split(",").every((id) => seen.split(",").includes(id)) !== false;
+}
+
 /** Whether the pool formats the SCSI LUN that has these identifiers, which are written as in `Pool.lunId`. */
 export function formatsLun(pool: Pick<Pool, "kind" | "settings">, lunId: string | undefined): boolean {
   return lunId?.split(",").some((id) => id.replace(/^naa\./, "3").replace(/^eui\./, "2") === getPoolSource(pool)) === true;
@@ -134,7 +141,9 @@ export function formatVolumeLocation(pool: Pool, file: string): string {
 }
 
 /** The fields that the user provides. */
-export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "lunId" | "managed" | "createdAtMs" | "revision">>({
+export const newPoolSchema = objectSchema<
+  Omit<Pool, "secrets" | "lunId" | "allowVolatileReservations" | "managed" | "createdAtMs" | "revision">
+>({
   id: text,
   name: text,
   kind: text,

@@ -1,6 +1,6 @@
 /** The resource kind `pool`. Its driver validates the settings (src/api/resource-hooks.ts). */
 import { precondition } from "../../base/errors.ts";
-import { flag, objectSchema, optional, record, text } from "../../base/schema.ts";
+import { flag, objectSchema, oneOf, optional, record, text } from "../../base/schema.ts";
 import { formatPairs } from "../../base/text/option-values.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -33,6 +33,7 @@ export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAt
 /** Nodes allow pools below /mnt by default. */
 const NFS_MOUNT_DIR = "/mnt/roost";
 const LUN_KINDS = formatPoolKinds(({ hasLunId }) => hasLunId);
+const RESERVING_KINDS = formatPoolKinds(({ usesReservations }) => usesReservations === true);
 
 export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   name: "pool",
@@ -72,6 +73,11 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       label: "LUN identifier",
       help: `for ${LUN_KINDS}, the identifier that the LUN must have; defaults to the first one seen`,
     },
+    allowVolatileReservations: {
+      type: "boolean",
+      label: "Allow volatile reservations",
+      help: `for ${RESERVING_KINDS}, use an array that forgets its reservations when it restarts, although that can corrupt the pool`,
+    },
   },
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
@@ -86,6 +92,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   details: (pool) => [
     ["Mount point", pool.nfs === "" ? "" : pool.path],
     ["LUN identifier", pool.lunId],
+    ["Volatile reservations", pool.allowVolatileReservations ? "allowed; a restart of the array can corrupt the pool" : ""],
     ["Instant copies", formatInstantCopies(pool)],
     ["Snapshots", formatTotal(pool, (node) => node.snapshotBytes)],
     ["Scratch space", formatTotal(pool, (node) => node.scratchBytes)],
@@ -102,6 +109,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     settings: optional(record(text)),
     secrets: optional(record(text)),
     lunId: optional(text),
+    allowVolatileReservations: optional(oneOf(true)),
     shared: flag,
   }),
   toSpec({ name, driver, shared, secrets: given, ...place }, { before, newId }) {
@@ -120,6 +128,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       shared: shared || isNfs || isRemote,
       ...(path !== "" && { path }),
       ...(lunId !== "" && { lunId }),
+      ...(place.allowVolatileReservations && { allowVolatileReservations: true }),
       ...(Object.keys(settings).length > 0 && { settings }),
       ...(Object.keys(secrets).length > 0 && { secrets }),
     };
@@ -149,6 +158,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       settings,
       secrets: {},
       lunId,
+      allowVolatileReservations: pool.allowVolatileReservations === true,
       secretNames: Object.keys(secrets),
       shared,
       createdAtMs,
@@ -156,8 +166,10 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       ...status,
     };
   },
-  validate({ kind, lunId, shared }) {
-    const { source, isRemote, hasLunId } = getPoolDriver({ kind });
+  validate({ kind, lunId, shared, allowVolatileReservations }) {
+    const { source, isRemote, hasLunId, usesReservations } = getPoolDriver({ kind });
+    if (allowVolatileReservations && !usesReservations)
+      return [{ field: "allowVolatileReservations", message: `applies only to the driver ${RESERVING_KINDS}` }];
     if (shared && source !== undefined && !isRemote) return [{ field: "shared", message: `a ${kind} pool is always local to each node` }];
     if (lunId === undefined) return [];
     if (!hasLunId) return [{ field: "lunId", message: `applies only to the driver ${LUN_KINDS}` }];
@@ -168,6 +180,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     if (before?.managed === true)
       throw precondition("storage-pool-fixed", `pool ${pool.name} belongs to the cluster storage and cannot be changed`);
     if (before === undefined) requireValidBacking(view, pool);
+    if (before?.lunId !== undefined && before.lunId !== pool.lunId) requireNoRunningVms(view, pool);
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     // Two drivers must not race to format one disk.
     const twin =
@@ -206,6 +219,16 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     return { ...pool, secrets: Object.fromEntries(secrets) };
   },
 };
+
+/** A node stops the guests of a pool whose LUN is not the recorded one. So a mistyped identifier would stop them, and a new one would keep them running. */
+function requireNoRunningVms({ vms }: View, { name }: PoolSpec): void {
+  const users = [...vms.values()].filter(
+    ({ state, definition }) => ["running", "paused", "migrating"].includes(state) && listRequiredPools(definition).includes(name),
+  );
+  if (users.length === 0) return;
+  const names = formatList(users.map(({ definition }) => definition.name));
+  throw precondition("vm-not-stopped", `the LUN of pool ${name} cannot be changed while it is in use by ${names}`, "stop them first");
+}
 
 function isInside(path: string | undefined, directory: string | undefined): boolean {
   return path !== undefined && directory !== undefined && path.startsWith(directory.endsWith("/") ? directory : `${directory}/`);

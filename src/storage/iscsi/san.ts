@@ -6,7 +6,7 @@ import { asRoostError, invalid, notFound, unavailable } from "../../base/errors.
 import { ProgramError } from "../../base/process/run.ts";
 import { parsePortal } from "../../model/pool/drivers/iscsi-san.ts";
 import { IQN_PREFIX } from "../../model/pool/drivers/iscsi.ts";
-import type { Pool } from "../../model/pool/pool.ts";
+import { isSameLun, type Pool } from "../../model/pool/pool.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import { type ResolvedOpenOptions, type StoragePool, unsupportedError, type VolumeInfo, type VolumeLocation } from "../pool.ts";
 import { refuseFile, storeChapSecret } from "./addresses.ts";
@@ -15,14 +15,14 @@ import { runTool } from "../confine.ts";
 
 /** The name of the pool's only volume. */
 const SAN_VOLUME = "lun";
-/** Each probe is a login, which the SAN may log. */
-const PROBE_TTL_MS = { ok: 60_000, failed: 5_000 };
+/** Each probe is a login, which the SAN may log. But QEMU reconnects to whatever has the LUN's number, and only a probe notices that. */
+const PROBE_TTL_MS = { idle: 60_000, inUse: 10_000, failed: 5_000 };
 
 export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
   const { portal = "", target = "", lun, user, initiator = IQN_PREFIX + pool.name.toLowerCase() } = pool.settings ?? {};
   let password: string | undefined;
   let lunId: string | undefined;
-  let probe: { info: Promise<VolumeInfo>; expiresMs: number } | null = null;
+  let probe: { info: Promise<VolumeInfo>; atMs: number; isOk: boolean } | null = null;
 
   const locate = async (): Promise<VolumeLocation> => {
     const at: VolumeLocation = {
@@ -46,8 +46,7 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
     lunId = ids.join(",");
     const owner = options.findLunOwner?.(lunId);
     if (owner !== undefined) throw unavailable("pool-unavailable", `LUN ${lun} holds the volumes of pool ${owner}, so no VM may use it`);
-    // A firmware update may add identifiers.
-    if (pool.lunId?.split(",").every((id) => ids.includes(id)) !== false) return;
+    if (isSameLun(pool.lunId, lunId)) return;
     const accept = `roost pool set ${pool.name} --lun-id ${lunId}`;
     throw unavailable(
       "lun-changed",
@@ -65,18 +64,23 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
     });
     const sizeBytes = (JSON.parse(stdout) as { "virtual-size": number })["virtual-size"];
     await verifyIdentity();
-    if (probe !== null) probe.expiresMs = performance.now() + PROBE_TTL_MS.ok;
     return { name: SAN_VOLUME, format: "raw", sizeBytes, allocatedBytes: sizeBytes };
   };
   const inspect = (): Promise<VolumeInfo> => {
-    if (probe === null || probe.expiresMs < performance.now())
-      probe = { info: readInfo(), expiresMs: performance.now() + PROBE_TTL_MS.failed };
-    return probe.info;
+    const ttlMs = PROBE_TTL_MS[probe?.isOk !== true ? "failed" : options.hasVms?.() === true ? "inUse" : "idle"];
+    if (probe !== null && performance.now() - probe.atMs <= ttlMs) return probe.info;
+    const next = { info: readInfo(), atMs: performance.now(), isOk: false };
+    probe = next;
+    return next.info.then((info) => {
+      next.isOk = true;
+      return info;
+    });
   };
   const refuse = (operation: string) => (): Promise<never> => Promise.reject<never>(unsupportedError(pool, operation));
 
   const self: StoragePool = {
     pool,
+    needsPolling: true,
     marks: {
       add: async (owner, generation) => ({ owner, generation, nodeId: options.nodeId, volumes: [], making: {}, previous: null }),
       check: async () => {},

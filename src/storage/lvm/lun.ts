@@ -1,7 +1,6 @@
 /** A disk on a SAN, as one node reaches it. Logging in to the SAN is up to the host. */
 import { sleep } from "../../base/async/timeout.ts";
 import { ProgramError } from "../../base/process/run.ts";
-import type { PoolWarning } from "../../model/node/node.ts";
 import type { Reservations } from "./lock.ts";
 
 export interface Lun extends Reservations {
@@ -9,13 +8,18 @@ export interface Lun extends Reservations {
   readonly path: string;
   /** Stored with this node's flag, where others can still read it after an eviction. */
   readonly signature?: string;
-  readonly warnings?: PoolWarning[];
   isVisible(): boolean;
   connect(): Promise<void>;
   /** Unregisters, and removes what `connect` has stored on the host. */
   disconnect(): Promise<void>;
   unregister(): Promise<void>;
   checkPaths(): Promise<{ isActive: boolean; isStandby?: boolean }[]>;
+  /** Whether a command has failed with a reservation conflict. */
+  isConflict(error: unknown): boolean;
+  /** Whether it has failed because the LUN does not implement it. */
+  isUnsupported(error: unknown): boolean;
+  /** Whether the LUN says that its current registrations survive a power loss. */
+  isPersistent(): Promise<boolean>;
   /** Makes the device as large as the LUN is now. */
   rescan(): Promise<void>;
 }

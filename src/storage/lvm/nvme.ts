@@ -4,7 +4,6 @@ import { readFile, writeFile } from "node:fs/promises";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
-import type { PoolWarning } from "../../model/node/node.ts";
 import { listFabricPaths, TOOL_TIMEOUT_MS } from "../block/host.ts";
 import { isKeyOf } from "./lock.ts";
 import { type Lun, type LunOptions, retryOnLun } from "./lun.ts";
@@ -16,8 +15,8 @@ const TIMEOUTS = { fast_io_fail_tmo: "20", ctrl_loss_tmo: "-1" };
 const [REPORT_BYTES, ENTRY_BYTES] = [2 ** 16, 64];
 /** Reservation Report, with 128-bit host IDs. `nvme resv-report` silently drops all but 63 entries. */
 const REPORT = ["--opcode=0x0e", `--cdw10=${REPORT_BYTES / 4 - 1}`, "--cdw11=1", `--data-len=${REPORT_BYTES}`, "--read", "--raw-binary"];
+const PTPL_STATE_OFFSET = 9;
 const HOST_ID_HINT = "give each host its own /etc/nvme/hostid, connect to the SAN again, and restart the agent";
-const VOLATILE = { what: "its LUN forgets which nodes are fenced when the array restarts", do: "enable PTPL on the array, if it can" };
 
 interface NvmeOptions extends LunOptions {
   /** Those of all other nodes that have ever used the LUN. */
@@ -26,12 +25,15 @@ interface NvmeOptions extends LunOptions {
 
 const readAttribute = async (dir: string, name: string): Promise<string> => (await readFile(`${dir}/${name}`, "utf8")).trim();
 const isConflict = (error: unknown): boolean => error instanceof ProgramError && /reservation.conflict/i.test(error.stderr);
+const isUnsupported = (error: unknown): boolean =>
+  error instanceof ProgramError && /invalid.(?:field|(?:command.)?opcode)/i.test(error.stderr);
 
 export class NvmeLun implements Lun {
   readonly path: string;
+  readonly isConflict = isConflict;
+  readonly isUnsupported = isUnsupported;
   /** The host ID under which this node was last seen registered. */
   signature = "";
-  warnings: PoolWarning[] = [];
   readonly #options: NvmeOptions;
   #settledReport: Buffer = Buffer.alloc(0);
 
@@ -105,6 +107,10 @@ export class NvmeLun implements Lun {
     await this.#send("resv-register", ["--rrega=1", `--crkey=0x${this.#options.key}`], this.#options.wrapper);
   }
 
+  async isPersistent(): Promise<boolean> {
+    return (await this.#readReport()).report[PTPL_STATE_OFFSET] === 1;
+  }
+
   async reserve(): Promise<void> {
     if ((await this.#readReport()).isReserved) return;
     await this.#acquire();
@@ -133,7 +139,6 @@ export class NvmeLun implements Lun {
     // This throws if the report is truncated.
     const keys = entries.map((entry) => entry.readBigUInt64LE(8).toString(16).padStart(16, "0"));
     const hostKey = keys[entries.findIndex((entry) => entry.toString("hex", 16, 32) === hostId.replaceAll("-", ""))];
-    this.warnings = report[9] === 1 ? [] : [VOLATILE];
     return { report, isReserved: report[4] === RESERVATION_TYPE, keys: [...new Set(keys)], hostId, hostKey };
   }
 
@@ -150,10 +155,13 @@ export class NvmeLun implements Lun {
       package: "nvme-cli",
       timeoutMs: TOOL_TIMEOUT_MS,
     };
-    return retryOnLun(async () => {
-      const chunks: Buffer[] = [];
-      await runProgram("nvme", [command, this.path, ...args], { ...options, onData: (chunk) => void chunks.push(chunk) });
-      return Buffer.concat(chunks);
-    }, isConflict);
+    return retryOnLun(
+      async () => {
+        const chunks: Buffer[] = [];
+        await runProgram("nvme", [command, this.path, ...args], { ...options, onData: (chunk) => void chunks.push(chunk) });
+        return Buffer.concat(chunks);
+      },
+      (error) => isConflict(error) || isUnsupported(error),
+    );
   }
 }

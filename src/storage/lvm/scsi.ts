@@ -5,14 +5,15 @@ import { basename } from "node:path";
 import { unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
-import { runProgram } from "../../base/process/run.ts";
+import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { runHostTool, TOOL_TIMEOUT_MS, updateHostFile } from "../block/host.ts";
 import { type Lun, type LunOptions, retryOnLun } from "./lun.ts";
 
 /** "Write exclusive, all registrants": it lasts as long as any node is registered. */
 const RESERVATION_TYPE = "--prout-type=7";
-/** The exit codes of sg3_utils for a conflict, and for a command that the LUN does not support. */
-const FINAL_EXIT_CODES: unknown[] = [24, 5, 9];
+/** Exit codes of sg3_utils. */
+const isConflict = (error: unknown): boolean => error instanceof ProgramError && error.exit === 24;
+const isUnsupported = (error: unknown): boolean => error instanceof ProgramError && (error.exit === 5 || error.exit === 9);
 /** With no path left, I/O is queued for this many checks, 5 s apart. Then it fails, which pauses the guests. */
 const NO_PATH_RETRIES = 4;
 
@@ -22,6 +23,8 @@ const multipathd = (...args: string[]): Promise<string> => runHostTool("multipat
 
 export class ScsiLun implements Lun {
   readonly path: string;
+  readonly isConflict = isConflict;
+  readonly isUnsupported = isUnsupported;
   readonly #wwid: string;
   readonly #key: string;
   readonly #wrapper: readonly string[];
@@ -95,6 +98,15 @@ export class ScsiLun implements Lun {
     await this.#persist("--out", "--preempt-abort", `--param-rk=${this.#key}`, `--param-sark=${key}`, RESERVATION_TYPE);
   }
 
+  /** Some arrays accept a registration with APTPL, and ignore that part. */
+  async isPersistent(): Promise<boolean> {
+    const report = await this.#persist("--in", "--report-capabilities").catch((error: unknown) => {
+      if (!isUnsupported(error)) throw error;
+      return "";
+    });
+    return report.includes("(PTPL_A): 1");
+  }
+
   async #register(...args: string[]): Promise<void> {
     // A pending event would fail the command on its path.
     for (const { name, isActive } of await this.checkPaths())
@@ -108,6 +120,6 @@ export class ScsiLun implements Lun {
 
   #persist(...args: string[]): Promise<string> {
     const send = (): Promise<string> => runHostTool("sg3-utils", "sg_persist", "--no-inquiry", ...args, this.path);
-    return retryOnLun(send, ({ exit }) => FINAL_EXIT_CODES.includes(exit));
+    return retryOnLun(send, (error) => isConflict(error) || isUnsupported(error));
   }
 }

@@ -11,6 +11,7 @@ import { openBlockPool } from "../block/pool.ts";
 import { BLOCK_BYTES, openRawDevice, type RawDevice } from "../block/raw-device.ts";
 import type { BlockStore, DeviceSize, StoreHealth } from "../block/store.ts";
 import type { PoolMembers, ResolvedOpenOptions, StoragePool } from "../pool.ts";
+import { ArrayGuarantees } from "./guarantees.ts";
 import { MAX_FLAGS, parseFlagNumber, SanLock, toKey } from "./lock.ts";
 import type { Lun } from "./lun.ts";
 import { NvmeLun } from "./nvme.ts";
@@ -31,13 +32,14 @@ const RESCAN_INTERVAL_MS = 60_000;
 export async function openLvmPool(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
   const { nodeId, members } = options;
   assert(members !== undefined, "a shared volume group is opened with the cluster's members");
-  return openBlockPool(pool, options, () => new SharedVolumeGroup(parseWwid(pool.settings?.["device"] ?? "") ?? "", nodeId, members));
+  return openBlockPool(pool, options, () => new SharedVolumeGroup(pool, nodeId, members));
 }
 
 class SharedVolumeGroup implements BlockStore {
   readonly sharing: SanLock;
   readonly #key: string;
   readonly #lun: Lun;
+  readonly #guarantees: ArrayGuarantees;
   /** Only under the lock, or to activate a volume, which LVM refuses to do read-only. */
   readonly #writer: VolumeGroup;
   /** LVM would otherwise "repair" what another node is just writing. */
@@ -49,7 +51,8 @@ class SharedVolumeGroup implements BlockStore {
   #rescannedAtMs = -Infinity;
   #mostPaths = 0;
 
-  constructor(wwid: string, nodeId: string, members: PoolMembers) {
+  constructor(pool: Pool, nodeId: string, members: PoolMembers) {
+    const wwid = parseWwid(pool.settings?.["device"] ?? "") ?? "";
     const name = `roost${hash("sha256", wwid).slice(0, 8)}`;
     this.#key = toKey(nodeId, members.ownNumber % MAX_FLAGS);
     this.#lockPath = `/run/${name}.lock`;
@@ -62,6 +65,7 @@ class SharedVolumeGroup implements BlockStore {
     };
     const options = { wwid, key: this.#key, wrapper, readSignatures };
     this.#lun = isNvmeWwid(wwid) ? new NvmeLun(options) : new ScsiLun(options);
+    this.#guarantees = new ArrayGuarantees(pool, this.#lun, this.#key);
     const args = [`--devices=${this.#lun.path}`, "--nohints"];
     // With the host's `issue_discards`, `lvremove` would discard under the lock, for long enough to get this node evicted.
     this.#writer = new VolumeGroup(name, { args: [...args, "--config=backup/archive=0 devices/issue_discards=0"], wrapper });
@@ -92,8 +96,13 @@ class SharedVolumeGroup implements BlockStore {
     return (this.#catalog = openRawDevice(await this.activate(CATALOG), IO_TIMEOUT_MS));
   }
 
+  update(pool: Pool): void {
+    this.#guarantees.pool = pool;
+  }
+
   async check(): Promise<StoreHealth> {
-    const warnings = [...(await this.#checkPaths()), ...(this.#lun.warnings ?? [])];
+    const warnings = await this.#checkPaths();
+    await this.#guarantees.require();
     if (performance.now() - this.#rescannedAtMs > RESCAN_INTERVAL_MS) {
       this.#rescannedAtMs = performance.now();
       // It fails while a path is down, which is a warning already.
@@ -195,6 +204,11 @@ class SharedVolumeGroup implements BlockStore {
     await this.#lun.register();
     await requireAlone();
     await this.#lun.reserve();
+    await this.#guarantees.require().catch(async (error: unknown) => {
+      // The last registration takes the reservation with it.
+      await settled(this.#lun.unregister());
+      throw error;
+    });
     const [state, group, blank] = [await this.#inspect(), this.#write(), `${CATALOG}.new`];
     if (state === "ready") return;
     if (state === "absent")

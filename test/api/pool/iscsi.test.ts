@@ -66,4 +66,13 @@ await t.test("iSCSI pools", async (t) => {
   t.equal(erp().lunId, "naa.6001", "neither a later report nor an empty value replaces the LUN's identifier");
   await root.call("ResourceService", "UpdatePool", { name: "erp", lunId: "naa.6002" }, LIMITS);
   t.equal(erp().lunId, "naa.6002");
+  const [db1] = store.view().vms.values();
+  store.state.write({ table: "vms", key: db1!.id, row: { ...db1!, state: "running" } });
+  const change = root.call("ResourceService", "UpdatePool", { name: "erp", lunId: "naa.6003" }, LIMITS);
+  t.match(await catchError(change), { code: "vm-not-stopped", reason: /in use by db1/ });
+
+  const consent = (name: string) => root.call("ResourceService", "UpdatePool", { name, allowVolatileReservations: true }, LIMITS);
+  t.match(await catchError(consent("data")), { violations: [{ message: /only to the driver lvm/ }] });
+  t.match(await create("san", "lvm", { device: "3600a098038303053" }), { pool: { allowVolatileReservations: false } });
+  t.match(await consent("san"), { pool: { allowVolatileReservations: true } });
 });

@@ -12,7 +12,7 @@ const lab = await bootSanLab(t, {
   countHosts: "echo $(($(sg_persist -k /dev/sda | grep -c '^ *0x') / 2))",
   queueForEver: "pkill -STOP multipathd",
   endQueueing: "pkill -CONT multipathd",
-  warnings: [],
+  isVolatile: false,
 });
 
 await t.test("discovery finds the target's LUN", SLOW, async (t) => {

@@ -18,7 +18,7 @@ const lab = await bootSanLab(t, {
   countHosts: `echo $(nvme resv-report --eds ${LUN} | grep -c rkey)`,
   queueForEver: "echo -1 | tee /sys/class/nvme/*/fast_io_fail_tmo",
   endQueueing: "true",
-  warnings: ["its LUN forgets which nodes are fenced when the array restarts"],
+  isVolatile: true,
 });
 const { san, a, b } = lab;
 

@@ -6,6 +6,7 @@ import { createSwitch, createTap, freeSubnet, networkNames, removeNetwork } from
 import { asRoostError } from "../../../src/base/errors.ts";
 import { MIB } from "../../../src/base/units.ts";
 import type { PoolStatus } from "../../../src/model/node/node.ts";
+import type { Pool } from "../../../src/model/pool/pool.ts";
 import { formatDiskAddress } from "../../../src/model/volume/disk.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
@@ -28,8 +29,8 @@ interface Transport {
   /** Commands that lift and restore the time limit of I/O without a path. */
   queueForEver: string;
   endQueueing: string;
-  /** Those of a healthy pool. */
-  warnings: string[];
+  /** The target forgets its reservations when it restarts. */
+  isVolatile: boolean;
 }
 
 /** The LUN is full of old data: the letter S. */
@@ -45,7 +46,16 @@ export async function bootSanLab(t: Test, transport: Transport) {
   stack.use(san.host);
   await writeFile(`${san.host.work}/disk0`, Buffer.alloc(LUN_MIB * MIB, "S"), { flag: "r+" });
 
-  const row = { id: "san", name: "san", kind: "lvm", settings: { device: transport.wwid }, shared: true, createdAtMs: 0, revision: 1 };
+  const row: Pool = {
+    id: "san",
+    name: "san",
+    kind: "lvm",
+    settings: { device: transport.wwid },
+    shared: true,
+    createdAtMs: 0,
+    revision: 1,
+  };
+  if (transport.isVolatile) row.allowVolatileReservations = true;
   const bootHost = async (name: string, ownNumber: number) => {
     const host = stack.use(await StorageHost.boot({ name, network: await plugIn(`host-${name}`, ownNumber) }));
     await host.machine.must(`ip addr add ${subnet}.${ownNumber}/24 dev eth0 && ip link set eth0 up`);
@@ -74,9 +84,9 @@ export async function until(pool: StoragePool, isSo = (status: PoolStatus): unkn
 const attach = async (pool: StoragePool, name: string): Promise<string> =>
   formatDiskAddress(await pool.attach(name, { format: null, exclusive: false }));
 
-export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awaited<ReturnType<typeof bootSanLab>>): Promise<void> {
+export async function sanSuite(t: Test, { transport, san, row, a, b, openEmpty }: Awaited<ReturnType<typeof bootSanLab>>): Promise<void> {
   const step = (name: string, body: (t: Test) => Promise<void>) => t.test(name, SLOW, body);
-  const isHealthy = ({ warnings }: PoolStatus): boolean => warnings?.map(({ what }) => what).join() === transport.warnings.join();
+  const isHealthy = ({ warnings }: PoolStatus): boolean => warnings?.length === 0;
   /** The status alone does not show it, because a pool may still return one from before the eviction. */
   const untilRejoined = ({ pool, machine }: typeof a): Promise<void> =>
     until(pool, async (status) => isHealthy(status) && (await machine.run(transport.countHosts)) === "2");
@@ -87,6 +97,16 @@ export async function sanSuite(t: Test, { transport, san, a, b, openEmpty }: Awa
     t.equal(await a.machine.must(transport.countHosts), "0");
     await a.machine.must(`wipefs --all ${transport.lun}`);
     for (const { pool } of [a, b]) await until(pool);
+  });
+
+  await step("the probe of the array has evicted nobody, and volatile reservations need consent", async (t) => {
+    t.equal(await a.machine.must(transport.countHosts), "2");
+    if (!transport.isVolatile) return;
+    const { allowVolatileReservations: _, ...withoutConsent } = row;
+    await b.host.openPool(withoutConsent, { nodeId: "b", mayInitialise: false, members: b.members });
+    await until(b.pool, ({ problem }) => problem.includes("--allow-volatile-reservations"));
+    await b.host.openPool(row, { nodeId: "b", mayInitialise: false, members: b.members });
+    await until(b.pool);
   });
 
   await step("a host that is paused while it changes the metadata cannot finish", async (t) => {

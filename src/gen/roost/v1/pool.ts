@@ -44,6 +44,8 @@ export interface Pool__Output {
   managed: boolean;
   /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
   lunId: string;
+  /** For the driver lvm: use an array that forgets its reservations when it restarts, although a fenced node can then corrupt the pool. */
+  allowVolatileReservations: boolean;
 }
 export type Pool = Sent<Pool__Output>;
 

@@ -273,6 +273,8 @@ export interface CreatePoolRequest__Output {
   secrets: { [key: string]: string };
   /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
   lunId: string;
+  /** For the driver lvm: use an array that forgets its reservations when it restarts, although a fenced node can then corrupt the pool. */
+  allowVolatileReservations: boolean;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -303,6 +305,8 @@ export interface UpdatePoolRequest__Output {
   secrets: { [key: string]: string };
   /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
   lunId: string;
+  /** For the driver lvm: use an array that forgets its reservations when it restarts, although a fenced node can then corrupt the pool. */
+  allowVolatileReservations: boolean;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */

@@ -19,5 +19,6 @@ export const LVM_DRIVER: PoolDriver = {
   fencesWrites: false,
   hasForeignVolumes: false,
   isThick: true,
+  usesReservations: true,
   hasLunId: false,
 };
