@@ -52,9 +52,11 @@ export function createAdoption(devices: Devices, foreign: ForeignDevices): Adopt
 /** Needs the lock. Makes an adopted volume the pool's own for good, along with the others of its VM, which are of no use without it. */
 export async function endLoans({ store }: Devices, { volumes }: Catalog, { loan }: BlockVolume): Promise<void> {
   if (loan === undefined) return;
+  // An operator may have given a device its old name by hand.
+  const existing = await store.list();
   for (const volume of volumes.values()) {
     if (volume.loan?.taskId !== loan.taskId) continue;
-    await store.foreign?.keep?.(volume.device);
+    if (existing.has(volume.device)) await store.foreign?.keep?.(volume.device);
     delete volume.loan;
   }
 }

@@ -1,10 +1,11 @@
 /** Until when an import in place can be undone, on loop devices. */
 import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
-import { open, readFile, rename, writeFile } from "node:fs/promises";
+import { access, open, readFile, rename, writeFile } from "node:fs/promises";
 import t from "tap";
 import { MIB } from "../../../src/base/units.ts";
 import { formatDiskAddress } from "../../../src/model/volume/disk.ts";
+import type { Devices } from "../../../src/storage/block/devices.ts";
 import { LOOP_BIN, loopSkipReason, LoopStorage } from "../../support/loop/storage.ts";
 import { openLoopPool } from "../../support/loop/store.ts";
 
@@ -18,6 +19,9 @@ await t.test("an import in place", { skip: loopSkipReason(), timeout: 120_000 },
   const row = { id: randomUUID(), name: "thin", kind: "lvm-thin", shared: false, createdAtMs: 0, revision: 1 };
   const pool = await openLoopPool(storage, "a", row, { nodeId: "a", mayInitialise: true, limits });
   await pool.list();
+  // Like `zfs set`, it needs the device.
+  const { foreign } = (pool as unknown as { devices: Devices }).devices.store;
+  foreign!.keep = (device) => access(locate(device));
   const locate = (device: string): string => storage.locate("a", "devices", device);
   const listDisks = (vm: string): string[] => [`${vm}-data`, `${vm}-boot`];
   /** Returns the path of its boot disk. */
