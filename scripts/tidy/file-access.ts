@@ -13,7 +13,7 @@ const EXEMPT =
 
 const ALLOWED: Readonly<Record<string, string>> = {
   // The node's data directory.
-  "agent/pool/pools.ts": "mkdir readdir readFile rm writeDurably",
+  "agent/pool/known-pools.ts": "mkdir readdir readFile rm writeDurably",
   "agent/vm/cloud-init/seed.ts": "mkdir readdir rm stat writeFile",
   "storage/staging.ts": "mkdir readdir rename rm stat truncate writeFile",
   // Sockets, keys and pid files in its runtime directories.
@@ -24,7 +24,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/file-ownership.ts": "chown mkdir readFile",
   "hypervisor/libvirt/migration.ts": "chmod chown lstat rm",
   "hypervisor/libvirt/secrets.ts": "readFile",
-  "storage/iscsi/addresses.ts": "mkdir rename writeFile",
+  "storage/iscsi/addresses.ts": "mkdir rename rm writeFile",
   "storage/iscsi/gateway.ts": "existsSync mkdir readFile writeFile writeDurably",
   "storage/rbd/connection.ts": "mkdir rm writeDurably",
   // Private temporary directories.
@@ -59,7 +59,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/lvm-thin/store.ts": "existsSync rm",
   "storage/lvm/nvme.ts": "existsSync readFile writeFile",
   "storage/lvm/scsi.ts": "existsSync readdir readFile realpath rm",
-  "storage/lvm/volume-group.ts": "existsSync",
+  "storage/lvm/volume-group.ts": "existsSync mkdir",
   "storage/dir/mount.ts": "readdir readFile readlink stat",
   // Directories for sockets, and descriptors that no-follow.ts has opened.
   "storage/copy/export.ts": "mkdtemp rm",

@@ -9,7 +9,7 @@ import { hasPool } from "../model/node/choose.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow, sortedRows } from "../model/resource.ts";
 import type { ResourceRows, ResourceTable } from "../model/resources.ts";
-import { poolSettings } from "../model/pool/pool.ts";
+import { isPoolAllowedOn, poolSettings } from "../model/pool/pool.ts";
 import type { View } from "../model/view.ts";
 import { lint, findPolicyViolations } from "../scheduler/policy-lint.ts";
 import { validatePoolSettings } from "../storage/drivers.ts";
@@ -19,7 +19,7 @@ import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./backup/stores.ts";
 import { checkCloud, releaseCloud } from "./cloud/cloud.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./network/network.ts";
-import { checkPoolSource } from "./pool/sources.ts";
+import { checkAddedNodes, checkPoolSource } from "./pool/sources.ts";
 import { waitForNodes } from "./query-nodes.ts";
 import { generateAccount, parseCertificate } from "../network/edge/certificates.ts";
 import { requireRole } from "./auth/authorize.ts";
@@ -109,19 +109,19 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     extend: (policy, view) => ({ violations: listPolicyViolations(view, policy) }),
   },
   pools: {
-    // Only secrets can be updated, and the pool `default` has no settings that its driver would accept.
+    // Of its settings, only secrets can be updated, and the pool `default` has no settings that its driver would accept.
     validate: (pool, before) =>
       before !== undefined && pool.secrets === undefined
         ? []
         : validatePoolSettings(pool.kind, poolSettings(pool), pool.secrets, before?.secrets),
     async admit(pool, before, view, context) {
-      if (before !== undefined) return [];
+      if (before !== undefined) return await checkAddedNodes(before, pool, view, context);
       const refusal = pool.path === undefined ? null : await context.hooks.checkPoolPath(pool.path);
       if (refusal !== null) throw refusal;
       return await checkPoolSource(pool, view, context);
     },
-    async settle({ id, shared }, context) {
-      if (shared) await waitForNodes(context, (node) => hasPool(node, id));
+    async settle(pool, context) {
+      if (pool.shared) await waitForNodes(context, (node) => hasPool(node, pool.id) || !isPoolAllowedOn(pool, node.id));
     },
   },
   schedules: {

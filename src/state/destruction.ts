@@ -25,6 +25,7 @@ import { listLayoutLosses } from "./ceph/layouts.ts";
 import { listUnknownVolumeLosses } from "./volume/orphans.ts";
 import type { Command } from "./commands.ts";
 import { listNodeBoundVms } from "./node/removal.ts";
+import { listTakeOverLosses } from "./pool/pools.ts";
 import type { CommandResult } from "./outcome.ts";
 import type { Change } from "./settle.ts";
 import { findEndedTask } from "./task/queue.ts";
@@ -133,7 +134,7 @@ export function findDestruction(tx: Transaction, command: Command, { taskIds = [
   const expiring = listChangedSnapshotRules(tx).flatMap((after) =>
     listSnapshotRuleLosses(tx.state, tx.state.schedules.get(after.id), after),
   );
-  const all = [...tasks.flatMap((task) => listCopyLosses(tx, task)), ...changed, ...expiring];
+  const all = [...tasks.flatMap((task) => listCopyLosses(tx, task)), ...changed, ...expiring, ...listTakeOverLosses(tx)];
   return {
     losses: [...Map.groupBy(all, ({ id }) => id).values()].map(([first]) => first!),
     closings: tasks.flatMap((task) => findClosing(tx, task) ?? []),

@@ -8,10 +8,12 @@
  *   of a VM that already runs elsewhere.
  * - Each call checks again that this really is the pool, because an unmounted directory looks like an empty one. If it is not, the call
  *   fails with `unavailable`.
+ * - It looks before it changes anything. Storage that is somebody else's stays as it is, and so does the host's configuration for it.
  * - Everything has a time limit. Long calls also have a signal.
  * - What a driver cannot do is an optional member that it leaves out.
  */
 import type { GenerationMarks } from "./generation-marks.ts";
+import type { OwnerProblem } from "./ownership.ts";
 import type { HostDirs } from "./dir/allowed-paths.ts";
 import { exhausted, invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node/node.ts";
@@ -20,11 +22,17 @@ import { formatBytes, formatBytesExact } from "../base/units.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../model/pool/pool.ts";
 import type { StoragePolicy } from "../model/pool/storage-policy.ts";
 import type { RawFile } from "../model/pool/raw-files.ts";
+import type { VolumeTags } from "../model/volume/tags.ts";
 import type { IscsiHost } from "./iscsi/host.ts";
 
 export interface StoragePool {
   readonly pool: Pool;
   readonly marks: GenerationMarks;
+  /**
+   * Set if the last `status` has found that the storage is somebody else's (./ownership.ts). It can be a constant only in a driver whose
+   * volumes cannot be confused with those of another pool.
+   */
+  readonly ownerProblem: OwnerProblem | null;
   /** Absent if the pool has no place for unfinished downloads. */
   readonly downloads?: Downloads;
   /** Absent if the pool has no place for them. */
@@ -99,8 +107,16 @@ export interface StoragePool {
   prepareSnapshot?(name: string, want: { isInUse: boolean; checkpoint?: Checkpoint | undefined }): Promise<VolumeSnapshot>;
   /** The checkpoints for which `prepareSnapshot` has kept a snapshot, by name. A volume that does not exist has none. */
   checkpoints?: { list(name: string): Promise<string[]>; remove(name: string, checkpoint: string): Promise<void> };
-  /** The pool was deleted. Undoes what opening it did to this host, but deletes no data. */
-  forget?(): Promise<void>;
+  /**
+   * Stores what these volumes are, for people who read the storage without a cluster. Missing volumes are skipped, and others keep their tags.
+   * Absent if the volumes are stored in another pool, or are somebody else's.
+   */
+  tag?(tags: ReadonlyMap<string, VolumeTags>): Promise<void>;
+  /**
+   * The pool was deleted, or is no longer for this node. Undoes what opening it did to this host, also if that failed or was done by an earlier
+   * process. Idempotent, and deletes no data.
+   */
+  forget(): Promise<void>;
   /** The path on this node of a file that is not a disk (kernel, initrd). Throws `not-found`, `denied`. */
   file(name: string): Promise<string>;
 }
@@ -322,6 +338,10 @@ export interface OpenOptions {
   mayInitialise: boolean;
   /** Set on an operator's request: replaces the marker of a node or pool that no longer exists. */
   takeOver?: boolean;
+  /** With `takeOver`: the operator has consented to cutting other hosts off, as long as `OwnerProblem.evidence` is this. */
+  acceptedEvidence?: string | undefined;
+  /** How long a LUN that other hosts may be using must stay unchanged before it can be taken over, ms. Only tests set it. */
+  quietMs?: number;
   /** Returns a member's name by ID, or null for a non-member. If absent, any node named in a marker counts as a member. */
   nodeName?: (nodeId: string) => string | null;
   poolName?: (poolId: string) => string | null;

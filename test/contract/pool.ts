@@ -4,12 +4,15 @@ import type { Test } from "tap";
 import type { StoragePool, VolumeFormat, VolumeLocation } from "../../src/storage/pool.ts";
 import { faultOf } from "../storage/support.ts";
 import { generationMarksContract } from "./generation-marks.ts";
+import { ownershipContract, type OwnershipUnderTest } from "./ownership.ts";
 
 export interface PoolUnderTest {
   name: string;
   formats: readonly VolumeFormat[];
   /** A new, empty pool as seen by two nodes (shared pools), or twice by one. */
   open(t: Test): Promise<{ a: StoragePool; b: StoragePool }>;
+  /** A text says what tests that instead. */
+  ownership: OwnershipUnderTest | string;
   /** Writes and reads a raw volume as its guest would. Absent: it is a file or a device. */
   bytes?: VolumeBytes;
 }
@@ -50,6 +53,8 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
       t.ok(status.totalBytes > 0 && status.freeBytes > 0 && status.freeBytes <= status.totalBytes);
     }
   });
+
+  if (typeof under.ownership !== "string") await ownershipContract(t, under.name, async (t) => (await under.open(t)).a, under.ownership);
 
   for (const format of under.formats) {
     await t.test(`${under.name}: lifecycle of a ${format} volume`, async (t) => {

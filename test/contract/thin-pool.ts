@@ -8,6 +8,7 @@ import { MIB } from "../../src/base/units.ts";
 import type { Pool } from "../../src/model/pool/pool.ts";
 import type { ByteRange, StoragePool, VolumeLocation, VolumeSnapshot } from "../../src/storage/pool.ts";
 import { faultOf } from "../storage/support.ts";
+import { listGuideTags, readGuideBlock } from "../support/read-disks-guide.ts";
 import type { StorageHost } from "../support/real/storage-host.ts";
 import { poolContract } from "./pool.ts";
 
@@ -171,11 +172,42 @@ export async function thinPoolContract(t: Test, host: StorageHost, { kind, sourc
     t.notMatch(await host.machine.must("find /dev/disk -name 'lvm-pv-*' -printf '%l '"), /zd|dm-/);
   });
 
+  await t.test("a disk can be found by its tags, and read without roost", async (t) => {
+    const pool = await open();
+    for (const name of ["old.raw", "new.raw"]) await write(await createVolume(pool, name, MIB), 0, name);
+    await pool.tag!(listGuideTags("old.raw", "new.raw"));
+    await pool.tag!(listGuideTags("new.raw", "old.raw"));
+    await writeFile(join(host.work, "guide.sh"), readGuideBlock(kind === "zfs" ? "From ZFS" : "From thin LVM"));
+    await host.machine.must("(cd /run && bash -euo pipefail /mnt/guide.sh)");
+    t.equal(await host.machine.must("head -c 7 /run/web1.raw"), "new.raw");
+  });
+
   await t.test("only an empty disk is formatted", async (t) => {
     await host.machine.must("modprobe loop && truncate -s 256M /run/used && mkswap /run/used && losetup /dev/loop1 /run/used");
     for (const [disk, problem] of Object.entries({ "/dev/loop1": /not empty/, "/dev/vda": /in use/, missing: /missing/ }))
       t.match(await (await openLocalPool(host, kind, disk)).status(), { available: false, problem });
   });
 
-  await poolContract(t, { name: kind, formats: ["raw"], bytes: host.bytes, open: () => open().then((a) => ({ a, b: a })) });
+  await poolContract(t, {
+    name: kind,
+    formats: ["raw"],
+    bytes: host.bytes,
+    open: () => open().then((a) => ({ a, b: a })),
+    ownership: {
+      rivals: "refused",
+      openRival: (_t, row, options) => host.openPool(row, options),
+      readHost: () => host.machine.must(`dmsetup ls | sort; ${listCommand}`),
+    },
+  });
+
+  await t.test("a node that has let go has nothing active, and can open the pool again", async (t) => {
+    const pool = await open();
+    await write(await createVolume(pool, "disk", MIB), 0, "kept");
+    await pool.forget();
+    t.equal(await host.machine.run("(dmsetup ls; zpool list -Ho name) 2>/dev/null | grep -E '^roost[0-9a-f]{8}'"), "");
+    const rival = await host.openPool(pool.pool, { nodeId: "rival", mayInitialise: true });
+    t.match(await rival.status(), { available: false, problem: /in use by node n1/ });
+    t.equal(await host.machine.run("(dmsetup ls; zpool list -Ho name) 2>/dev/null | grep -E '^roost[0-9a-f]{8}'"), "", "nor has another");
+    t.equal(await read(await locate(await openLocalPool(host, kind, source), "disk"), 0, 4), "kept");
+  });
 }

@@ -1,6 +1,7 @@
 /** What a pool driver gets from the table of drivers: validated settings, and secrets that nobody else sees. */
 import t from "tap";
-import { KnownPools, PoolManager } from "../../src/agent/pool/pools.ts";
+import { KnownPools } from "../../src/agent/pool/known-pools.ts";
+import { PoolManager } from "../../src/agent/pool/pools.ts";
 import { decryptPoolSecrets } from "../../src/cluster/secrets/resource-secrets.ts";
 import { buildResealCommand } from "../../src/cluster/secrets/vault.ts";
 import { systemClock } from "../../src/base/clock.ts";

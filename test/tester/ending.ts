@@ -7,6 +7,7 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import { MARKER_NAME } from "../../src/storage/dir/pool-marker.ts";
+import { TAGS_NAME } from "../../src/storage/dir/tags.ts";
 import { isStorageClean, listRepairs } from "./cluster-storage.ts";
 import { isExcused } from "./excuses.ts";
 import { FOREIGN_DISK } from "./foreign-disks.ts";
@@ -339,6 +340,7 @@ async function checkLeftovers(run: Run): Promise<void> {
   }
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
+    file === TAGS_NAME ||
     FOREIGN_DISK.test(file) ||
     isExcused("interrupted upload", UPLOAD.test(file)) ||
     isExcused("generation mark after a recovery", view.cluster?.recoveredAtMs !== undefined && file.includes(".generation-"));

@@ -554,7 +554,7 @@ export const READS = [
 
 /** The methods that the tester does not reach yet, by reason. */
 export const NOT_COVERED: Readonly<Record<string, readonly Method[]>> = {
-  "needs an existing Ceph cluster whose monitors or key change": ["UpdatePool"],
+  "needs an existing Ceph cluster whose key changes, or a model of pools that some nodes lack": ["UpdatePool"],
   "is reached only in a lab (cluster-storage.ts)": [
     "InitStorage",
     "DeleteStorage",

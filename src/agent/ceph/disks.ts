@@ -9,6 +9,8 @@ import type { Confinement } from "../../base/process/jail.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatBytes } from "../../base/units.ts";
+import { POOL_DATA } from "../../model/pool/pool.ts";
+import { hasPoolData } from "../../storage/block/recognize.ts";
 import { listFabricPaths } from "../../storage/block/host.ts";
 
 export interface BlockDevice {
@@ -138,7 +140,9 @@ async function inspect(device: ListedDevice, aliases: ReadonlyMap<string, string
     for (const path of [name, ...partitions]) {
       const uuid = await readOsdUuid(path);
       if (uuid !== null) found.osdUuids.push(uuid);
-      found.signatures.push(...(uuid === null ? [] : [`Ceph OSD ${uuid}`]), ...(await readSignatures(path)));
+      const signatures = await readSignatures(path);
+      found.signatures.push(...(uuid === null ? [] : [`Ceph OSD ${uuid}`]), ...signatures);
+      if (signatures.some((one) => /^(?:LVM2|zfs)_member/.test(one)) && (await hasPoolData(path))) found.signatures.push(POOL_DATA);
       // The kernel can mistake an OSD's label for an Atari partition table.
       if (uuid !== null && path === name && !found.signatures.some((one) => /^(gpt|dos)\b/.test(one))) found.partitions = [];
     }

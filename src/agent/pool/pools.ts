@@ -1,11 +1,8 @@
 /** Keeps the pools that the state lists open on this node. */
-import { mkdir, readdir, readFile, rm } from "node:fs/promises";
-import { join } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, notFound } from "../../base/errors.ts";
-import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
-import { writeDurably } from "../../base/files/atomic-write.ts";
+import { ANY_OPERATIONAL, ignore, logFailure, runInBackground } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import { findCeph } from "../../model/ceph/ceph.ts";
@@ -14,7 +11,18 @@ import type { Node, PoolStatus } from "../../model/node/node.ts";
 import { NO_MARKER } from "../../storage/dir/pool-marker.ts";
 import { chooseNode } from "../../model/node/choose.ts";
 import { listRequiredPools } from "../../model/placement/constraints.ts";
-import { formatsLun, getPoolSource, hasFiles, isOnWholeDisk, type Pool, poolLocation, witnessError } from "../../model/pool/pool.ts";
+import {
+  findPoolByName,
+  formatsLun,
+  getPoolSource,
+  hasFiles,
+  isOnWholeDisk,
+  isPoolAllowedOn,
+  notAllowedError,
+  type Pool,
+  poolLocation,
+  witnessError,
+} from "../../model/pool/pool.ts";
 import { listRawFiles } from "../../model/pool/raw-files.ts";
 import { isWritten } from "../../model/volume/written-disks.ts";
 import type { View } from "../../model/view.ts";
@@ -28,6 +36,7 @@ import type { IscsiHost } from "../../storage/iscsi/host.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { isOffered } from "../vm/disks/host-disks.ts";
 import { nodeName } from "../../model/placement/constraints.ts";
+import type { KnownPools } from "./known-pools.ts";
 import { describeMembers } from "./members.ts";
 
 /** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
@@ -75,6 +84,10 @@ async function describeFiles({ files }: StoragePool): Promise<Pick<PoolStatus, "
   return { ...(reflink !== undefined && { reflink }), ...(scratchBytes > 0 && { scratchBytes }) };
 }
 
+function hasSameStorage(a: Pool, b: Pool): boolean {
+  return a.path === undefined ? poolLocation(a) === poolLocation(b) : a.path === b.path;
+}
+
 /** What the node may do with a pool's directory that has no marker. */
 type MarkerPolicy = "never" | "if-unmarked" | "take-over";
 
@@ -92,6 +105,8 @@ export class PoolManager {
   readonly byName = new Map<string, StoragePool>();
   /** By pool, as last counted. */
   readonly #provisioned = new Map<string, { totals: Pick<PoolStatus, "promisedBytes" | "snapshotBytes">; atMs: number }>();
+  /** The pools that this node has let go of, or is letting go of. */
+  readonly #released = new Map<string, "running" | "ended">();
   #staging: StoragePool | undefined;
   readonly #refreshes = new SerialQueue();
 
@@ -128,7 +143,9 @@ export class PoolManager {
     const pool = (await this.current()).get(name);
     if (pool !== undefined) return pool;
     const node = this.#store.view().nodes.get(this.#nodeId);
-    throw node?.witness === true ? witnessError(node) : notFound("pool", name);
+    if (node?.witness === true) throw witnessError(node);
+    const row = findPoolByName(this.#store.view(), name);
+    throw row && node && !isPoolAllowedOn(row, node.id) ? notAllowedError(row, node) : notFound("pool", name);
   }
 
   async listOpen(): Promise<StoragePool[]> {
@@ -138,7 +155,7 @@ export class PoolManager {
 
   /** The available pools that this node does the housekeeping for: its local ones, and on one node the shared ones. */
   async listMaintained(): Promise<StoragePool[]> {
-    const own = (await this.listOpen()).filter(({ pool }) => !pool.shared || this.#isFirstNode());
+    const own = (await this.listOpen()).filter(({ pool }) => !pool.shared || this.#isFirstNode(pool));
     const statuses = await Promise.all(own.map((pool) => pool.status()));
     return own.filter((_, i) => statuses[i]!.available);
   }
@@ -151,9 +168,9 @@ export class PoolManager {
   /** Summing provisioned space reads every volume, so only one node does it for a shared pool, and rarely. */
   async #status(pool: StoragePool): Promise<PoolStatus> {
     const health = await pool.status();
-    if (!health.available) return this.#needsConsent(pool.pool) ? this.#askForConsent(health) : health;
+    if (!health.available) return this.#explain(pool, health);
     const status = { ...health, ...(await describeFiles(pool)) };
-    if (pool.pool.shared && !this.#isFirstNode()) return status;
+    if (pool.pool.shared && !this.#isFirstNode(pool.pool)) return status;
     const known = this.#provisioned.get(pool.pool.id);
     const nowMs = this.#clock.monotonicMs();
     if (known !== undefined && nowMs - known.atMs < PROVISIONED_TTL_MS) return { ...status, ...known.totals };
@@ -169,6 +186,12 @@ export class PoolManager {
     }
   }
 
+  #explain({ pool, ownerProblem }: StoragePool, status: PoolStatus): PoolStatus {
+    if (!ownerProblem) return this.#needsConsent(pool) ? this.#askForConsent(status) : status;
+    const { text: _, ...foreign } = ownerProblem;
+    return { ...status, foreign };
+  }
+
   #askForConsent(status: PoolStatus): PoolStatus {
     const view = this.#store.view();
     const pool = view.pools.get(status.poolId);
@@ -180,7 +203,7 @@ export class PoolManager {
   /** When to check the pools again, because one may become available or needs polling; null for never. */
   async retryDelayMs(): Promise<number | null> {
     await this.refresh();
-    let soonMs: number | null = null;
+    let soonMs = [...this.#released.values()].includes("running") ? RETRY_MS.old : null;
     for (const { pool } of this.#opened.values()) {
       const row = this.#store.view().pools.get(pool.pool.id);
       if (pool.needsPolling === true) soonMs = RETRY_MS.old;
@@ -196,7 +219,10 @@ export class PoolManager {
     // Without its row, a node that has just joined may still turn out to be a witness, which has no pools.
     const node = view.nodes.get(this.#nodeId);
     if (node === undefined || node.witness === true) return;
-    for (const pool of view.pools.values()) {
+    const wanted = [...view.pools.values()].filter((pool) => isPoolAllowedOn(pool, this.#nodeId));
+    for (const pool of wanted) {
+      if (this.#released.get(pool.id) === "running") continue;
+      this.#released.delete(pool.id);
       const opened = this.#opened.get(pool.id);
       const isOpen = opened?.revision === pool.revision;
       const marking = this.#markerPolicy(pool);
@@ -206,29 +232,52 @@ export class PoolManager {
       if (!isOpen) this.#log.info("pool opened", { pool: pool.name, place: poolLocation(pool) });
       if ((await this.#opened.get(pool.id)?.pool.status())?.available !== true) continue;
       const done = pool.takeOver?.nodeId === this.#nodeId ? pool.takeOver.index : 0;
-      await this.#known.add(pool.id, Math.max(done, this.#known.takenOverAt(pool.id) ?? 0));
+      await this.#known.add(pool, Math.max(done, this.#known.takenOverAt(pool.id) ?? 0));
     }
-    await this.#known.retain(view.pools);
-    for (const [id, { pool }] of this.#opened) {
-      if (view.pools.has(id)) continue;
-      this.#opened.delete(id);
-      // Not awaited, because the storage may be unreachable.
-      pool.forget?.().catch((error: unknown) => {
-        this.#log.warn("failed to clean up after a deleted pool", { pool: pool.pool.name, reason: asRoostError(error).message });
-      });
-    }
-    for (const name of this.byName.keys()) if (!view.poolIdByName.has(name)) this.byName.delete(name);
+    for (const id of new Set([...this.#opened.keys(), ...this.#known.listIds()]))
+      if (!wanted.some((pool) => pool.id === id) && !this.#released.has(id)) this.#release(id, wanted);
+    for (const name of this.byName.keys()) if (!wanted.some((pool) => pool.name === name)) this.byName.delete(name);
+  }
+
+  /** Undoes what a pool has done to this host. If that fails, the agent tries again at its next start. */
+  #release(id: string, wanted: readonly Pool[]): void {
+    const opened = this.#opened.get(id)?.pool;
+    this.#opened.delete(id);
+    const release = async (): Promise<void> => {
+      const earlier = this.#known.find(id);
+      if (opened !== undefined) await opened.forget();
+      // A newer pool on the same storage has the same mount, or the same key on a LUN.
+      else if (earlier !== undefined && !wanted.some((pool) => hasSameStorage(pool, earlier)))
+        await (await this.#openStorage(earlier, "never")).forget();
+      // A node that is allowed to use the pool again must still not mistake an empty mount point for it.
+      if (!this.#store.view().pools.has(id)) await this.#known.remove(id);
+    };
+    this.#released.set(id, "running");
+    const ended = release()
+      .catch(logFailure(this.#log, "failed to clean up after a pool", { pool: opened?.pool.name ?? this.#known.find(id)?.name ?? id }))
+      .then(() => void this.#released.set(id, "ended"));
+    // Not awaited, because the storage may be unreachable.
+    runInBackground("releasing a pool", ended);
   }
 
   async #open(pool: Pool, marking: MarkerPolicy): Promise<void> {
+    const opened = await this.#openStorage(pool, marking);
+    const storage = hasFiles(pool) ? opened : withStaging(opened, await this.#openStaging());
+    storage.openPrivate = () => this.#openStaging();
+    this.#opened.set(pool.id, { revision: pool.revision, pool: storage });
+    this.byName.set(pool.name, storage);
+  }
+
+  async #openStorage(pool: Pool, marking: MarkerPolicy): Promise<StoragePool> {
     const named = (row: { name: string; state?: string } | undefined): string | null =>
       row === undefined || row.state === "removed" ? null : row.name;
     const cephEntity = () => (pool.managed === true ? getClientKey(findCeph(this.#store.view())!, this.#nodeId) : undefined);
     const isGuestDisk = isOnWholeDisk(pool) && (await isOffered(this.#blockDevices, getPoolSource(pool)!));
-    const opened = await openPool(pool, {
+    return await openPool(pool, {
       nodeId: this.#nodeId,
       mayInitialise: marking !== "never" && !isGuestDisk,
       takeOver: marking === "take-over",
+      acceptedEvidence: pool.takeOver?.evidence,
       hostDirs: this.#allowedDirs,
       ...this.#host,
       secrets: async () => (await this.#readSecrets?.(pool, cephEntity())) ?? {},
@@ -240,10 +289,6 @@ export class PoolManager {
       findLunOwner: (lunId) => [...this.#store.view().pools.values()].find((other) => formatsLun(other, lunId))?.name,
       poolName: (id) => named(this.#store.view().pools.get(id)),
     });
-    const storage = hasFiles(pool) ? opened : withStaging(opened, await this.#openStaging());
-    storage.openPrivate = () => this.#openStaging();
-    this.#opened.set(pool.id, { revision: pool.revision, pool: storage });
-    this.byName.set(pool.name, storage);
   }
 
   async #openStaging(): Promise<StoragePool> {
@@ -257,8 +302,9 @@ export class PoolManager {
     return (pool.shared ? this.#shouldMark(pool) : knownSince === null && !this.#hasDisksIn(pool)) ? "if-unmarked" : "never";
   }
 
-  /** Whoever created the pool has not seen the disks of nodes that joined later. */
+  /** Whoever created the pool has not seen the disks of nodes that joined later. Naming such a node is consent too. */
   #needsConsent(pool: Pool): boolean {
+    if (pool.nodeIds !== undefined) return false;
     const { joinedAtMs = Infinity } = this.#store.view().nodes.get(this.#nodeId) ?? {};
     return isOnWholeDisk(pool) && !pool.shared && joinedAtMs > pool.createdAtMs && this.#known.takenOverAt(pool.id) === null;
   }
@@ -268,8 +314,10 @@ export class PoolManager {
     return [...this.#store.view().vms.values()].some((vm) => written(vm) && listRequiredPools(vm.definition).includes(name));
   }
 
-  /** Picks one of the reachable nodes that run VMs for work that only one node should do. */
-  #isFirstNode(where = (_node: Node): boolean => true): boolean {
+  /** Picks one of the reachable nodes that may use the pool, for work that only one node should do. */
+  #isFirstNode({ id }: Pool, isFit = (_node: Node): boolean => true): boolean {
+    // An open pool may have an older row.
+    const where = (node: Node): boolean => isPoolAllowedOn(this.#store.view().pools.get(id) ?? {}, node.id) && isFit(node);
     return chooseNode(this.#store.view().nodes.values(), { state: "responsive", role: "host", where })?.id === this.#nodeId;
   }
 
@@ -283,50 +331,9 @@ export class PoolManager {
     const cannotMount = ({ info }: Node): boolean =>
       (pool.settings?.["nfs"] !== undefined || getPoolDriver(pool).isRemote) &&
       info?.pools.some(({ poolId, available, problem }) => poolId === pool.id && !available && !problem.includes(NO_MARKER)) === true;
-    if (!this.#isFirstNode((node) => node.id === this.#nodeId || !cannotMount(node))) return false;
+    if (!this.#isFirstNode(pool, (node) => node.id === this.#nodeId || !cannotMount(node))) return false;
     const { vms, volumes } = this.#store.view();
     if ([...volumes.values()].some((one) => one.pool === pool.name && one.state === "ready" && one.role.kind !== "in-place")) return false;
     return ![...vms.values()].some((vm) => vm.homeNodeId !== null && listRequiredPools(vm.definition).includes(pool.name));
-  }
-}
-
-// One small file in the data directory for each pool that this node has had. If such a pool loses its marker, it is an empty
-// mount point or a new disk, so it is not marked again automatically.
-
-export class KnownPools {
-  readonly #dir: string;
-  /** By pool: the Raft index of the last take-over on this node; 0 for none. */
-  readonly #pools: Map<string, number>;
-
-  private constructor(dir: string, pools: Map<string, number>) {
-    this.#dir = dir;
-    this.#pools = pools;
-  }
-
-  static async open(dir: string): Promise<KnownPools> {
-    await mkdir(dir, { recursive: true, mode: 0o700 });
-    const ids = (await readdir(dir)).filter((name) => !name.endsWith(".new"));
-    const read = async (id: string): Promise<[string, number]> => [id, Number(await readFile(join(dir, id), "utf8")) || 0];
-    return new KnownPools(dir, new Map(await Promise.all(ids.map(read))));
-  }
-
-  /** Null if this node never had the pool. */
-  takenOverAt(poolId: string): number | null {
-    return this.#pools.get(poolId) ?? null;
-  }
-
-  async add(poolId: string, takenOverAt: number): Promise<void> {
-    if (this.#pools.get(poolId) === takenOverAt) return;
-    await writeDurably(join(this.#dir, poolId), `${takenOverAt}\n`);
-    this.#pools.set(poolId, takenOverAt);
-  }
-
-  /** Forgets all pools but these. */
-  async retain(poolIds: ReadonlyMap<string, unknown>): Promise<void> {
-    for (const id of this.#pools.keys()) {
-      if (poolIds.has(id)) continue;
-      await rm(join(this.#dir, id), { force: true });
-      this.#pools.delete(id);
-    }
   }
 }

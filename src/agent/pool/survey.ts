@@ -8,6 +8,7 @@ import type { Logger } from "../../base/log.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
+import { isPoolAllowedOn } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
@@ -42,7 +43,7 @@ export function createPoolSurveyor({ nodeId, store, pools, hasHadPool, clock, lo
       const { cluster, pools: rows } = store.view();
       // A start searches the other shared pools itself.
       const wanted = [...rows.values()].filter(
-        (pool) => (!pool.shared || pool.managed === true) && predatesRecovery(cluster, pool.createdAtMs),
+        (pool) => (!pool.shared || pool.managed === true) && isPoolAllowedOn(pool, nodeId) && predatesRecovery(cluster, pool.createdAtMs),
       );
       const open = await pools();
       const skip = logFailure(log, "failed to search a pool for files that are newer than the restored state", { level: "debug" });

@@ -1,4 +1,5 @@
 /** Chooses disks for the cluster storage, and finds what their hosts lack. */
+import { POOL_DATA, POOL_DATA_HINT } from "../../model/pool/pool.ts";
 import { createHash } from "node:crypto";
 import { computeCephMemoryMib } from "../../agent/ceph/config.ts";
 import type { BlockDevice } from "../../agent/ceph/disks.ts";
@@ -109,7 +110,7 @@ export class StoragePlanner {
       const refuse = (why: string, hint?: string): void => this.addProblem(node, true, `cannot use ${device.path}: ${why}`, hint);
       const twin = this.#findOtherHost(node, device);
       if (disk.state === "member" || disk.state === "unusable") refuse(disk.reason);
-      else if (disk.state === "has-data" && !wipe) refuse(disk.reason, "pass `--wipe` to erase it");
+      else if (disk.state === "has-data" && !wipe) refuse(disk.reason, adviseOnData(device));
       else if ([...chosen].some(({ partitions }) => partitions.includes(device.path))) refuse("the whole disk is named as well");
       else if (
         twin !== undefined &&
@@ -170,4 +171,12 @@ export class StoragePlanner {
         "run `timedatectl set-ntp true` on every host",
       );
   }
+}
+
+/** Never suggests erasing what may be the disks of this or another cluster's VMs. */
+function adviseOnData({ signatures, osdUuids }: BlockDevice): string {
+  if (signatures.includes(POOL_DATA)) return POOL_DATA_HINT;
+  if (osdUuids.length > 0)
+    return "choose another disk; if it is from a cluster storage that you still need, see `roost docs storage-recovery`";
+  return "pass `--wipe` to erase it";
 }

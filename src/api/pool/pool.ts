@@ -3,6 +3,7 @@ import { denied, invalid, notFound } from "../../base/errors.ts";
 import { decryptPoolSecrets } from "../../cluster/secrets/resource-secrets.ts";
 import { chooseNode, hasPool } from "../../model/node/choose.ts";
 import { POOL } from "../../model/resources/pool.ts";
+import { isPoolAllowedOn } from "../../model/pool/pool.ts";
 import { POOL_DRIVERS } from "../../model/pool/drivers.ts";
 import { type ApiHandlers, propose, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
@@ -66,10 +67,11 @@ export const poolService: ApiHandlers<"PoolService"> = {
   async TakeOverPool(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const id = view.poolIdByName.get(request.name) ?? "";
-    const isShared = view.pools.get(id)?.shared === true;
-    if (request.node === "" && !isShared)
+    const row = view.pools.get(id);
+    if (row === undefined) throw notFound("pool", request.name);
+    if (request.node === "" && !row.shared)
       throw invalid("node", "is required for a local pool", "use `--node` to name the node that has the storage");
-    const first = chooseNode(view.nodes.values(), { state: "responsive", role: "host" });
+    const first = chooseNode(view.nodes.values(), { state: "responsive", role: "host", where: (node) => isPoolAllowedOn(row, node.id) });
     const nodeId = request.node === "" && first !== undefined ? first.id : findNode(view, request.node).id;
     await propose(context, { type: "pool.take-over", name: request.name, nodeId }, request.requestId);
     await waitForNodes(context, (node) => hasPool(node, id), nodeId);

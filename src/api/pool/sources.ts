@@ -8,7 +8,7 @@ import type { PoolSource__Output } from "../../gen/roost/v1/discovery.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { isNvmeWwid, parseWwid } from "../../model/pool/wwid.ts";
-import { getPoolSource, type Pool } from "../../model/pool/pool.ts";
+import { getPoolSource, isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { checkErasable } from "../../model/volume/host-disk.ts";
 import { inspectHosts, listHosts, toHostDisk } from "../ceph/hosts.ts";
@@ -103,7 +103,10 @@ export function listPoolSources(view: View, hosts: readonly HostSurvey[]): PoolS
 export async function checkPoolSource(pool: Pool, view: View, context: CallContext): Promise<string[]> {
   const wanted = getPoolSource(pool);
   if (wanted === undefined) return [];
-  const hosts = await surveyHosts(context, listHosts(view));
+  const hosts = await surveyHosts(
+    context,
+    listHosts(view).filter(({ id }) => isPoolAllowedOn(pool, id)),
+  );
   const { kinds } = getPoolDriver(pool).source!;
   const matches = listPoolSources(view, hosts).filter(
     ({ kind, name, spellings }) =>
@@ -112,7 +115,11 @@ export async function checkPoolSource(pool: Pool, view: View, context: CallConte
   const shared = matches.find(({ lun }) => lun !== undefined);
   if (shared !== undefined && !pool.shared) {
     const reason = `${wanted} is on a SAN (LUN ${shared.lun}, seen by ${formatList(shared.nodes)}), so it cannot hold a local pool`;
-    throw precondition("pool-source-shared", reason, "create a shared pool on an empty LUN, by its WWID and with `--shared`");
+    throw precondition(
+      "pool-source-shared",
+      reason,
+      "create a shared pool on an empty LUN, by its WWID and with `--shared`; a local pool on a SAS disk must be limited to one node with `--nodes`",
+    );
   }
   // A guest's data need not have a signature.
   for (const { node, disks } of hosts) {
@@ -127,8 +134,16 @@ export async function checkPoolSource(pool: Pool, view: View, context: CallConte
   const { unknown, lacking } = Object.groupBy(others, ({ problems }) => (problems.length > 0 ? "unknown" : "lacking"));
   const formatHosts = (some: HostSurvey[]): string => formatList(some.map(({ node }) => node.name));
   return [
-    ...matches.map(({ name, nodes, obstacle }) => obstacle && `${name} on ${formatList(nodes)} is not free: ${obstacle}`),
+    ...matches
+      .filter((match) => match.usedBy !== pool.name)
+      .map(({ name, nodes, obstacle }) => obstacle && `${name} on ${formatList(nodes)} is not free: ${obstacle}`),
     unknown ? `the storage of ${formatHosts(unknown)} could not be checked` : "",
     lacking ? `${wanted} was not found on ${formatHosts(lacking)}; the pool's VMs run only on nodes that have it` : "",
   ].filter(Boolean);
+}
+
+/** The same for an update that allows more nodes to use the pool. */
+export async function checkAddedNodes(before: Pool, after: Pool, view: View, context: CallContext): Promise<string[]> {
+  const hasMore = listHosts(view).some(({ id }) => isPoolAllowedOn(after, id) && !isPoolAllowedOn(before, id));
+  return hasMore ? await checkPoolSource(after, view, context) : [];
 }

@@ -312,6 +312,7 @@ export const PRIVILEGES = declare({
       "base/process/services.ts",
       "daemon/systemd/logs.ts",
       "storage/block/host.ts",
+      "storage/block/recognize.ts",
     ],
     files: "That file or disk, or the directories of the logs.",
     capabilities: OPENS_GIVEN_FILES,

@@ -8,7 +8,9 @@ import { StoreMonitor } from "../../agent/backup/monitor.ts";
 import type { BackupStores } from "../../agent/backup/stores.ts";
 import { Captures } from "../../agent/capture/captures.ts";
 import type { GuestManager } from "../../agent/guest-agents/guests.ts";
-import { KnownPools, PoolManager } from "../../agent/pool/pools.ts";
+import { createVolumeTagger } from "../../agent/pool/tagger.ts";
+import { KnownPools } from "../../agent/pool/known-pools.ts";
+import { PoolManager } from "../../agent/pool/pools.ts";
 import type { HostAccess } from "../../agent/import/reader.ts";
 import { JobWorker } from "../../agent/jobs/worker.ts";
 import type { NetworkReconciler } from "../../agent/network/networks.ts";
@@ -337,6 +339,9 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       controllers.start(probes);
       maintainSeeds(context, replica, seeds, agent.ready);
       if (identity.witness === true) return;
+      controllers.start(
+        createVolumeTagger({ nodeId, store: replica, listPools: () => pools.listMaintained(), ready: agent.ready, clock, log }),
+      );
       captures.start(controllers);
       controllers.start(storeMonitor);
       replication.replicator.start(controllers);

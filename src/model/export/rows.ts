@@ -89,6 +89,7 @@ const NODE_INFO: Exported<NodeInfo> = {
   plugins: NODE_PLUGIN,
   pools: {
     ...keep("poolId", "lunId"),
+    foreign: keep("use", "evidence"),
     problem: SENTENCE,
     mount: { ...keep("type", "source", "at"), options: DROP },
     warnings: sentences("what", "do"),
@@ -99,7 +100,7 @@ const NODE_INFO: Exported<NodeInfo> = {
 
 /** These three have the fields that a row shares with its message. */
 export const NODE = { ...keep("id", "name", "state", "role", "zone", "partition", "apiAddress", "peerAddress"), labels: LABELS };
-export const POOL = { ...keep("id", "name", "path", "lunId"), settings: NAMES, secrets: DROP };
+export const POOL = { ...keep("id", "name", "path", "lunId", "nodeIds"), settings: NAMES, secrets: DROP };
 export const NETWORK = keep("id", "name", "gateway", "dns", "vdc", "sharedWith", "subnet6");
 
 export const SETTINGS: Exported<Settings> = {
@@ -132,7 +133,7 @@ export const EXPORTED_ROWS = {
   } satisfies Exported<Node>,
   vms: VM,
   zoneRoles: KEEP,
-  pools: { ...POOL, kind: KEEP, takeOver: keep("nodeId") } satisfies Exported<Pool>,
+  pools: { ...POOL, kind: KEEP, takeOver: keep("nodeId", "evidence") } satisfies Exported<Pool>,
   networks: { ...NETWORK, base: KEEP, fixed: keep("ip", "mac"), lan: keep("bridge") } satisfies Exported<Network>,
   policies: {
     ...keep("id", "name", "members", "strength"),

@@ -8,7 +8,8 @@ import { isResponsive, isWebDownProblem, type Node, type PoolStatus } from "../n
 import { resumeAtMs } from "../volume/io-errors.ts";
 import { poolMountFindings } from "../pool/mount.ts";
 import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
-import { formatPoolSpace, getSpaceLevel, type Pool } from "../pool/pool.ts";
+import { formatPoolSpace, getSpaceLevel, hasInheritedVolumes, type Pool } from "../pool/pool.ts";
+import { recoveredVolumeName } from "../volume/newer-data.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
 import { findAttachedVolume, locateDisk, mustExist, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
 import { taskFindings } from "./tasks.ts";
@@ -372,11 +373,19 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         about: { kind: "pool", name: pool },
         what: `the file is in ${where}, but does not belong to any VM`,
         do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
+        ...(hasInheritedVolumes(view.pools.get(poolId)) && describeInheritedFile(name, where)),
         ...(view.cluster?.recoveredAtMs !== undefined && describeNewerFile(view, name, where)),
       };
       found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
     }
   return [...found.values()];
+}
+
+function describeInheritedFile(file: string, where: string): Pick<Finding, "what" | "do"> {
+  return {
+    what: `the file is in ${where}, which was taken over, and may be a disk of its previous owner`,
+    do: `keep it as the volume ${recoveredVolumeName(file)} with \`roost doctor --fix\`, then attach or delete that`,
+  };
 }
 
 function describePool(view: View, poolId: string, nodeId: string | null): string {

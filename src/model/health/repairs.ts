@@ -2,7 +2,7 @@
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { parseVmFileName } from "../volume/names.ts";
-import { hasFiles } from "../pool/pool.ts";
+import { findPoolByName, hasInheritedVolumes, hasFiles } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import { findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
 import { type Finding, findingSubject } from "./finding.ts";
@@ -22,11 +22,12 @@ export function leftoverFindings(view: View, inspections: readonly Inspection[])
 
 export function listRepairs(view: View, inspections: readonly Inspection[]): Repair[] {
   const keep = formatDuration(getSettings(view)["trash.keepMs"]);
+  const isInherited = ({ pool }: { pool: string }): boolean => hasInheritedVolumes(findPoolByName(view, pool));
   const adoptions = findOrphanedFiles(view, inspections)
-    .filter((file) => view.cluster?.recoveredAtMs !== undefined || isAdoptable(view, file.pool, file.name))
+    .filter((file) => view.cluster?.recoveredAtMs !== undefined || isInherited(file) || isAdoptable(view, file.pool, file.name))
     .map((file): Repair => {
       const description =
-        file.finding.code === "newer-data"
+        file.finding.code === "newer-data" || isInherited(file)
           ? `Register ${file.name} in ${file.finding.where} as volume ${recoveredVolumeName(file.name)}`
           : `Move volume ${file.name} in ${file.finding.where} to the trash, which deletes it after ${keep}`;
       return { kind: "adopt", file, finding: file.finding, description };

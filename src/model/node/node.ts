@@ -257,6 +257,15 @@ const poolMountSchema = object({
   leaseMs: optional(number),
 });
 
+/** What a node knows about storage that is not, or not yet, its pool's. */
+export type ForeignStorage = Infer<typeof foreignStorageSchema>;
+const foreignStorageSchema = object({
+  /** Whether somebody else is using it. A take-over is refused while that is `active`, and needs consent while it is `unknown`. */
+  use: oneOf("none", "active", "unknown"),
+  /** With `unknown`: a digest of what the node has seen. Consent holds only for that. */
+  evidence: optional(text),
+});
+
 /** A pool as one node sees it. */
 export type PoolStatus = Infer<typeof poolStatusSchema>;
 const poolStatusSchema = object({
@@ -276,6 +285,8 @@ const poolStatusSchema = object({
   reflink: optional(flag),
   /** The identifiers of a SAN's LUN, as in `Pool.lunId`. */
   lunId: optional(text),
+  /** Set if it is unavailable because of whose its storage is. */
+  foreign: optional(foreignStorageSchema),
   /** The file system of a shared pool, if detected. */
   mount: optional(poolMountSchema),
   /** What is wrong although the pool works, such as a lost path. */

@@ -2,6 +2,7 @@
  * The hard constraints on placing a VM on a node, in order, each with a code and its numbers. The scheduler filters with
  * them, and the state machine runs them again when it applies a plan.
  */
+import { isPoolAllowedOn } from "../pool/pool.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
 import { formatText } from "../messages/format.ts";
@@ -494,6 +495,8 @@ function checkPools(context: PlacementContext, vm: Vm, node: Node): Rejection<Re
   for (const name of listRequiredPools(vm.definition)) {
     const id = context.view.poolIdByName.get(name);
     if (id === undefined) return rejection("pool", node, `pool ${JSON.stringify(name)} not found`);
+    if (!isPoolAllowedOn(context.view.pools.get(id) ?? {}, node.id))
+      return rejection("pool", node, `pool ${name} is limited to other nodes`);
     const status = requireNodeInfo(node).pools.find((pool) => pool.poolId === id);
     if (status === undefined) return rejection("pool", node, `node has not reported pool ${name} yet`);
     if (!status.available)

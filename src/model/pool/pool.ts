@@ -1,8 +1,8 @@
 /** A place where volumes are stored. */
 import { isGranted } from "../access/grant-list.ts";
 import { DEFAULT_VDC, type DiskDefinition } from "../vm/vm.ts";
-import { invalid } from "../../base/errors.ts";
-import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
+import { invalid, precondition } from "../../base/errors.ts";
+import { flag, list, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
 import { type Message, msg } from "../messages/message.ts";
 import type { View } from "../view.ts";
@@ -25,10 +25,12 @@ export interface Pool {
   allowVolatileReservations?: true;
   /** True: all nodes see the same files, so a VM with its disks there can be recovered elsewhere. */
   shared: boolean;
+  /** Only these nodes use it. Absent: all. */
+  nodeIds?: string[];
   /** Two nodes have seen this shared pool at once. From then on a directory without its marker is a missing mount, never marked again. */
   proven?: true;
-  /** At this Raft index, an operator told this node to use the directory with its current contents. */
-  takeOver?: { nodeId: string; index: number };
+  /** At this Raft index, an operator told this node to use the storage with its current contents. See `ForeignStorage` for `evidence`. */
+  takeOver?: { nodeId: string; index: number; evidence?: string };
   /** The pool of the cluster storage (ceph.ts). The cluster maintains its settings, and users cannot change or delete it. */
   managed?: true;
   createdAtMs: number;
@@ -53,6 +55,20 @@ export function preferredPool({ pools, vdcs }: Pick<View, "pools"> & Partial<Pic
   const shared = all.filter((pool) => pool.shared);
   if (shared.length > 0) return shared.length === 1 ? shared[0]!.name : null;
   return all.length === 1 ? all[0]!.name : (all.find(({ name }) => name === DEFAULT_POOL)?.name ?? null);
+}
+
+export function isPoolAllowedOn({ nodeIds }: Pick<Pool, "nodeIds">, nodeId: string): boolean {
+  return nodeIds?.includes(nodeId) ?? true;
+}
+
+export function notAllowedError(pool: Pool, node: { name: string }): Error {
+  const hint = `choose another node, or add this one with \`roost pool set ${pool.name} --nodes NODES\``;
+  return precondition("pool-not-on-node", `pool ${pool.name} is limited to other nodes than ${node.name}`, hint);
+}
+
+/** A shared pool that was taken over may hold the only copies of another cluster's disks. So its unknown volumes must not expire in the trash. */
+export function hasInheritedVolumes(pool: Pool | undefined): boolean {
+  return pool?.shared === true && pool.takeOver !== undefined;
 }
 
 export function hasFiles(pool: Pick<Pool, "kind"> | undefined): boolean {
@@ -118,6 +134,10 @@ export function getPoolSource(pool: Pick<Pool, "kind" | "settings">): string | u
   return pool.settings?.[getPoolDriver(pool).source?.setting ?? ""];
 }
 
+/** How a disk's content is described if roost recognizes it, and what to do instead of erasing it. */
+export const POOL_DATA = "the volumes of a roost pool";
+export const POOL_DATA_HINT = "choose another disk; to get at its volumes, see `roost docs pools`";
+
 /** Whether creating the pool formats its source. */
 export function isOnWholeDisk(pool: Pick<Pool, "kind" | "settings" | "shared">): boolean {
   const source = getPoolSource(pool);
@@ -150,8 +170,9 @@ export const newPoolSchema = objectSchema<
   path: optional(text),
   settings: optional(record(text)),
   shared: flag,
+  nodeIds: optional(list(text)),
   proven: optional(oneOf(true)),
-  takeOver: optional(object({ nodeId: text, index: wholeNumber })),
+  takeOver: optional(object({ nodeId: text, index: wholeNumber, evidence: optional(text) })),
 });
 
 // Space thresholds. New volumes are refused well before a pool is full, because existing disks need space to grow. Pure.

@@ -1,6 +1,6 @@
 /** The resource kind `pool`. Its driver validates the settings (src/api/resource-hooks.ts). */
 import { precondition } from "../../base/errors.ts";
-import { flag, objectSchema, oneOf, optional, record, text } from "../../base/schema.ts";
+import { flag, list, objectSchema, oneOf, optional, record, text } from "../../base/schema.ts";
 import { formatPairs } from "../../base/text/option-values.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -15,6 +15,7 @@ import {
   getPoolSource,
   isLunId,
   isOnWholeDisk,
+  isPoolAllowedOn,
   type Pool,
   poolLocation,
   poolSecretPath,
@@ -24,6 +25,7 @@ import { listDefinitions } from "../vm/vm.ts";
 import { describeSnapshot } from "../snapshot/snapshot.ts";
 import { getBackingName, listStorageNodeFindings, requireValidBacking } from "../pool/backing.ts";
 import { DEFAULT_POOL_KIND, formatPoolKinds, getPoolDriver } from "../pool/drivers.ts";
+import { requireDroppedNodesIdle } from "../pool/allowed-nodes.ts";
 import { getShownReport } from "../node/report.ts";
 import { listPoolWarnings } from "../pool/warnings.ts";
 import { listNodes } from "../node/choose.ts";
@@ -59,6 +61,16 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       example: "nas:/export/vms",
     },
     shared: { type: "boolean", label: "Shared", help: "all nodes see the same storage, as with NFS or a SAN", immutable: true },
+    allowedNodes: {
+      type: "list",
+      picks: "nodes",
+      label: "Limited to nodes",
+      help: "the only nodes that use the pool; by default, all",
+      flag: "--nodes",
+      // Or an older manifest would have all other nodes format their disks.
+      isGrant: true,
+      example: "n1, n2",
+    },
     driver: {
       type: "text",
       label: "Driver",
@@ -90,6 +102,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ message }) => message)].join("; ") },
   ],
   details: (pool) => [
+    ["Limited to nodes", pool.allowedNodes.join(", ")],
     ["Mount point", pool.nfs === "" ? "" : pool.path],
     ["LUN identifier", pool.lunId],
     ["Volatile reservations", pool.allowVolatileReservations ? "allowed; a restart of the array can corrupt the pool" : ""],
@@ -111,8 +124,9 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     lunId: optional(text),
     allowVolatileReservations: optional(oneOf(true)),
     shared: flag,
+    nodeIds: optional(list(text)),
   }),
-  toSpec({ name, driver, shared, secrets: given, ...place }, { before, newId }) {
+  toSpec({ name, driver, shared, secrets: given, allowedNodes, ...place }, { before, newId, findNode, view }) {
     const settings: Record<string, string> = { ...place.settings, ...(place.nfs !== "" && { nfs: place.nfs }) };
     const { source, isRemote } = getPoolDriver({ kind: driver });
     if (source?.normalize) settings[source.setting] = source.normalize(settings[source.setting] ?? "");
@@ -121,11 +135,15 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     const secrets = { ...before?.secrets, ...given };
     // It is never cleared, or a manifest without it would make the pool accept any volume.
     const lunId = place.lunId || (before?.lunId ?? "");
+    // A node that has been removed can no longer be looked up. It stays listed, so that the list never becomes empty and allows all nodes.
+    const toNodeId = (node: string): string => before?.nodeIds?.find((id) => toNodeName(view, id) === node) ?? findNode(node).id;
+    const nodeIds = [...new Set(allowedNodes.map(toNodeId))];
     return {
       id: before?.id ?? newId(),
       name,
       kind: driver || DEFAULT_POOL_KIND,
       shared: shared || isNfs || isRemote,
+      ...(nodeIds.length > 0 && { nodeIds }),
       ...(path !== "" && { path }),
       ...(lunId !== "" && { lunId }),
       ...(place.allowVolatileReservations && { allowVolatileReservations: true }),
@@ -160,6 +178,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       lunId,
       allowVolatileReservations: pool.allowVolatileReservations === true,
       secretNames: Object.keys(secrets),
+      allowedNodes: pool.nodeIds?.map((nodeId) => toNodeName(view, nodeId)) ?? [],
       shared,
       createdAtMs,
       revision,
@@ -180,6 +199,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     if (before?.managed === true)
       throw precondition("storage-pool-fixed", `pool ${pool.name} belongs to the cluster storage and cannot be changed`);
     if (before === undefined) requireValidBacking(view, pool);
+    else requireDroppedNodesIdle(view, before, pool);
     if (before?.lunId !== undefined && before.lunId !== pool.lunId) requireNoRunningVms(view, pool);
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     // Two drivers must not race to format one disk.
@@ -230,6 +250,12 @@ function requireNoRunningVms({ vms }: View, { name }: PoolSpec): void {
   throw precondition("vm-not-stopped", `the LUN of pool ${name} cannot be changed while it is in use by ${names}`, "stop them first");
 }
 
+/** A removed node is shown by its ID, because a new node may have taken its name. */
+function toNodeName({ nodes }: View, id: string): string {
+  const node = nodes.get(id);
+  return node === undefined || node.state === "removed" ? id : node.name;
+}
+
 function isInside(path: string | undefined, directory: string | undefined): boolean {
   return path !== undefined && directory !== undefined && path.startsWith(directory.endsWith("/") ? directory : `${directory}/`);
 }
@@ -237,7 +263,7 @@ function isInside(path: string | undefined, directory: string | undefined): bool
 function listPoolNodes(view: View, pool: Pool): PoolOnNode__Output[] {
   return listNodes(view.nodes.values(), { state: "member" }).flatMap((node) => {
     const status = getShownReport(node)?.pools.find(({ poolId }) => poolId === pool.id);
-    if (status === undefined) return [];
+    if (status === undefined || !isPoolAllowedOn(pool, node.id)) return [];
     const {
       available,
       problem,

@@ -40,6 +40,9 @@ export function formatLunPrefix(poolName: string): string {
   return `lun+${poolName}+`;
 }
 
+/** A dir pool never probes the format of such a file, whose first bytes the guest controls. */
+export const LUN_SUFFIX = ".raw";
+
 export function isLunFileName(file: string): boolean {
   return file.startsWith("lun+");
 }

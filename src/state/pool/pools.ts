@@ -2,8 +2,9 @@
 import { notFound, precondition } from "../../base/errors.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
-import { describeLocation, isLunId, type Pool, witnessError } from "../../model/pool/pool.ts";
+import { describeLocation, isLunId, isPoolAllowedOn, notAllowedError, type Pool, witnessError } from "../../model/pool/pool.ts";
 import { msg } from "../../model/messages/message.ts";
+import type { Loss } from "../../model/volume/data-loss.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { findTaskUsing } from "../volume/volumes.ts";
@@ -56,9 +57,26 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   if (pool === undefined) throw notFound("pool", name);
   const node = tx.requireNode(nodeId);
   if (node.witness === true) throw witnessError(node);
-  if (node.info?.pools.some((status) => status.poolId === pool.id && status.available) === true)
-    throw precondition("pool-already-used", `node ${node.name} is already using pool ${name}`);
-  tx.put("pools", pool.id, { ...pool, takeOver: { nodeId, index: tx.index } });
+  if (!isPoolAllowedOn(pool, nodeId)) throw notAllowedError(pool, node);
+  const status = node.info?.pools.find(({ poolId }) => poolId === pool.id);
+  if (status?.available === true) throw precondition("pool-already-used", `node ${node.name} is already using pool ${name}`);
+  if (status?.foreign?.use === "active")
+    throw precondition("pool-storage-in-use", `node ${node.name} cannot take over pool ${name}: ${status.problem}`);
+  const evidence = status?.foreign?.evidence;
+  tx.put("pools", pool.id, { ...pool, takeOver: { nodeId, index: tx.index, ...(evidence !== undefined && { evidence }) } });
   tx.emit("pool.taken-over", pool.id, name, msg("pool-taken-over", { node: node.name, location: describeLocation(pool) }), nodeId);
   return { ids: [pool.id] };
+}
+
+/** No node can prove that the other hosts of a LUN are off. */
+export function listTakeOverLosses(tx: Transaction): Loss[] {
+  return tx.writtenRows("pools").flatMap(({ id, name, takeOver: request }): Loss | [] => {
+    if (request?.index !== tx.index || request.evidence === undefined) return [];
+    return {
+      id: `${id}/${request.evidence}`,
+      kind: "unknown",
+      action: `cut another cluster's hosts off from the LUN of pool ${name}, so that any VM that is still running there loses its disks`,
+      rescue: "make sure that all hosts of that cluster are off, or delete the pool there",
+    };
+  });
 }

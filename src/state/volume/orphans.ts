@@ -8,7 +8,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { getVolumePool, isNameTaken } from "./volumes.ts";
-import { chooseFormat } from "../../model/pool/pool.ts";
+import { chooseFormat, hasInheritedVolumes } from "../../model/pool/pool.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
@@ -19,10 +19,10 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
   // The name was reported by a node.
   if (!isGeneratedFileName(file)) throw invalid("file", `${JSON.stringify(file)} is not the name of a disk file`);
   const { shared } = getVolumePool(tx, { pool });
-  const isRecovered = tx.requireCluster().recoveredAtMs !== undefined;
+  const isKept = tx.requireCluster().recoveredAtMs !== undefined || hasInheritedVolumes(getVolumePool(tx, { pool }));
   // A volume never expires, so it may also be a file that a VM expects elsewhere.
   const homes = locateKnownFiles(tx.state).get(`${pool}/${file}`) ?? [];
-  if (isRecovered ? homes.some((home) => shared || (home ?? nodeId) === nodeId) : !isAdoptable(tx.state, pool, file))
+  if (isKept ? homes.some((home) => shared || (home ?? nodeId) === nodeId) : !isAdoptable(tx.state, pool, file))
     throw precondition("not-an-orphan", `${pool}/${file} belongs to a VM or a volume`);
   const wanted = recoveredVolumeName(file);
   const name = isNameTaken(tx, DEFAULT_VDC, wanted) ? `${wanted}-${tx.index % 10_000}` : wanted;
@@ -36,7 +36,7 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
     vdc: DEFAULT_VDC,
     vmId: null,
     role: { kind: "standalone" },
-    ...(isRecovered ? { name } : { removed: { vm: "", atMs: tx.atMs } }),
+    ...(isKept ? { name } : { removed: { vm: "", atMs: tx.atMs } }),
     state: "ready",
     source: "",
     createdAtMs: tx.atMs,

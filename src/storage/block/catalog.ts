@@ -9,15 +9,17 @@ import { parseJsonAs } from "../../base/text/json.ts";
 import { MIB } from "../../base/units.ts";
 import { type MarkRecord, markRecordSchema } from "../generation-marks.ts";
 import { isFileName } from "../names.ts";
+import type { StorageOwner } from "../ownership.ts";
 import type { VolumeFormat, VolumeHolder } from "../pool.ts";
 import { BLOCK_BYTES, type RawDevice } from "./raw-device.ts";
 
 const COPY_BYTES = 8 * MIB;
 export const CATALOG_BYTES = 2 * COPY_BYTES;
+/** The last block, which the second copy leaves free. */
+const HEARTBEAT_OFFSET = CATALOG_BYTES - BLOCK_BYTES;
 const HEADER = /^roost-catalog (\d+) (\d{1,7}) (\w{64})\n/;
 
-export interface Catalog {
-  poolId: string;
+export interface Catalog extends StorageOwner {
   /** Names that start with a dot are the pool's own. */
   volumes: Map<string, BlockVolume>;
   /** Devices that are being filled or removed, with the node that does so. Nothing else is ever removed from the store. */
@@ -69,6 +71,8 @@ const volumeSchema = objectSchema<BlockVolume>({
 /** Each map is stored as a list of its entries. */
 const storedSchema = object({
   poolId: text,
+  nodeId: optional(text),
+  wwid: optional(text),
   volumes: list(tuple(text, volumeSchema)),
   scratch: list(tuple(text, text)),
   users: list(objectSchema<DeviceUser>({ ...holder, device: text, nodeId: text, isWriter: flag, formerly: optional(object(holder)) })),
@@ -84,13 +88,13 @@ const RESCUE_HINT = "its volumes are untouched, and `qemu-img convert` can copy 
 /** Every node that sees a shared pool's LUN can write its catalog, with a valid checksum. Throws `damaged`. */
 function parseCatalog(json: string): Catalog {
   const what = "the pool's catalog";
-  const { poolId, volumes, scratch, users, marks, fences } = parseJsonAs(storedSchema, json, what, RESCUE_HINT);
+  const { volumes, scratch, users, marks, fences, ...owner } = parseJsonAs(storedSchema, json, what, RESCUE_HINT);
   const devices = [...volumes.map(([, { device }]) => device), ...scratch.map(([device]) => device), ...users.map(({ device }) => device)];
   if (!devices.every((device) => DEVICE_NAME.test(device))) throw damaged(`${what} (invalid device name)`, RESCUE_HINT);
   // The pool's own volumes never leave it under their names.
   if (!volumes.every(([name, { sizeBytes }]) => (name.startsWith(".roost-") || isFileName(name)) && sizeBytes >= 0))
     throw damaged(`${what} (invalid volume name or size)`, RESCUE_HINT);
-  return { poolId, users, volumes: new Map(volumes), scratch: new Map(scratch), marks: new Map(marks), fences: new Map(fences) };
+  return { ...owner, users, volumes: new Map(volumes), scratch: new Map(scratch), marks: new Map(marks), fences: new Map(fences) };
 }
 
 export function createCatalog(poolId: string): Catalog {
@@ -143,8 +147,18 @@ export class CatalogFile {
     // Not from the cache, because the copy that is written last must be intact now.
     const { offset = 0, sequence = 0 } = (await this.#readNewest(null)) ?? {};
     const data = Buffer.concat([Buffer.from(`roost-catalog ${sequence + 1} ${body.length} ${hash("sha256", body)}\n`), body]);
-    if (data.length > COPY_BYTES) throw exhausted("too-many-volumes", "the pool's catalog is full", "delete volumes, or use another pool");
+    if (data.length > COPY_BYTES - BLOCK_BYTES)
+      throw exhausted("too-many-volumes", "the pool's catalog is full", "delete volumes, or use another pool");
     for (const at of [COPY_BYTES - offset, offset]) await this.#device.write(at, data);
+  }
+
+  /** Shows other clusters that the pool is in use. It needs no lock, because only a change matters, and not which node wrote last. */
+  writeHeartbeat(nodeId: string): Promise<void> {
+    return this.#device.write(HEARTBEAT_OFFSET, Buffer.from(`roost-heartbeat ${nodeId} ${Date.now()} ${performance.now()}\n`));
+  }
+
+  readHeartbeat(): Promise<Buffer> {
+    return this.#device.read(HEARTBEAT_OFFSET, BLOCK_BYTES);
   }
 
   /** A reader has no lock, so it can catch another node writing first one copy and then the other. */

@@ -11,6 +11,7 @@ import { settled } from "../../base/failures.ts";
 import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { PoolStalledError } from "../errors.ts";
+import { toOwner } from "../ownership.ts";
 import type { ResolvedOpenOptions, VolumeHolder } from "../pool.ts";
 import {
   type BlockVolume,
@@ -22,6 +23,7 @@ import {
   listWithDependents,
 } from "./catalog.ts";
 import { disconnectMapping, installUdevRules, listMappings, removeMapping, setMapping, toMappingPath } from "./host.ts";
+import { Ownership } from "./ownership.ts";
 import { roundUp } from "./raw-device.ts";
 import { ALIAS, Removals } from "./removal.ts";
 import type { BlockStore, Sharing } from "./store.ts";
@@ -32,6 +34,9 @@ const OPEN_WITHIN_MS = 10_000;
 const RELEASE_WITHIN_MS = 45_000;
 const RELEASE_POLL_MS = 1_000;
 const MAX_QUEUE_MS = 300_000;
+
+/** As the owner of a scratch device, it counts as a removed node, so any other removes the device. */
+const NO_NODE = "none";
 
 /** Stands for any process of a node that needs a device to itself. It becomes a `READER` once the device is closed. */
 export const JOB: VolumeHolder = { owner: ".job", generation: 0 };
@@ -52,6 +57,7 @@ type Transaction<T> = (catalog: Catalog, commit: () => Promise<void>) => T | Pro
 
 export class Devices {
   readonly store: BlockStore;
+  readonly ownership: Ownership;
   /** Replaced whenever the pool is opened again. */
   options: ResolvedOpenOptions;
   readonly #pool: Pool;
@@ -71,6 +77,7 @@ export class Devices {
 
   constructor(pool: Pool, store: BlockStore, options: ResolvedOpenOptions) {
     this.store = store;
+    this.ownership = new Ownership(pool, store);
     this.options = options;
     this.#pool = pool;
     this.#prefix = `roost-${hash("sha256", pool.id).slice(0, 8)}.`;
@@ -255,6 +262,8 @@ export class Devices {
     const catalog = await this.#read();
     if (this.store.sharing !== undefined) {
       await this.#enqueue(() => this.#join());
+      // If this fails, the node cannot write at all, which its next check reports or repairs.
+      await settled(this.#file?.writeHeartbeat(this.options.nodeId));
       await this.#evictRemoved(this.store.sharing).catch((error: unknown) => failures.push(error));
       const mappings = await this.#listMappings();
       const used = catalog.users.flatMap(({ device, nodeId }) => (nodeId === this.options.nodeId ? device : []));
@@ -276,19 +285,39 @@ export class Devices {
     return await this.#removals.remove(catalog, unneeded);
   }
 
+  /** Fails while a device is open on this node. */
   async close(): Promise<void> {
+    const isOwn = async (): Promise<boolean> => this.#isOpen || (await this.ownership.isOwn(this.options));
+    // What is active of another pool's local store is that pool's. Of a shared one, a node has only its own key and settings.
+    if (!this.#pool.shared && this.#file === undefined && !(await isOwn())) return;
     await this.#removals.stop();
     await this.#enqueue(async () => {
       for (const device of (await this.#listMappings()).keys()) await this.unmap(createCatalog(""), device);
-      if (this.#file !== undefined) await this.store.close();
+    });
+    // The host must lose its settings even if the storage is gone.
+    if (this.#pool.shared && (await settled(isOwn())) === true) await settled(this.#leave());
+    await this.#enqueue(async () => {
+      await this.store.close();
       this.#file = undefined;
       this.#isOpen = false;
     });
   }
 
-  /** Has the next call open a local store again, because an operator may deactivate or replace one that has failed. */
+  /** The other nodes may keep using the pool, and must not wait for this one to release or remove a device. */
+  async #leave(): Promise<void> {
+    const { nodeId } = this.options;
+    const { users, scratch } = await this.read();
+    if (!users.some((user) => user.nodeId === nodeId) && ![...scratch.values()].includes(nodeId)) return;
+    await this.#enqueue(() => this.#join());
+    await this.transact((catalog) => {
+      catalog.users = catalog.users.filter((user) => user.nodeId !== nodeId);
+      for (const [device, owner] of catalog.scratch) if (owner === nodeId) catalog.scratch.set(device, NO_NODE);
+    });
+  }
+
+  /** Has the next call open the store again, because an operator may replace a local one that has failed, or take back a shared one. */
   reopen(): void {
-    if (this.store.sharing !== undefined || !this.#isOpen) return;
+    if (!this.#isOpen || (this.store.sharing !== undefined && this.ownership.problem === null)) return;
     // That consent was for the storage as it was.
     this.options = { ...this.options, mayInitialise: false, takeOver: false };
     this.#isOpen = false;
@@ -330,35 +359,30 @@ export class Devices {
 
   async #open(): Promise<CatalogFile> {
     if (this.#isOpen) return this.#file!;
-    const { mayInitialise, takeOver = false, poolName } = this.options;
-    await installUdevRules();
-    const device = await this.store.open(mayInitialise);
+    // A consent that arrives meanwhile must not apply to half of these steps.
+    const { options, ownership } = this;
+    await ownership.admit(options);
+    const device = await this.store.open(options.mayInitialise);
     // The old one knows whether a write is still in flight.
-    const file = this.#file ?? new CatalogFile(device);
-    const mayClaim = (found: Catalog | null): boolean => (found === null ? mayInitialise : takeOver && poolName?.(found.poolId) === null);
-    const isNew = mayClaim(await file.read());
-    if (!isNew) await this.#readOwn(file);
+    const file = (this.#file ??= new CatalogFile(device));
+    const seen = await file.read();
+    const isNew = ownership.planClaim(seen, options) !== null;
+    if (!isNew) ownership.requireOwn(seen, options);
+    await installUdevRules();
     await this.#join();
     if (isNew)
       await this.#lock(async () => {
-        const found = await file.read();
-        if (mayClaim(found)) await file.write({ ...(found ?? createCatalog("")), poolId: this.#pool.id });
+        const claimed = ownership.planClaim(await file.read(), options);
+        if (claimed !== null) await file.write(claimed);
+        await this.#readOwn(file);
       });
+    await this.store.writeOwner?.(toOwner(this.#pool, options.nodeId));
     this.#isOpen = true;
-    return (this.#file = file);
+    return file;
   }
 
   async #readOwn(file: CatalogFile): Promise<Catalog> {
-    const catalog = await file.read();
-    if (catalog?.poolId === this.#pool.id) return catalog;
-    if (catalog === null) throw unavailable("pool-unavailable", "its storage has not been initialized");
-    const other = this.options.poolName?.(catalog.poolId) ?? null;
-    const hint = `if nothing else uses it, run \`roost pool take-over ${this.#pool.name} --node NODE\``;
-    throw unavailable(
-      "pool-unavailable",
-      `its storage belongs to ${other === null ? "a deleted pool or another cluster" : `pool ${other}`}`,
-      other === null ? hint : undefined,
-    );
+    return this.ownership.requireOwn(await file.read(), this.options);
   }
 
   /** While this node was evicted, others may have taken its volumes. So nothing may write until it has been checked against the catalog. */

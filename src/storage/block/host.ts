@@ -8,9 +8,10 @@ import { ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
-import type { Pool } from "../../model/pool/pool.ts";
+import { type Pool, POOL_DATA, POOL_DATA_HINT } from "../../model/pool/pool.ts";
 import type { ByteRange } from "../pool.ts";
 import { openWithRetries } from "./raw-device.ts";
+import { hasPoolData } from "./recognize.ts";
 
 /** Generous, because killing a volume manager's tool can leave its metadata in need of repair. */
 export const TOOL_TIMEOUT_MS = 120_000;
@@ -79,12 +80,10 @@ export async function requireEmptyDisk(path: string, { isShared = false } = {}):
     timeoutMs: TOOL_TIMEOUT_MS,
   });
   const [found] = signatures.match(/\S+/) ?? [];
-  if (found !== undefined)
-    throw unavailable(
-      "pool-unavailable",
-      `${path} is not empty: it contains ${found}`,
-      `if you no longer need its data, run \`wipefs --all ${path}\``,
-    );
+  if (found === undefined) return;
+  // No hint names a command that erases, because nothing here can prove that a disk holds no VM's data.
+  if (await hasPoolData(path)) throw unavailable("pool-unavailable", `${path} is not empty: it contains ${POOL_DATA}`, POOL_DATA_HINT);
+  throw unavailable("pool-unavailable", `${path} is not empty: it contains ${found}`, "choose an empty one, or see `roost docs pools`");
 }
 
 /** A SAN does this by itself, if it can. */

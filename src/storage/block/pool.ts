@@ -11,6 +11,7 @@ import { createRecordedMarks, type GenerationMarks } from "../generation-marks.t
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { parseImageHeader, requireUsableImage } from "../images/header.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
+import type { OwnerProblem } from "../ownership.ts";
 import {
   type Adoption,
   type AttachRequest,
@@ -38,6 +39,7 @@ import { createIncrements } from "./increments.ts";
 import { ALIAS } from "./removal.ts";
 import { createSnapshots } from "./snapshots.ts";
 import type { BlockStore, DeviceSize } from "./store.ts";
+import { tagDevices } from "./tags.ts";
 import { staleError } from "../errors.ts";
 
 /** A check that waits for the pool's lock is slow, but proves nothing. Until it has taken this long, the previous one counts. */
@@ -93,6 +95,10 @@ class BlockPool implements StoragePool {
     if (thin !== undefined) Object.assign(this, createSnapshots(devices, thin), { increments: createIncrements(pool, devices, thin) });
     if (thin === undefined) this.extendImage = (name) => this.#growths.run(() => this.#extendImage(name));
     if (pool.shared) this.fence = (holder) => this.#fence(holder);
+  }
+
+  get ownerProblem(): OwnerProblem | null {
+    return this.devices.ownership.problem;
   }
 
   async status(): Promise<PoolStatus> {
@@ -246,6 +252,8 @@ class BlockPool implements StoragePool {
       user.nodeId === this.devices.options.nodeId && user.owner === owner && user.generation === generation;
     if ((await this.devices.read()).users.some(isOwn)) await this.devices.transact((catalog) => this.devices.release(catalog, isOwn));
   }
+
+  tag: NonNullable<StoragePool["tag"]> = (tags) => tagDevices(this.devices, tags);
 
   async forget(): Promise<void> {
     opened.delete(`${this.devices.options.nodeId} ${this.pool.id}`);

@@ -4,6 +4,8 @@
  */
 import type { PoolWarning } from "../../model/node/node.ts";
 import type { Pool, PoolSpace } from "../../model/pool/pool.ts";
+import type { VolumeTags } from "../../model/volume/tags.ts";
+import type { StorageOwner } from "../ownership.ts";
 import type { ByteRange, ForeignVolume } from "../pool.ts";
 import type { RawDevice } from "./raw-device.ts";
 
@@ -12,11 +14,18 @@ export interface BlockStore {
   readonly thin?: ThinDevices;
   /** Absent if only this node reaches the storage. */
   readonly sharing?: Sharing;
+  /** Present if `sharing` is. */
+  readonly otherHosts?: OtherHosts;
   /** Why opening it can take long, as a clause for an operator. Null while it is not being opened. */
   readonly openingDelay?: string | null;
   /** Absent if it cannot tell whether another program or host is using a device. */
   readonly foreign?: ForeignDevices;
+  /** Changes neither the storage nor this host, so it activates nothing. Null if no pool has claimed the storage. */
+  readOwner(): Promise<StorageOwner | null>;
+  /** Records the owner where `readOwner` looks. Idempotent. Absent if that is the catalog. */
+  writeOwner?(owner: StorageOwner): Promise<void>;
   /**
+   * Called only if the storage has no other owner. It changes nothing on this host until it knows that no other program's data is there.
    * Returns the device for the catalog. It has at least `CATALOG_BYTES`, starts as zeros, and can be written while the store is full.
    * @param mayInitialise allows creating it, and formatting a disk that is empty
    */
@@ -37,9 +46,15 @@ export interface BlockStore {
   activate(device: string): Promise<string>;
   /** Idempotent. */
   deactivate(device: string): Promise<void>;
-  /** Undoes what `open` did to this host. */
+  /** By device. A tag that is not set is missing or has any other value. */
+  listTags(): Promise<Map<string, Partial<DeviceTags>>>;
+  setTags(device: string, tags: DeviceTags): Promise<void>;
+  /** Undoes what `open` did to this host, also if that failed or was done by an earlier process. */
   close(): Promise<void>;
 }
+
+/** `volume` is the volume's name in the pool. The values have only letters, digits and `_+.-/=`. */
+export type DeviceTags = VolumeTags & { volume: string };
 
 export interface StoreHealth extends PoolSpace {
   warnings: PoolWarning[];
@@ -66,6 +81,16 @@ export interface ForeignDevices {
   rename(id: string, newId: string): Promise<void>;
   /** Gives an adopted device the settings of the store's own. Idempotent. */
   keep?(device: string): Promise<void>;
+}
+
+/** What it takes to find out whether another cluster is using a shared store, and to take it over. */
+export interface OtherHosts {
+  /** Changes nothing. The keys of all hosts that may write, except this one. */
+  listKeys(): Promise<string[]>;
+  /** Changes nothing. Opens the catalog, and at least the first MiB of each device, for reading. */
+  peek(): Promise<{ catalog: RawDevice; openDevice(device: string): RawDevice | undefined }>;
+  /** Cuts these hosts off, and gives a copy of a store its own identity. Fails if any other host may write. It can be repeated after a crash. */
+  expel(keys: readonly string[]): Promise<void>;
 }
 
 /** Its caller never overlaps `join` and `lock`. */

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { readFile } from "../../base/files/no-follow.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
 import type { Pool } from "../../model/pool/pool.ts";
-import type { OpenOptions } from "../pool.ts";
+import { checkOwner, formatTakeOverCommand, type OwnerContext, type OwnerProblem } from "../ownership.ts";
 import { errorCode } from "./errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
 
@@ -24,24 +24,9 @@ interface Marker {
   nodeId?: string;
 }
 
-/** The checking node, and the other nodes of the cluster. */
-export type MarkerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName">;
-
-export interface MarkerProblem {
-  /** The message, including what to do. */
-  text: string;
-  /** No known node or pool uses the directory, so an operator may give it to this pool. */
-  isFree: boolean;
-}
-
 /** Null if the directory belongs to this pool. */
-export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Promise<MarkerProblem | null> {
-  const { nodeId } = viewer;
-  const nodeName = viewer.nodeName ?? ((id: string): string => id);
-  const poolName = viewer.poolName ?? ((id: string): string => id);
-  const takeOver = `roost pool take-over ${pool.name}${pool.shared ? "" : ` --node ${nodeName(nodeId) ?? nodeId}`}`;
-  const free = (text: string): MarkerProblem => ({ text, isFree: true });
-  const taken = (text: string): MarkerProblem => ({ text, isFree: false });
+export async function checkMarker(pool: PoolWithPath, viewer: OwnerContext): Promise<OwnerProblem | null> {
+  const takeOver = formatTakeOverCommand(pool, viewer);
   let text: string;
   try {
     text = (await readFile(join(pool.path, MARKER_NAME))).toString();
@@ -50,31 +35,18 @@ export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Pr
     const question = pool.shared
       ? "check that it is mounted on this node and that all nodes see the same directory"
       : `check that its disk is mounted; if the disk is new, run \`${takeOver}\``;
-    return free(`${pool.path} ${NO_MARKER} for pool ${JSON.stringify(pool.name)}; ${question}`);
+    return { use: "none", text: `${pool.path} ${NO_MARKER} for pool ${JSON.stringify(pool.name)}; ${question}` };
   }
   const marker = parseMarker(text);
-  if (marker === null) return free(`${join(pool.path, MARKER_NAME)} is damaged; if this is the right directory, run \`${takeOver}\``);
-  if (marker.poolId !== pool.id) {
-    const other = poolName(marker.poolId);
-    if (other !== null) return taken(`${pool.path} belongs to pool ${JSON.stringify(other)}; give each pool its own directory`);
-    return free(
-      `${pool.path} belongs to a deleted pool or to another cluster (pool ID ${marker.poolId}); if nothing else uses it, run \`${takeOver}\``,
-    );
+  if (marker === null)
+    return { use: "none", text: `${join(pool.path, MARKER_NAME)} is damaged; if this is the right directory, run \`${takeOver}\`` };
+  if (marker.poolId === pool.id && marker.shared !== pool.shared) {
+    return {
+      use: "active",
+      text: `${pool.path} was created as a ${marker.shared ? "shared" : "local"} pool, but ${JSON.stringify(pool.name)} is now ${pool.shared ? "shared" : "local"}`,
+    };
   }
-  if (marker.shared !== pool.shared) {
-    return taken(
-      `${pool.path} was created as a ${marker.shared ? "shared" : "local"} pool, but ${JSON.stringify(pool.name)} is now ${pool.shared ? "shared" : "local"}`,
-    );
-  }
-  if (!pool.shared && marker.nodeId !== nodeId) {
-    const other = nodeName(marker.nodeId ?? "");
-    if (other !== null)
-      return taken(`${pool.path} is in use by node ${other}; if the nodes share this directory, create the pool with \`--shared\``);
-    return free(
-      `${pool.path} was used by a node that has left the cluster (${marker.nodeId ?? "?"}) and may contain its VM disks; to use the directory and its contents here, run \`${takeOver}\``,
-    );
-  }
-  return null;
+  return checkOwner(pool, marker, viewer, pool.path);
 }
 
 /** Marks the directory for this pool unless it is already marked. `checkMarker` then tells who owns it. */
@@ -83,8 +55,8 @@ export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<v
 }
 
 /** Gives the directory with its contents to this pool, unless a known node or pool uses it. */
-export async function takeOver(pool: PoolWithPath, viewer: MarkerContext): Promise<void> {
-  if ((await checkMarker(pool, viewer))?.isFree === true)
+export async function takeOver(pool: PoolWithPath, viewer: OwnerContext): Promise<void> {
+  if ((await checkMarker(pool, viewer))?.use === "none")
     await writeAtomically(join(pool.path, MARKER_NAME), formatMarker(pool, viewer.nodeId), viewer.nodeId, { replace: true });
 }
 

@@ -38,7 +38,9 @@ import { type HostDirs, allowPathHint, defaultPoolPath, checkResolvedPath } from
 import type { GenerationMarks } from "../generation-marks.ts";
 import { requireUsableImage } from "../images/header.ts";
 import { requireUnlocked, type LockScope } from "./image-locks.ts";
-import { checkMarker, type PoolWithPath, takeOver, type MarkerContext, writeMarker } from "./pool-marker.ts";
+import { checkMarker, type PoolWithPath, takeOver, writeMarker } from "./pool-marker.ts";
+import { writeTags } from "./tags.ts";
+import type { OwnerContext, OwnerProblem } from "../ownership.ts";
 import { createFileMarks, isMarkName } from "./mark-files.ts";
 import { checkMounted, isWithin, protectMount, readMount, unprotectMount } from "./mount.ts";
 import { ensureNfsMount, unmountNfs } from "./nfs.ts";
@@ -87,12 +89,13 @@ export class DirPool implements StoragePool {
   readonly overlays: Overlays;
   readonly increments: Increments;
   readonly #nodeId: string;
-  readonly #viewer: MarkerContext;
+  readonly #viewer: OwnerContext;
   readonly #limits: PoolLimits;
   readonly #guard: FileGuard;
   readonly #allowedDirs: HostDirs | undefined;
   readonly #rawFiles: () => readonly RawFile[];
   readonly #dir: PoolDir & { path: string };
+  ownerProblem: OwnerProblem | null = null;
   #swept = false;
   /** A status call that has not returned. The next caller waits for the same one, so that no second thread hangs. */
   #pendingStatus: Promise<PoolStatus> | null = null;
@@ -208,6 +211,8 @@ export class DirPool implements StoragePool {
     return { path, problem: settings?.["nfs"] === undefined ? null : await ensureNfsMount(settings["nfs"], path) };
   }
 
+  tag: NonNullable<StoragePool["tag"]> = (tags) => writeTags(this.#dir, tags);
+
   async forget(): Promise<void> {
     const source = this.pool.settings?.["nfs"];
     await (source === undefined ? unprotectMount(this.#dir.path) : unmountNfs(source, this.#dir.path));
@@ -220,12 +225,14 @@ export class DirPool implements StoragePool {
     const { path, problem } = await this.#checkAccess();
     if (problem !== null) return problem;
     const found = await nullIfMissing(lstat(path));
-    if (found === null)
+    if (found === null) {
+      this.ownerProblem = null;
       return `directory ${this.pool.path} of pool ${name} does not exist on this node; create it, or mount the share there`;
+    }
     if (!found.isDirectory()) return `${this.pool.path} is not a directory`;
-    const foreign = await checkMarker({ ...this.pool, path }, this.#viewer);
-    if (foreign === null) this.#dir.path = path;
-    return foreign?.text ?? null;
+    this.ownerProblem = await checkMarker({ ...this.pool, path }, this.#viewer);
+    if (this.ownerProblem === null) this.#dir.path = path;
+    return this.ownerProblem?.text ?? null;
   }
 
   /** Deletes unfinished files of an earlier process of this node that was killed. */

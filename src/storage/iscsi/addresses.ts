@@ -1,8 +1,8 @@
 /** The names and credentials with which QEMU reaches a LUN. */
 import { createHash, randomUUID } from "node:crypto";
-import { mkdir, rename, writeFile } from "node:fs/promises";
+import { mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { invalid, notFound, unavailable } from "../../base/errors.ts";
 import type { NetworkAddress } from "../../model/volume/disk.ts";
 import type { Pool } from "../../model/pool/pool.ts";
@@ -34,16 +34,24 @@ export function formatTarget(poolId: string, ...key: unknown[]): string {
 
 /** Writes a CHAP password to the file from which QEMU's tools and libvirt read it. */
 export async function storeChapSecret(
-  { runDir = tmpdir(), nodeId }: OpenOptions,
+  options: OpenOptions,
   poolId: string,
   { user, password }: { user: string; password: string },
 ): Promise<NonNullable<NetworkAddress["auth"]>> {
-  const secretPath = join(runDir, `${poolId}.${nodeId}.chap`);
+  const secretPath = toSecretPath(options, poolId);
   const temp = `${secretPath}.${randomUUID()}`;
-  await mkdir(runDir, { recursive: true });
+  await mkdir(dirname(secretPath), { recursive: true });
   await writeFile(temp, password, { mode: 0o600, flag: "wx" });
   await rename(temp, secretPath);
-  return { user, secretId: deriveVolumeId(`chap/${poolId}/${nodeId}`), secretPath };
+  return { user, secretId: deriveVolumeId(`chap/${poolId}/${options.nodeId}`), secretPath };
+}
+
+export function removeChapSecret(options: OpenOptions, poolId: string): Promise<void> {
+  return rm(toSecretPath(options, poolId), { force: true });
+}
+
+function toSecretPath({ runDir = tmpdir(), nodeId }: OpenOptions, poolId: string): string {
+  return join(runDir, `${poolId}.${nodeId}.chap`);
 }
 
 export async function toLunLocation(

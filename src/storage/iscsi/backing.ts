@@ -1,13 +1,10 @@
 /** An iSCSI pool's part of its backing pool. A prefix keeps its volumes and marks apart from that pool's own. */
 import { type ErrorInfo, RoostError } from "../../base/errors.ts";
 import type { Pool } from "../../model/pool/pool.ts";
-import { formatLunPrefix } from "../../model/volume/names.ts";
+import { formatLunPrefix, LUN_SUFFIX } from "../../model/volume/names.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "../generation-marks.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import type { AttachRequest, CallOptions, StoragePool, VolumeHolder, VolumeInfo, VolumeLocation } from "../pool.ts";
-
-/** A dir pool never probes the format of such a file, whose first bytes the guest controls. */
-const SUFFIX = ".raw";
 
 export class Backing {
   readonly #prefix: string;
@@ -22,7 +19,7 @@ export class Backing {
   /** Throws `invalid`. */
   toFile(name: string): string {
     checkFileName(name);
-    return this.#prefix + name + SUFFIX;
+    return this.#prefix + name + LUN_SUFFIX;
   }
 
   toHolder({ owner, generation }: VolumeHolder): VolumeHolder {
@@ -41,7 +38,7 @@ export class Backing {
   }
 
   async list(): Promise<VolumeInfo[]> {
-    const own = (await this.open().list()).filter(({ name }) => name.startsWith(this.#prefix) && name.endsWith(SUFFIX));
+    const own = (await this.open().list()).filter(({ name }) => name.startsWith(this.#prefix) && name.endsWith(LUN_SUFFIX));
     return own.map((info) => ({ ...info, name: this.#toName(info.name) }));
   }
 
@@ -81,7 +78,7 @@ export class Backing {
   }
 
   #toName(file: string): string {
-    return file.slice(this.#prefix.length, -SUFFIX.length);
+    return file.slice(this.#prefix.length, -LUN_SUFFIX.length);
   }
 }
 

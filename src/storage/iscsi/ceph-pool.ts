@@ -7,13 +7,15 @@ import { joinHostPort } from "../../base/host-port.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import type { OpenOptions, StoragePool } from "../pool.ts";
-import { refuseFile, requireRaw, toLunLocation } from "./addresses.ts";
+import { refuseFile, removeChapSecret, requireRaw, toLunLocation } from "./addresses.ts";
 import type { Backing } from "./backing.ts";
 import { checkTgt, type Gateway, type LunRef } from "./gateway.ts";
 import type { IscsiHost } from "./host.ts";
 
 export class CephLunPool implements StoragePool {
   readonly pool: Pool;
+  /** Its storage is a pool of this cluster, which checks its own owner. */
+  readonly ownerProblem = null;
   readonly marks: GenerationMarks;
   readonly #host: IscsiHost;
   readonly #gateway: Gateway;
@@ -44,6 +46,7 @@ export class CephLunPool implements StoragePool {
   list: StoragePool["list"] = () => this.#backing.list();
   stat: StoragePool["stat"] = (name) => this.#backing.describe(name, (rbd, image) => rbd.stat(image));
   file: StoragePool["file"] = (name) => refuseFile(this, name);
+  forget: StoragePool["forget"] = () => removeChapSecret(this.#options, this.pool.id);
 
   // The coordinator creates data pools only for the policies of the cluster storage's own volumes.
   create: StoragePool["create"] = (name, want, options) =>

@@ -15,7 +15,7 @@ import {
   type StoragePool,
   type VolumeInfo,
 } from "../pool.ts";
-import { formatTargetPrefix, refuseFile, requireRaw, toLunLocation } from "./addresses.ts";
+import { formatTargetPrefix, refuseFile, removeChapSecret, requireRaw, toLunLocation } from "./addresses.ts";
 import type { CallLimit, IscsiHost } from "./host.ts";
 import type { Operation, Params, Result } from "./protocol.ts";
 
@@ -24,6 +24,8 @@ const RUN = randomBytes(4).toString("hex");
 
 export class NodeLunPool implements StoragePool {
   readonly pool: Pool;
+  /** Its storage is a pool of this cluster, which checks its own owner. */
+  readonly ownerProblem = null;
   readonly #host: IscsiHost;
   readonly #options: ResolvedOpenOptions;
   /** The holders that this process has attached. The storage node revokes the others' exports when their claims end. */
@@ -57,6 +59,7 @@ export class NodeLunPool implements StoragePool {
   list: StoragePool["list"] = () => this.#call("list", {});
   stat: StoragePool["stat"] = (name) => this.#call("stat", { name });
   file: StoragePool["file"] = (name) => refuseFile(this, name);
+  forget: StoragePool["forget"] = () => removeChapSecret(this.#options, this.pool.id);
   resize: StoragePool["resize"] = (name, sizeBytes, options) => this.#resize({ name, sizeBytes, isInUse: false }, options);
   growInUse: StoragePool["resize"] = (name, sizeBytes, options) => this.#resize({ name, sizeBytes, isInUse: true }, options);
   delete: StoragePool["delete"] = (name, options) => this.#call("delete", { name, stamp: options?.stamp ?? null }, options);

@@ -9,7 +9,7 @@ import { IQN_PREFIX } from "../../model/pool/drivers/iscsi.ts";
 import { isSameLun, type Pool } from "../../model/pool/pool.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import { type ResolvedOpenOptions, type StoragePool, unsupportedError, type VolumeInfo, type VolumeLocation } from "../pool.ts";
-import { refuseFile, storeChapSecret } from "./addresses.ts";
+import { refuseFile, removeChapSecret, storeChapSecret } from "./addresses.ts";
 import { readLunIds } from "./inquiry.ts";
 import { runTool } from "../confine.ts";
 
@@ -81,6 +81,8 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
   const self: StoragePool = {
     pool,
     needsPolling: true,
+    // The LUN is always somebody else's. `verifyIdentity` checks that it is the one that the admin chose.
+    ownerProblem: null,
     marks: {
       add: async (owner, generation) => ({ owner, generation, nodeId: options.nodeId, volumes: [], making: {}, previous: null }),
       check: async () => {},
@@ -111,6 +113,7 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
       return await locate();
     },
     detach: async () => {},
+    forget: () => removeChapSecret(options, pool.id),
     file: (name) => refuseFile(self, name),
   };
   return self;

@@ -23,6 +23,7 @@ import { openBlockPool } from "../block/pool.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../block/raw-device.ts";
 import type { BlockStore, DeviceSize, ForeignDevices, StoreHealth, ThinDevices } from "../block/store.ts";
 import { INACTIVE, VolumeGroup } from "../lvm/volume-group.ts";
+import { type StorageOwner, toOwner } from "../ownership.ts";
 import type { ByteRange, ResolvedOpenOptions, StoragePool } from "../pool.ts";
 import { openForeignVolumes } from "./foreign.ts";
 import { readRaidHealth } from "./raid.ts";
@@ -35,31 +36,50 @@ const METADATA_WARN_PERCENT = 70;
 const THIN_CHECK_TIMEOUT_MS = 24 * 3_600_000;
 
 export async function openThinPool(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
-  return openBlockPool(pool, options, () => new ThinPool(pool));
+  return openBlockPool(pool, options, () => new ThinPool(pool, toOwner(pool, options.nodeId)));
 }
 
 class ThinPool implements BlockStore, ThinDevices {
   readonly thin: ThinDevices = this;
   readonly foreign: ForeignDevices;
   openingDelay: string | null = null;
+  readonly #owner: StorageOwner;
   readonly #disk: string | null;
   readonly #group: VolumeGroup;
   readonly #name: string;
   /** `VG/THINPOOL`. */
   readonly #fullName: string;
   readonly #catalog: string;
+  readonly #ownerPrefix: string;
   /** The kernel keeps only one snapshot of the metadata. */
   readonly #comparisons = new SerialQueue();
 
-  constructor(pool: Pool) {
+  constructor(pool: Pool, owner: StorageOwner) {
     const source = parseSource(pool);
     const [group = "", name = OWN_THIN_POOL] = source.name.split("/");
+    this.#owner = owner;
     this.#disk = source.disk;
     this.#group = new VolumeGroup(group, { args: ["--config=backup/archive=0"], changeTimeoutMs: THIN_CHECK_TIMEOUT_MS });
     this.foreign = openForeignVolumes(this.#group, name);
     this.#name = name;
     this.#fullName = `${group}/${name}`;
     this.#catalog = `roost-catalog-${name}`;
+    this.#ownerPrefix = `roost.owner.${name}=`;
+  }
+
+  /** It is a tag of the volume group. Reading the catalog would activate the thin pool, which destroys it if another host has it active. */
+  async readOwner(): Promise<StorageOwner | null> {
+    const [tag] = await this.#listOwnerTags();
+    if (tag === undefined) return null;
+    const [poolId = "", nodeId = ""] = tag.slice(this.#ownerPrefix.length).split(":");
+    return { poolId, nodeId };
+  }
+
+  async writeOwner(owner: StorageOwner): Promise<void> {
+    const tags = await this.#listOwnerTags();
+    const wanted = this.#toOwnerTag(owner);
+    const stale = tags.filter((tag) => tag !== wanted).map((tag) => `--deltag=${tag}`);
+    if (stale.length > 0 || tags.length === 0) await this.#group.run("vgchange", ...stale, `--addtag=${wanted}`, this.#group.name);
   }
 
   async open(mayInitialise: boolean): Promise<RawDevice> {
@@ -141,9 +161,25 @@ class ThinPool implements BlockStore, ThinDevices {
   }
 
   grow: BlockStore["grow"] = (device, sizeBytes) => this.#group.grow(device, sizeBytes);
+  listTags: BlockStore["listTags"] = () => this.#group.listTags();
+  setTags: BlockStore["setTags"] = (device, tags) => this.#group.setTags(device, tags);
   remove: BlockStore["remove"] = (device) => this.#group.remove(device);
   deactivate: BlockStore["deactivate"] = (device) => this.#group.deactivate(device);
-  close: BlockStore["close"] = () => this.deactivate(this.#catalog);
+
+  async close(): Promise<void> {
+    await this.deactivate(this.#catalog);
+    // Another host may take it over next. A thin pool that roost did not create may have other users here.
+    if (this.#name === OWN_THIN_POOL) await this.#group.run("lvchange", "--activate=n", this.#fullName);
+  }
+
+  #toOwnerTag({ poolId, nodeId = "" }: StorageOwner): string {
+    return `${this.#ownerPrefix}${poolId}:${nodeId}`;
+  }
+
+  async #listOwnerTags(): Promise<string[]> {
+    const group = (await this.#group.report("vg", ["vg_name", "vg_tags"])).find((row) => row.vg_name === this.#group.name);
+    return group?.vg_tags.split(",").filter((tag) => tag.startsWith(this.#ownerPrefix)) ?? [];
+  }
 
   /** No other host resizes a volume, so an active one needs no refresh, which LVM refuses while a disk is missing. */
   async activate(device: string): Promise<string> {
@@ -184,7 +220,8 @@ class ThinPool implements BlockStore, ThinDevices {
     if (!(await group.report("vg", ["vg_name"])).some((row) => row.vg_name === group.name)) {
       if (this.#disk === null) throw unavailable("pool-unavailable", `this node has no volume group ${group.name}`);
       await requireEmptyDisk(this.#disk);
-      await group.run("vgcreate", group.name, this.#disk);
+      // Another host that sees the disk must not activate the thin pool when it boots.
+      await group.run("vgcreate", "--setautoactivation=n", `--addtag=${this.#toOwnerTag(this.#owner)}`, group.name, this.#disk);
     }
     const volumes = await group.listSizes();
     if (volumes.has(this.#catalog)) return;
@@ -192,6 +229,7 @@ class ThinPool implements BlockStore, ThinDevices {
     for (const { pv_name } of disks) await requireLocalDisk(pv_name);
     if (!volumes.has(this.#name)) {
       if (this.#name !== OWN_THIN_POOL) throw unavailable("pool-unavailable", `this node has no thin pool ${this.#fullName}`);
+      await this.writeOwner(this.#owner);
       // The rest of the free space lets an operator grow or repair the metadata.
       const sizes = [
         "--extents=97%FREE",
@@ -200,6 +238,7 @@ class ThinPool implements BlockStore, ThinDevices {
       await group.run("lvcreate", "--yes", "--zero=y", "--errorwhenfull=y", ...sizes, `--thinpool=${this.#fullName}`);
     }
     await this.check();
+    await this.writeOwner(this.#owner);
     // Once it has been written, the catalog needs no more space.
     const blank = `${this.#catalog}.new`;
     if (!volumes.has(blank)) await this.create(blank, CATALOG_BYTES);

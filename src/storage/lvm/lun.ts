@@ -1,5 +1,6 @@
 /** A disk on a SAN, as one node reaches it. Logging in to the SAN is up to the host. */
 import { sleep } from "../../base/async/timeout.ts";
+import { type RoostError, unavailable } from "../../base/errors.ts";
 import { ProgramError } from "../../base/process/run.ts";
 import type { Reservations } from "./lock.ts";
 
@@ -8,9 +9,11 @@ export interface Lun extends Reservations {
   readonly path: string;
   /** Stored with this node's flag, where others can still read it after an eviction. */
   readonly signature?: string;
-  isVisible(): boolean;
-  connect(): Promise<void>;
-  /** Unregisters, and removes what `connect` has stored on the host. */
+  /** Changes nothing. Returns a device through which the LUN can be read before `connect`. Throws if there is none, or the LUN is unusable. */
+  locate(): Promise<string>;
+  /** Absent if the host needs no settings for `path` to exist. */
+  connect?(): Promise<void>;
+  /** Unregisters, and undoes this host's settings for the LUN. Idempotent. */
   disconnect(): Promise<void>;
   unregister(): Promise<void>;
   checkPaths(): Promise<{ isActive: boolean; isStandby?: boolean }[]>;
@@ -29,6 +32,10 @@ export interface LunOptions {
   key: string;
   /** Runs the commands that must not outlive their caller. */
   wrapper: readonly string[];
+}
+
+export function invisibleError(): RoostError {
+  return unavailable("pool-unavailable", "this node does not see its LUN", "log in to the SAN, and map the LUN to this host");
 }
 
 /** Unlike I/O, a reservation command fails if its path does, or if the LUN has an event to report. */

@@ -6,7 +6,7 @@ import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { listFabricPaths, TOOL_TIMEOUT_MS } from "../block/host.ts";
 import { isKeyOf } from "./lock.ts";
-import { type Lun, type LunOptions, retryOnLun } from "./lun.ts";
+import { invisibleError, type Lun, type LunOptions, retryOnLun } from "./lun.ts";
 
 /** "Write exclusive, all registrants". This is also its bit in a namespace's capabilities. */
 const RESERVATION_TYPE = 5;
@@ -35,6 +35,8 @@ export class NvmeLun implements Lun {
   /** The host ID under which this node was last seen registered. */
   signature = "";
   readonly #options: NvmeOptions;
+  /** By file in sysfs: what it held before this process changed it. */
+  readonly #hostTimeouts = new Map<string, string>();
   #settledReport: Buffer = Buffer.alloc(0);
 
   constructor(options: NvmeOptions) {
@@ -42,20 +44,21 @@ export class NvmeLun implements Lun {
     this.#options = options;
   }
 
-  isVisible(): boolean {
-    return existsSync(this.path);
-  }
-
-  async connect(): Promise<void> {
+  async locate(): Promise<string> {
+    if (!existsSync(this.path)) throw invisibleError();
     const [path = ""] = await listFabricPaths(this.path);
     const refuse = (reason: string): Error => unavailable("pool-unavailable", `its LUN ${reason}`, "see `roost docs san`");
     if (!/c\d+n\d+$/.test(path)) throw refuse("is not connected over a fabric with native NVMe multipath");
     if ((await readAttribute(path, "queue/logical_block_size")) !== "512") throw refuse("does not have 512-byte sectors");
     if (((await this.#identify()).rescap & (1 << RESERVATION_TYPE)) === 0) throw refuse("does not support NVMe reservations");
+    return this.path;
   }
 
-  disconnect(): Promise<void> {
-    return this.unregister();
+  async disconnect(): Promise<void> {
+    // A path that is gone has lost its settings anyway.
+    for (const [file, value] of this.#hostTimeouts) await nullIfMissing(writeFile(file, value === "off" ? "-1" : value));
+    this.#hostTimeouts.clear();
+    if ((await listFabricPaths(this.path)).length > 0 && (await this.#readReport()).hostKey === this.#options.key) await this.unregister();
   }
 
   /** Also sets the timeouts, because a path may have been added. */
@@ -64,7 +67,7 @@ export class NvmeLun implements Lun {
     for (const path of await listFabricPaths(this.path)) {
       const isLive = (await readAttribute(path, "device/state")) === "live";
       // A path that is reconnecting would lose its old timeout without starting the new one.
-      if (isLive) for (const [name, seconds] of Object.entries(TIMEOUTS)) await writeFile(`${path}/device/${name}`, seconds);
+      if (isLive) await this.#setTimeouts(`${path}/device`);
       const access = await nullIfMissing(readAttribute(path, "ana_state"));
       paths.push({ isActive: isLive && access !== "persistent-loss", isStandby: access === "inaccessible" });
     }
@@ -119,6 +122,14 @@ export class NvmeLun implements Lun {
 
   async preempt(key: string): Promise<void> {
     await this.#send("resv-acquire", ["--racqa=2", `--rtype=${RESERVATION_TYPE}`, `--crkey=0x${this.#options.key}`, `--prkey=0x${key}`]);
+  }
+
+  async #setTimeouts(controller: string): Promise<void> {
+    for (const [name, seconds] of Object.entries(TIMEOUTS)) {
+      const file = `${controller}/${name}`;
+      if (!this.#hostTimeouts.has(file)) this.#hostTimeouts.set(file, await readAttribute(controller, name));
+      await writeFile(file, seconds);
+    }
   }
 
   /** Linux's target reports a conflict to all but the first node. */

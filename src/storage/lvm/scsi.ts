@@ -2,12 +2,13 @@
 import { existsSync } from "node:fs";
 import { readdir, readFile, realpath, rm } from "node:fs/promises";
 import { basename } from "node:path";
-import { unavailable } from "../../base/errors.ts";
+import { deferAsync } from "../../base/defer.ts";
+import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { runHostTool, TOOL_TIMEOUT_MS, updateHostFile } from "../block/host.ts";
-import { type Lun, type LunOptions, retryOnLun } from "./lun.ts";
+import { invisibleError, type Lun, type LunOptions, retryOnLun } from "./lun.ts";
 
 /** "Write exclusive, all registrants": it lasts as long as any node is registered. */
 const RESERVATION_TYPE = "--prout-type=7";
@@ -16,6 +17,8 @@ const isConflict = (error: unknown): boolean => error instanceof ProgramError &&
 const isUnsupported = (error: unknown): boolean => error instanceof ProgramError && (error.exit === 5 || error.exit === 9);
 /** With no path left, I/O is queued for this many checks, 5 s apart. Then it fails, which pauses the guests. */
 const NO_PATH_RETRIES = 4;
+
+const ADDED_NOTE = "# roost has also added this LUN to /etc/multipath/wwids.\n";
 
 const RUN_OPTIONS = { privileges: PRIVILEGES.blockDevice, timeoutMs: TOOL_TIMEOUT_MS };
 
@@ -39,14 +42,18 @@ export class ScsiLun implements Lun {
     this.#configPath = `/etc/multipath/conf.d/roost-${wwid}.conf`;
   }
 
-  isVisible(): boolean {
-    return existsSync(this.path) || existsSync(`/dev/disk/by-id/scsi-${this.#wwid}`);
+  async locate(): Promise<string> {
+    const path = this.#findPath();
+    if (path === undefined) throw invisibleError();
+    return path;
   }
 
   /** With the key in its configuration, multipathd registers a path that returns, unless the key has been removed from the LUN. */
   async connect(): Promise<void> {
     const settings = [`wwid "${this.#wwid}"`, `reservation_key 0x${this.#key}:aptpl`, `no_path_retry ${NO_PATH_RETRIES}`];
-    await updateHostFile(this.#configPath, `multipaths {\n  multipath {\n    ${settings.join("\n    ")}\n  }\n}\n`);
+    const before = await nullIfMissing(readFile(this.#configPath, "utf8"));
+    const note = (before?.includes(ADDED_NOTE) ?? !existsSync(this.path)) ? ADDED_NOTE : "";
+    await updateHostFile(this.#configPath, `${note}multipaths {\n  multipath {\n    ${settings.join("\n    ")}\n  }\n}\n`);
     if (this.#isConfigured && existsSync(this.path)) return;
     await runHostTool("multipath-tools", "multipath", "-a", this.#wwid);
     await multipathd("reconfigure");
@@ -56,8 +63,16 @@ export class ScsiLun implements Lun {
   }
 
   async disconnect(): Promise<void> {
-    await this.unregister();
-    await rm(this.#configPath, { force: true });
+    const config = await nullIfMissing(readFile(this.#configPath, "utf8"));
+    if (config === null) return;
+    // The settings go even if the LUN is unreachable. But they go last, because unregistering needs them.
+    await using _ = deferAsync(async () => {
+      if (config.includes(ADDED_NOTE)) await runHostTool("multipath-tools", "multipath", "-w", this.#wwid);
+      await rm(this.#configPath);
+      this.#isConfigured = false;
+      await multipathd("reconfigure");
+    });
+    if (existsSync(this.path) && (await this.listKeys()).includes(this.#key)) await this.unregister();
   }
 
   async checkPaths(): Promise<{ name: string; isActive: boolean }[]> {
@@ -118,8 +133,13 @@ export class ScsiLun implements Lun {
     });
   }
 
+  /** Until `connect`, the host may have only the single paths. */
+  #findPath(): string | undefined {
+    return [this.path, `/dev/disk/by-id/scsi-${this.#wwid}`].find((path) => existsSync(path));
+  }
+
   #persist(...args: string[]): Promise<string> {
-    const send = (): Promise<string> => runHostTool("sg3-utils", "sg_persist", "--no-inquiry", ...args, this.path);
+    const send = (): Promise<string> => runHostTool("sg3-utils", "sg_persist", "--no-inquiry", ...args, this.#findPath() ?? this.path);
     return retryOnLun(send, (error) => isConflict(error) || isUnsupported(error));
   }
 }

@@ -1,11 +1,15 @@
 /** Runs LVM's commands on one volume group, for the shared and the thin driver. */
 import { existsSync } from "node:fs";
+import { mkdir } from "node:fs/promises";
+import { dirname } from "node:path";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { removeMapping, TOOL_TIMEOUT_MS, toMappingPath } from "../block/host.ts";
 
 /** Nothing activates such a volume at boot, and creating it does not touch its data. */
 export const INACTIVE = ["--setactivationskip=y", "--activate=n"];
+
+const TAG_PREFIX = "roost.";
 
 export interface LvmOptions {
   /** Added to every command. */
@@ -40,12 +44,36 @@ export class VolumeGroup {
     ...args: string[]
   ): Promise<Record<Field, string>[]> {
     const output = await this.run(`${kind}s`, "--reportformat=json", "--units=b", "--nosuffix", `--options=${fields.join()}`, ...args);
-    return (JSON.parse(output) as { report: Record<string, Record<Field, string>[]>[] }).report.flatMap((part) => part[kind] ?? []);
+    // The key of the rows depends on the fields, and on LVM's version.
+    return (JSON.parse(output) as { report: Record<string, Record<Field, string>[]>[] }).report.flatMap((part) =>
+      Object.values(part).flat(),
+    );
+  }
+
+  /** Writes a file for `vgcfgrestore`, atomically. */
+  async backUpMetadata(path: string): Promise<void> {
+    await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+    await this.run("vgcfgbackup", `--file=${path}`, this.name);
   }
 
   /** By name. */
   async listSizes(): Promise<Map<string, number>> {
     return new Map((await this.report("lv", ["lv_name", "lv_size"], this.name)).map((row) => [row.lv_name, Number(row.lv_size)]));
+  }
+
+  /** By volume. */
+  async listTags(): Promise<Map<string, Record<string, string>>> {
+    const rows = await this.report("lv", ["lv_name", "lv_tags"], this.name);
+    return new Map(rows.map((row) => [row.lv_name, parseTags(row.lv_tags)]));
+  }
+
+  /** Leaves the tags of other programs alone. */
+  async setTags(volume: string, tags: Readonly<Record<string, string>>): Promise<void> {
+    const [row] = await this.report("lv", ["lv_tags"], `${this.name}/${volume}`);
+    const stale = Object.entries(parseTags(row?.lv_tags ?? "")).filter(([key, value]) => tags[key] !== value);
+    const deletions = stale.map(([key, value]) => `--deltag=${TAG_PREFIX}${key}=${value}`);
+    const additions = Object.entries(tags).map(([key, value]) => `--addtag=${TAG_PREFIX}${key}=${value}`);
+    await this.run("lvchange", ...deletions, ...additions, `${this.name}/${volume}`);
   }
 
   async grow(volume: string, sizeBytes: number): Promise<void> {
@@ -77,4 +105,10 @@ export class VolumeGroup {
   #toMappingName(volume: string): string {
     return [this.name, volume].map((name) => name.replaceAll("-", "--")).join("-");
   }
+}
+
+/** Reads roost's tags from a list such as `backup,roost.vm=web1`. */
+function parseTags(list: string): Record<string, string> {
+  const own = list.split(",").flatMap((tag) => (tag.startsWith(TAG_PREFIX) ? tag.slice(TAG_PREFIX.length) : []));
+  return Object.fromEntries(own.map((tag) => [tag.slice(0, tag.indexOf("=")), tag.slice(tag.indexOf("=") + 1)]));
 }

@@ -6,6 +6,7 @@ import { formatCount } from "../../base/text/words.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { getDataPool } from "../../model/pool/storage-policy.ts";
+import type { VolumeTags } from "../../model/volume/tags.ts";
 import { compareVolumes, copyVolume, measureVolume } from "../copy/copy-volume.ts";
 import { createRecordedMarks, markRecordSchema, type GenerationMarks } from "../generation-marks.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
@@ -30,6 +31,7 @@ import {
   type VolumeLocation,
   type VolumeSnapshot,
 } from "../pool.ts";
+import { tagIndexSchema, updateTagIndex } from "../tag-index.ts";
 import { RbdClients } from "./clients.ts";
 import { BLOCKLIST_SECONDS, hasCode, RbdConnection } from "./connection.ts";
 import { RbdImages } from "./images.ts";
@@ -71,6 +73,8 @@ interface Layout {
 class RbdPool implements StoragePool {
   readonly pool: Pool;
   readonly marks: GenerationMarks;
+  /** The name of every image and record has the pool's ID, so pools can share a Ceph pool. */
+  readonly ownerProblem = null;
   readonly #ceph: RbdConnection;
   readonly #clients: RbdClients;
   readonly #images: RbdImages;
@@ -192,6 +196,12 @@ class RbdPool implements StoragePool {
     list: (name) => this.#images.listCheckpoints(name),
     remove: (name, checkpoint) => this.#images.removeCheckpoint(name, checkpoint),
   };
+
+  /** Not in the images' metadata: writing that needs an image's lock, and could break that of a running VM. */
+  async tag(tags: ReadonlyMap<string, VolumeTags>): Promise<void> {
+    const names = await this.#images.list();
+    await this.#ceph.update("tags", tagIndexSchema, (old) => updateTagIndex(old, tags, names));
+  }
 
   async forget(): Promise<void> {
     opened.delete(`${this.#ceph.options.nodeId} ${this.pool.id}`);

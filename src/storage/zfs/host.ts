@@ -16,13 +16,17 @@ const LVM_CONFIG_PATH = "/etc/lvm/lvmlocal.conf";
 const LVM_FILTER = '"r|^/dev/zvol/.*/roost-[^/]*$|"';
 
 export const zfs = (...args: string[]): Promise<string> => runHostTool("zfsutils-linux", "zfs", ...args);
+export const zpool = (...args: string[]): Promise<string> => runHostTool("zfsutils-linux", "zpool", ...args);
 
 export async function listRows(properties: string, ...args: string[]): Promise<string[][]> {
   return ((await zfs("list", "-Hpo", properties, ...args)).match(/.+/g) ?? []).map((line) => line.split("\t"));
 }
 
-export async function prepareHost(): Promise<void> {
+export async function loadModule(): Promise<void> {
   await runHostTool("kmod", "modprobe", "zfs");
+}
+
+export async function prepareHost(): Promise<void> {
   await installUdevRules(UDEV_RULES_PATH, UDEV_RULES);
   await limitArc();
 }

@@ -12,16 +12,19 @@ import { ProgramError } from "../../base/process/run.ts";
 import { MIB } from "../../base/units.ts";
 import type { PoolWarning } from "../../model/node/node.ts";
 import type { Pool } from "../../model/pool/pool.ts";
-import { CATALOG_BYTES } from "../block/catalog.ts";
+import { CATALOG_BYTES, CatalogFile } from "../block/catalog.ts";
 import { holdDevice, parseSource, requireEmptyDisk, runHostTool, TOOL_TIMEOUT_MS } from "../block/host.ts";
 import { openBlockPool } from "../block/pool.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../block/raw-device.ts";
-import type { BlockStore, DeviceSize, ForeignDevices, StoreHealth, ThinDevices } from "../block/store.ts";
+import type { BlockStore, DeviceSize, DeviceTags, ForeignDevices, StoreHealth, ThinDevices } from "../block/store.ts";
+import { DEVICE_TAG_KEYS } from "../block/tags.ts";
+import { type StorageOwner, toOwner } from "../ownership.ts";
 import type { ByteRange, ResolvedOpenOptions, StoragePool } from "../pool.ts";
 import { chooseBlockSize } from "./block-size.ts";
 import { compareSnapshots, subtractRanges } from "./changes.ts";
 import { openForeignZvols } from "./foreign.ts";
-import { hideZvolsFromLvm, listRows, prepareHost, zfs, ZVOL_ID } from "./host.ts";
+import { hideZvolsFromLvm, listRows, loadModule, prepareHost, zfs, zpool, ZVOL_ID } from "./host.ts";
+import { findImportable, SEARCH_DIRS, toComment } from "./importable.ts";
 
 const CATALOG = "roost-catalog";
 /** ZFS never overwrites in place, and admits a write only if many times its size is free. */
@@ -34,10 +37,8 @@ const OWN_SNAPSHOT = /@roost-[\da-f]{12}-/;
 const REMOVED = "roost:removed";
 const UDEV_WAIT_MS = 30_000;
 
-const zpool = (...args: string[]): Promise<string> => runHostTool("zfsutils-linux", "zpool", ...args);
-
 export async function openZfsPool(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
-  return openBlockPool(pool, options, () => new ZfsDataset(pool, options.limits.copyMs));
+  return openBlockPool(pool, options, () => new ZfsDataset(pool, toOwner(pool, options.nodeId), options.limits.copyMs));
 }
 
 class ZfsDataset implements BlockStore, ThinDevices {
@@ -45,30 +46,50 @@ class ZfsDataset implements BlockStore, ThinDevices {
   readonly foreign: ForeignDevices;
   readonly #disk: string | null;
   readonly #name: string;
+  readonly #owner: StorageOwner;
   readonly #copyMs: number;
   /** By clone: the holes that the last comparison has found in it. */
   readonly #holes = new Map<string, ByteRange[]>();
   #hostWarnings: PoolWarning[] = [];
   #heldCatalog: AsyncDisposable | undefined;
 
-  constructor(pool: Pool, copyMs: number) {
+  constructor(pool: Pool, owner: StorageOwner, copyMs: number) {
     ({ disk: this.#disk, name: this.#name } = parseSource(pool));
+    this.#owner = owner;
     this.#copyMs = copyMs;
     this.foreign = openForeignZvols(this.#name, (name) => this.activate(name));
   }
 
+  async readOwner(): Promise<StorageOwner | null> {
+    await loadModule();
+    if (await this.#isImported()) {
+      if (!(await this.#hasCatalog())) return null;
+      return await new CatalogFile(openRawDevice(await this.activate(CATALOG), TOOL_TIMEOUT_MS)).read();
+    }
+    // Importing it destroys it if another host has it imported. Its label has no space for the pool's ID, which is checked afterwards.
+    const { nodeId } = (await findImportable(this.#name)) ?? {};
+    return nodeId === undefined ? null : { poolId: this.#owner.poolId, nodeId };
+  }
+
+  async writeOwner({ nodeId = "" }: StorageOwner): Promise<void> {
+    if (this.#disk === null || (await zpool("list", "-Ho", "comment", this.#name)).trim() === toComment(nodeId)) return;
+    await zpool("set", `comment=${toComment(nodeId)}`, this.#name);
+  }
+
   async open(mayInitialise: boolean): Promise<RawDevice> {
+    const isImported = await this.#isImported();
+    const isBlank = !isImported && (await findImportable(this.#name)) === null;
+    const requireConsent = (): void => {
+      if (!mayInitialise) throw unavailable("pool-unavailable", `dataset ${this.#name} has not been initialized`);
+    };
+    if (isBlank || (isImported && !(await this.#hasCatalog()))) requireConsent();
+    if (isBlank) await requireEmptyDisk(this.#disk!);
     await prepareHost();
     this.#hostWarnings = await hideZvolsFromLvm();
-    if (this.#disk !== null && !(await zpool("list", "-Ho", "name")).split("\n").includes(this.#name))
-      // Guests' disks, which could hold a pool with this name, have no links in these directories.
-      await zpool("import", "-N", "-d/dev/disk/by-id", "-d/dev/disk/by-partuuid", this.#name).catch(async (error: unknown) => {
-        if (!mayInitialise || !hasOutput(error, "no such pool")) throw error;
-        await requireEmptyDisk(this.#disk!);
-        await zpool("create", ...POOL_OPTIONS, this.#name, this.#disk!);
-      });
-    if (!(await this.#listZvols()).some(({ device }) => device === CATALOG)) {
-      if (!mayInitialise) throw unavailable("pool-unavailable", `dataset ${this.#name} has not been initialized`);
+    if (isBlank) await zpool("create", ...POOL_OPTIONS, `-ocomment=${toComment(this.#owner.nodeId ?? "")}`, this.#name, this.#disk!);
+    else if (!isImported) await zpool("import", "-N", ...SEARCH_DIRS, this.#name);
+    if (!(await this.#hasCatalog())) {
+      requireConsent();
       await this.create(CATALOG, CATALOG_BYTES, `-oreservation=${CATALOG_RESERVE_BYTES}`);
     }
     return openRawDevice(await this.#holdCatalog(), TOOL_TIMEOUT_MS);
@@ -141,10 +162,35 @@ class ZfsDataset implements BlockStore, ThinDevices {
     throw unavailable("pool-unavailable", `${path} has not appeared`, "check that udev is running, and that the dataset's key is loaded");
   }
 
+  async listTags(): Promise<Map<string, Partial<DeviceTags>>> {
+    const properties = DEVICE_TAG_KEYS.map((key) => `roost:${key}`);
+    const rows = await listRows(["name", ...properties].join(), "-tvolume", "-d1", this.#name);
+    const toTags = (values: string[]): Partial<DeviceTags> => Object.fromEntries(DEVICE_TAG_KEYS.map((key, i) => [key, values[i]]));
+    return new Map(rows.map(([name = "", ...values]) => [name.slice(this.#toDataset("").length), toTags(values)]));
+  }
+
+  async setTags(device: string, tags: DeviceTags): Promise<void> {
+    await zfs("set", ...DEVICE_TAG_KEYS.map((key) => `roost:${key}=${tags[key]}`), this.#toDataset(device));
+  }
+
   async deactivate(): Promise<void> {}
 
+  /** What hides the zvols from the host stays, because they do. */
   async close(): Promise<void> {
     await this.#releaseCatalog();
+    if (this.#disk === null || !(await this.#isImported())) return;
+    // udev opens a zvol for a moment after each write.
+    await runHostTool("udev", "udevadm", "settle", "--timeout=10");
+    await zpool("export", this.#name);
+  }
+
+  /** The host itself must import a ZFS pool that roost did not create. */
+  async #isImported(): Promise<boolean> {
+    return this.#disk === null || (await zpool("list", "-Ho", "name")).split("\n").includes(this.#name);
+  }
+
+  async #hasCatalog(): Promise<boolean> {
+    return (await this.#listZvols()).some(({ device }) => device === CATALOG);
   }
 
   /**

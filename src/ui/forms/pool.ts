@@ -58,6 +58,12 @@ export async function createPool(): Promise<Form> {
         isShown: (texts) => isDir(texts) && texts["nfs"] === "",
       },
       ...Object.fromEntries(settings.map(({ key, field }) => [key, field])),
+      allowedNodes: {
+        label: "Limited to nodes (optional)",
+        help: "by default, all nodes use the pool",
+        list: { of: "names", noun: "node", options: listHostNames() },
+        flags: ["nodes"],
+      },
     },
     call: (texts) => ({
       method: "POST",
@@ -65,19 +71,25 @@ export async function createPool(): Promise<Form> {
       body: {
         name: texts["name"],
         ...getPlace(texts),
+        ...(listNodes(texts).length > 0 && { allowedNodes: listNodes(texts) }),
         ...(!isDir(texts) && { settings: collect(texts, false), secrets: collect(texts, true) }),
       },
     }),
     command(texts) {
       const { source, isRemote } = getPoolDriver({ kind: texts["driver"] ?? "" });
       const words = ["pool", "create", texts["name"] ?? ""];
-      if (source) return formatCommand([...words, source.flag, collect(texts, false)[source.setting] ?? ""], { shared: isRemote });
+      const nodes = listNodes(texts).join(",") || false;
+      if (source) return formatCommand([...words, source.flag, collect(texts, false)[source.setting] ?? ""], { shared: isRemote, nodes });
       const secrets = listPairs(collect(texts, true));
-      const flags = { ...getPlace(texts), set: listPairs(collect(texts, false)), secretsFile: secrets.length > 0 && "-" };
+      const flags = { ...getPlace(texts), nodes, set: listPairs(collect(texts, false)), secretsFile: secrets.length > 0 && "-" };
       const command = formatCommand(words, flags);
       return secrets.length === 0 ? command : withInput(command, `${secrets.join("\n")}\n`);
     },
   };
+}
+
+function listNodes({ allowedNodes = "" }: Texts): string[] {
+  return allowedNodes.match(/[^\s,]+/g) ?? [];
 }
 
 function listSettingFields(kind: string, driver: PoolDriver, pools: readonly Pool__Output[], found: FoundSources) {

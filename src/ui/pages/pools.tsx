@@ -52,6 +52,11 @@ export function Pools(): JSX.Element {
   );
 }
 
+function describeReach({ shared, allowedNodes }: Pool__Output): string {
+  if (allowedNodes.length === 0) return shared ? "Shared by all nodes" : "Local to each node";
+  return `${shared ? "Shared by" : "Local, and only on"} ${formatNames(allowedNodes)}`;
+}
+
 const MAX_ROWS = 24;
 
 function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
@@ -59,7 +64,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
   const working = pool.nodes.filter(({ available }) => available);
   const [first] = working;
   const alike =
-    pool.shared && first !== undefined
+    pool.shared && pool.allowedNodes.length === 0 && first !== undefined
       ? [{ ...first, node: working.length === pool.nodes.length ? "all nodes" : "all other nodes" }]
       : working;
   const all = [
@@ -76,7 +81,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
             <a href={`/resources/pool/${pool.name}`}>{pool.name}</a>
           </h2>
           <p class="soft">
-            {pool.shared ? "Shared by all nodes" : "Local to each node"} ·{" "}
+            {describeReach(pool)} ·{" "}
             {pool.managed ? "replicated on the hosts' own disks" : pool.path || `${pool.driver} driver${source ? ` on ${source}` : ""}`}
           </p>
         </div>

@@ -4,12 +4,16 @@ import { dirname, join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { KnownPools, PoolManager } from "../../../src/agent/pool/pools.ts";
+import { KnownPools } from "../../../src/agent/pool/known-pools.ts";
+import { PoolManager } from "../../../src/agent/pool/pools.ts";
+import { createVolumeTagger } from "../../../src/agent/pool/tagger.ts";
+import type { Volume } from "../../../src/model/volume/volume.ts";
+import { DirPool } from "../../../src/storage/dir/pool.ts";
 import type { PoolStatus } from "../../../src/model/node/node.ts";
 import { markWritten } from "../../../src/model/volume/written-disks.ts";
 import { diskIn } from "../../state/log.ts";
 import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
-import { testVm } from "../../support/cluster/builders.ts";
+import { testPool, testVm } from "../../support/cluster/builders.ts";
 import { createPool } from "../../support/cluster/commands.ts";
 
 /** `allowed`: folders of the host in which pools may be. */
@@ -208,4 +212,61 @@ t.test("a pool formats no disk of a witness, or of a node that joined later", as
     { available: false, problem: /to format its \/dev\/absent, run `roost pool take-over fast --node n1`/ },
   ]);
   t.match(await pools.listOpen(), [{ devices: { options: { mayInitialise: false } } }]);
+});
+
+t.test("a node lets go of a pool that leaves it out, or that was deleted while its agent was down", async (t) => {
+  const { store, nodeIds } = await testCluster(2);
+  const [first = "", second = ""] = nodeIds;
+  const root = t.testdir({ share: {} });
+  let forgotten = Promise.withResolvers<string>();
+  t.capture(DirPool.prototype, "forget", async function (this: DirPool) {
+    forgotten.resolve(this.pool.name);
+  });
+  const start = async (nodeId: string) => new PoolManager(nodeId, store, await effects(join(root, nodeId)));
+  const row = { ...testPool("vms", true), path: join(root, "share") };
+  store.state.write({ table: "pools", key: row.id, row: { ...row, nodeIds: [second] } });
+  t.same(await (await start(first)).statuses(), []);
+  const pools = await start(second);
+  t.match(await pools.statuses(), [{ available: true }], "the first node that is allowed marks it");
+
+  store.state.write({ table: "pools", key: row.id, row: { ...row, nodeIds: [first], revision: 1 } });
+  t.same(await pools.statuses(), []);
+  t.equal(await forgotten.promise, "vms");
+  await t.rejects(pools.require("vms"), /limited to other nodes/);
+
+  forgotten = Promise.withResolvers();
+  store.state.write({ table: "pools", key: row.id, row: null });
+  await (await start(second)).refresh();
+  t.equal(await forgotten.promise, "vms");
+});
+
+t.test("each volume is tagged with its VM and role, also after a rename", async (t) => {
+  const { store, nodeIds } = await testCluster(1);
+  const [nodeId = ""] = nodeIds;
+  const root = t.testdir({ share: { "now.raw": "", "then.raw": "", "lun+luns+far.raw.raw": "", "vm-web-nvram.raw": "" } });
+  await store.propose(createPool({ name: "vms", path: join(root, "share"), shared: true }), { actor: "test" });
+  const pools = new PoolManager(nodeId, store, await effects(join(root, "data")));
+  await pools.refresh();
+  const luns = { ...testPool("luns", true), kind: "iscsi", settings: { backing: "vms" }, nodeIds: ["another"] };
+  store.state.write({ table: "pools", key: luns.id, row: luns });
+  const vm = testVm("web", { disks: [{ ...diskIn("vms"), volumeId: "now" }] });
+  const addVolume = (id: string, changes: Partial<Volume>): void => {
+    const row = { id, pool: "vms", file: `${id}.raw`, role: { kind: "disk" }, nodeId: null, vmId: null, state: "ready", ...changes };
+    store.state.write({ table: "volumes", key: id, row: row as Volume });
+  };
+  addVolume("now", { vmId: vm.id });
+  addVolume("then", { role: { kind: "standalone" }, removed: { vm: "old", atMs: 0 } });
+  addVolume("far", { role: { kind: "standalone" }, pool: "luns", name: "data" });
+  const deps = { nodeId, store, listPools: () => pools.listMaintained(), ready: Promise.resolve(), clock: systemClock, log: silentLogger };
+  const tagger = createVolumeTagger(deps);
+  for (const name of ["web", "shop"]) {
+    store.state.write({ table: "vms", key: vm.id, row: { ...vm, definition: { ...vm.definition, name } } });
+    await tagger.reconcile({ term: 0, signal: new AbortController().signal });
+    t.same(JSON.parse(await readFile(join(root, "share", ".roost-tags"), "utf8")), {
+      "lun+luns+far.raw.raw": { role: "standalone", vm: "-", disk: "-", name: "data" },
+      "now.raw": { role: "disk", vm: name, disk: "vda", name: "-" },
+      "then.raw": { role: "trash", vm: "old", disk: "-", name: "-" },
+      "vm-web-nvram.raw": { role: "disk", vm: name, disk: "nvram", name: "-" },
+    });
+  }
 });

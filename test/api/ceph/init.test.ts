@@ -2,6 +2,8 @@
 import t from "tap";
 import type { BlockDevice } from "../../../src/agent/ceph/disks.ts";
 import type { StorageHost } from "../../../src/agent/ceph/host.ts";
+import { POOL_DATA } from "../../../src/model/pool/pool.ts";
+import { errorOf } from "../../storage/support.ts";
 import { dryRun } from "../../../src/api/dry-run.ts";
 import { storageService } from "../../../src/api/ceph/ceph.ts";
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
@@ -83,6 +85,12 @@ await t.test("a disk with data must be named and confirmed, and a mounted one is
   await t.rejects(init({ wipe: true }), /only to named disks/);
   await t.rejects(init({ disks: name("/dev/sda"), wipe: true }), /mounted/);
   await t.rejects(init({ disks: name("/dev/sdc") }), /contains ext4/);
+  for (const own of [{ signatures: ["LVM2_member", POOL_DATA] }, { signatures: ["Ceph OSD 1"], osdUuids: ["1"] }]) {
+    for (const host of hosts) host.devices[3] = device("sdd", own);
+    const { message, hint } = await errorOf(init({ disks: name("/dev/sdd") }));
+    t.match(`${message} ${hint}`, /choose another disk/);
+    t.notMatch(`${message} ${hint}`, /wipe/, "nothing suggests erasing what may be a VM's disk");
+  }
   await t.rejects(init({ disks: name("/dev/sdz") }), /has no disk/);
   await t.rejects(init({ disks: name("/dev/sdb").slice(1) }), /on 3 nodes/);
   for (const host of hosts) host.devices[1]!.wwn = "0x5000";

@@ -57,6 +57,7 @@ await t.test("an NVMe namespace", async (t) => {
 await t.test("a local pool", async (t) => {
   for (const source of ["--lvm /dev/mapper/mpatha", "--zfs /dev/sde", "--lvm array"])
     t.match(await run(`pool create fast ${source}`), { err: /cannot hold a local pool/ }, source);
+  t.match(await run("pool create fast --lvm array --nodes n1 --dry-run"), { code: 0 }, "unless only one node may use it");
   t.match(await run("pool create fast --zfs tank --shared"), { err: /--shared: a zfs pool is always local/ });
   t.match(await run("pool create fast --lvm /dev/sdb --dry-run"), { out: /lvm-thin pool that formats \/dev\/sdb on every/ });
   t.match((await run("pool create fast --lvm pve/data --dry-run")).out, "pool at pve/data");

@@ -7,7 +7,7 @@ import t, { type Test } from "tap";
 import { waitFor } from "../../../scripts/lab/lab.ts";
 import { MIB } from "../../../src/base/units.ts";
 import type { PoolMembers, ResolvedOpenOptions, StoragePool } from "../../../src/storage/pool.ts";
-import { LOOP_BIN, loopSkipReason, LoopStorage } from "../../support/loop/storage.ts";
+import { LOOP_BIN, loopSkipReason, LoopStorage, SHARED } from "../../support/loop/storage.ts";
 import { openLoopPool } from "../../support/loop/store.ts";
 
 const limits = { fileMs: 30_000, statusMs: 30_000, toolMs: 30_000, copyMs: 60_000 };
@@ -98,6 +98,14 @@ await t.test("a fence that is in force needs no lock", { skip }, async (t) => {
   storage.evict("a");
   await t.resolves(a.fence!(holder, AbortSignal.timeout(30_000)));
   await t.rejects(a.fence!({ ...holder, generation: 2 }, AbortSignal.timeout(30_000)), /evicted/);
+});
+
+await t.test("a node that lets go of a shared pool leaves nothing for the others to wait for", { skip }, async (t) => {
+  const { storage, openOn, a } = await setUp(t, true);
+  await a.forget();
+  t.ok(storage.isEvicted("a"), "its key is gone");
+  t.ok(await (await openOn("b")).delete("disk.raw"));
+  t.equal(storage.listFiles(SHARED).size, 0);
 });
 
 await t.test("a removed node loses its access", { skip }, async (t) => {

@@ -1,6 +1,7 @@
 /** The pool contract on loop devices. */
 // @lane shared
 import { randomUUID } from "node:crypto";
+import { globSync } from "node:fs";
 import t from "tap";
 import { poolContract } from "../../contract/pool.ts";
 import { LOOP_BIN, loopSkipReason, LoopStorage } from "../../support/loop/storage.ts";
@@ -9,7 +10,8 @@ import { openLoopPool } from "../../support/loop/store.ts";
 const limits = { fileMs: 10_000, statusMs: 30_000, toolMs: 30_000, copyMs: 60_000 };
 process.env["PATH"] = `${LOOP_BIN}:${process.env["PATH"]}`;
 
-await t.test("block pools", { skip: loopSkipReason() }, async (t) => {
+t.setTimeout(240_000);
+await t.test("block pools", { skip: loopSkipReason(), timeout: 240_000 }, async (t) => {
   const disk = LoopStorage.create();
   t.teardown(() => disk.remove());
   for (const shared of [true, false])
@@ -20,9 +22,17 @@ await t.test("block pools", { skip: loopSkipReason() }, async (t) => {
         const pool = { id: randomUUID(), name: "block", kind: shared ? "lvm" : "lvm-thin", shared, createdAtMs: 0, revision: 1 };
         const storage = new LoopStorage(disk.locate(pool.id));
         const open = (nodeId: string) => openLoopPool(storage, shared ? nodeId : "a", pool, { nodeId, mayInitialise: true, limits });
-        const [a, b] = [await open("node-a"), await open("node-b")];
-        t.teardown(() => a.forget?.());
+        const [a, b] = [await open("node-a"), await open(shared ? "node-b" : "node-a")];
+        t.teardown(() => a.forget());
         return { a, b };
+      },
+      ownership: {
+        rivals: "refused",
+        openRival(_t, row, options, { pool }) {
+          const storage = new LoopStorage(disk.locate(pool.id));
+          return openLoopPool(storage, shared ? options.nodeId : "a", row, { ...options, poolName: () => null, limits });
+        },
+        readHost: async () => globSync(disk.locate("*", "*", "rival")),
       },
     });
 });

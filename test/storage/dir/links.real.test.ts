@@ -61,9 +61,10 @@ const { url } = await serveImage(t);
 type Job = (pool: StoragePool) => Promise<unknown>;
 
 /** A new member of the pool does not compile until it has a job. */
-const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget">, Job> = {
+const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget" | "ownerProblem">, Job> = {
   status: (pool) => pool.status(),
   list: (pool) => pool.list(),
+  tag: (pool) => pool.tag!(new Map([["disk.raw", { role: "disk", vm: "web", disk: "vda", name: "-" }]])),
   stat: (pool) => pool.stat("disk.qcow2"),
   create: (pool) => pool.create("new.qcow2", { format: "qcow2", sizeBytes: SIZE }, { confirm: null }),
   clone: async (pool) =>

@@ -10,6 +10,7 @@ import t from "tap";
 import { openHostImage } from "../../../src/storage/images/header.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
+import type { OwnershipUnderTest } from "../../contract/ownership.ts";
 import { poolContract } from "../../contract/pool.ts";
 import { serveImage } from "../../support/fakes/image-server.ts";
 import { errorOf, faultOf, poolRow } from "../support.ts";
@@ -18,7 +19,14 @@ const MIB = 1024 * 1024;
 const COPIER = fileURLToPath(new URL("../fixtures/copier.ts", import.meta.url));
 const MOUNTS = fileURLToPath(new URL("../fixtures/mounts.ts", import.meta.url));
 
+const ownership: OwnershipUnderTest = {
+  rivals: "refused",
+  openRival: (_t, row, options) => openPool(row, { ...options, poolName: () => null }),
+  readHost: async (t) => (await readFile("/proc/self/mounts", "utf8")).split("\n").filter((line) => line.includes(t.testdirName)),
+};
+
 await poolContract(t, {
+  ownership,
   name: "dir, shared",
   formats: ["raw", "qcow2"],
   open: async (t) => {
@@ -31,6 +39,7 @@ await poolContract(t, {
 });
 
 await poolContract(t, {
+  ownership,
   name: "dir, local",
   formats: ["raw", "qcow2"],
   open: async (t) => {

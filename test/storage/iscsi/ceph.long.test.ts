@@ -84,7 +84,7 @@ await t.test("iSCSI on Ceph", { skip: tgtMissing || cephMissing, timeout: 600_00
     t.match(await session.diskStatus(spec, "vda"), { sizeBytes: 2 * MIB });
   });
 
-  await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES });
+  await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES, ownership: "its backing pool" });
   await storageFenceContract(t, { open, connect: (at) => connectWriter(t, at, 4_000) });
 
   await t.test("a guest outlasts tgtd and a resize, but a restarted tgtd does not readmit a fenced one", async (t) => {

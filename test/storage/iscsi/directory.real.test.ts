@@ -30,7 +30,7 @@ function readRefusal(at: VolumeLocation): Promise<string> {
 }
 
 await t.test("the contracts", { skip: tgtMissing, timeout: 300_000 }, async (t) => {
-  await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES });
+  await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES, ownership: "its backing pool" });
   await storageFenceContract(t, { open, connect: (at) => connectWriter(t, at) });
 });
 

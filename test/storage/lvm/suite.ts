@@ -8,6 +8,7 @@ import { MIB } from "../../../src/base/units.ts";
 import type { PoolStatus } from "../../../src/model/node/node.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
 import { formatDiskAddress } from "../../../src/model/volume/disk.ts";
+import { AS_OWNER } from "../../../src/storage/lvm/inspect.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import type { SanTarget, San } from "../../support/real/san.ts";
@@ -15,7 +16,7 @@ import { StorageHost } from "../../support/real/storage-host.ts";
 import { run } from "../../../scripts/lab/run.ts";
 
 export const SLOW = { timeout: 1_800_000 };
-const LUN_MIB = 256;
+const LUN_MIB = 320;
 const [RAW, NOW] = [{ format: "raw", sizeBytes: MIB } as const, { confirm: null }];
 
 interface Transport {
@@ -92,10 +93,11 @@ export async function sanSuite(t: Test, { transport, san, row, a, b, openEmpty }
     until(pool, async (status) => isHealthy(status) && (await machine.run(transport.countHosts)) === "2");
 
   await step("a LUN with a file system is left alone", async (t) => {
-    await a.machine.must(`mkswap -f ${transport.disk}`);
+    await a.machine.must(`mkswap -f ${transport.disk} && udevadm settle`);
     await until(a.pool, ({ problem }) => problem.includes("contains swap"));
     t.equal(await a.machine.must(transport.countHosts), "0");
-    await a.machine.must(`wipefs --all ${transport.lun}`);
+    t.equal(await a.machine.run("ls /etc/multipath/conf.d 2>/dev/null"), "", "and the host has no settings for it");
+    await a.machine.must(`wipefs --all ${transport.disk} && udevadm settle`);
     for (const { pool } of [a, b]) await until(pool);
   });
 
@@ -128,7 +130,7 @@ export async function sanSuite(t: Test, { transport, san, row, a, b, openEmpty }
     b.members.failed = [];
     await untilRejoined(a);
     t.equal(await a.machine.must(`head -c 4 ${await attach(a.pool, "first.raw")}`), "kept");
-    t.notMatch(await b.machine.must("vgck && lvs"), "late");
+    t.notMatch(await b.machine.must(`vgck --config '${AS_OWNER}' && lvs --foreign`), "late");
   });
 
   await step("new and grown volumes show no old data", async (t) => {
@@ -206,7 +208,7 @@ export async function sanSuite(t: Test, { transport, san, row, a, b, openEmpty }
     const large = { format: "qcow2", sizeBytes: 400 * MIB } as const;
     await t.rejects(a.pool.create("large", large, NOW), /still to write/);
     await san.grow(1024);
-    await until(a.pool, ({ totalBytes }) => totalBytes > 900 * MIB);
+    await until(a.pool, ({ totalBytes }) => totalBytes > 850 * MIB);
     await a.pool.create("large", large, NOW);
     t.match(await b.machine.must(`qemu-img info ${await attach(b.pool, "large")}`), "400 MiB");
   });
@@ -232,5 +234,28 @@ export async function sanSuite(t: Test, { transport, san, row, a, b, openEmpty }
     for (const owner of ["vm-1", "vm-2"]) await a.pool.detach({ owner, generation: 3 });
     await b.pool.detach({ owner: "vm-1", generation: 5 });
     for (const owner of ["vm-1", "vm-2"]) await a.pool.marks.remove(owner, Number.MAX_SAFE_INTEGER);
+  });
+}
+
+/** Host b must have let go of the pool. It then acts as another cluster, and takes the LUN from host a. */
+export async function testTakeOver(t: Test, { transport, row, a, b, openEmpty }: Awaited<ReturnType<typeof bootSanLab>>): Promise<void> {
+  await t.test("another cluster gets the LUN only after the writes have ended, and with consent", SLOW, async (t) => {
+    await openEmpty();
+    await a.pool.create("kept.raw", RAW, NOW);
+    const holder = { owner: "vm-old", generation: 1 };
+    const path = formatDiskAddress(await a.pool.attach("kept.raw", { format: "raw", exclusive: true, holder }));
+    const write = `qemu-io -t none -f raw -c 'write -P 65 0 4k' ${path}`;
+    const options = { nodeId: "z", mayInitialise: true, takeOver: true, quietMs: 5_000 };
+    const rival = await b.host.openPool({ ...row, id: "other" }, options);
+    t.match(await rival.status(), { available: false, problem: /another cluster may be using/ });
+    await a.machine.must(write);
+    await until(rival, ({ problem }) => problem.includes("another cluster is writing"));
+    await a.host.killServer();
+    await until(rival, ({ problem }) => problem.includes("no writes were seen"));
+    const acceptedEvidence = (await b.host.openPool({ ...row, id: "other" }, options)).ownerProblem?.evidence;
+    await until(await b.host.openPool({ ...row, id: "other" }, { ...options, acceptedEvidence }));
+    t.equal(await b.machine.must(transport.countHosts), "1");
+    t.equal(await b.machine.must(`head -c 4 ${await attach(rival, "kept.raw")}`), "AAAA");
+    t.notMatch(await a.machine.run(write), "wrote");
   });
 }

@@ -1,18 +1,39 @@
-import { writeFile } from "node:fs/promises";
+import { readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
+import { ignore } from "../../../src/base/failures.ts";
 import { copyVolume } from "../../../src/storage/copy/copy-volume.ts";
 import { exportUnlocked } from "../../../src/storage/copy/export.ts";
 import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
+import { followGuide, listGuideTags } from "../../support/read-disks-guide.ts";
 import { cephMissing, startCeph } from "../../support/real/ceph.ts";
-import { connect, openOnTwoNodes, qemuIo, RBD_BYTES, run } from "./support.ts";
+import { connect, openOnTwoNodes, openRbd, qemuIo, RBD_BYTES, run } from "./support.ts";
 
 await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t) => {
   const ceph = await startCeph();
   t.teardown(() => ceph.stop());
-  await poolContract(t, { name: "rbd", formats: ["raw"], open: (t) => openOnTwoNodes(t, ceph), bytes: RBD_BYTES });
+  await poolContract(t, {
+    name: "rbd",
+    formats: ["raw"],
+    open: (t) => openOnTwoNodes(t, ceph),
+    bytes: RBD_BYTES,
+    ownership: {
+      rivals: "separated",
+      openRival: (t, row, { nodeId }) => openRbd(t, row, nodeId, ceph.user.key),
+      readHost: (t) => readdir(`${t.testdirName}-run/rival`).catch(ignore("ENOENT", [])),
+    },
+  });
   await storageFenceContract(t, { open: (t) => openOnTwoNodes(t, ceph), connect: async (at) => (await connect(t, at)).write });
+
+  await t.test("a disk can be found by its tags, and read without roost", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph);
+    for (const name of ["old.raw", "new.raw"]) await a.create(name, { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });
+    await qemuIo(await a.attach("new.raw", { format: "raw", exclusive: true }), "write -P 65 0 1M");
+    await a.tag!(listGuideTags("new.raw", "old.raw"));
+    const disk = followGuide("From Ceph", t.testdir(), { CEPH_CONF: ceph.configPath, CEPH_POOL: "roost" });
+    t.ok(disk.equals(Buffer.alloc(2 ** 20, "A")));
+  });
 
   await t.test("a backup of a clone reads the data of all its ancestors, and none of its holes", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph);

@@ -7,10 +7,20 @@ import { unavailable } from "../../../src/base/errors.ts";
 import { ignore } from "../../../src/base/failures.ts";
 import { MIB } from "../../../src/base/units.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
-import { CATALOG_BYTES } from "../../../src/storage/block/catalog.ts";
+import { CATALOG_BYTES, CatalogFile } from "../../../src/storage/block/catalog.ts";
 import { openBlockPool } from "../../../src/storage/block/pool.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../../../src/storage/block/raw-device.ts";
-import type { BlockStore, DeviceSize, ForeignDevices, Sharing, StoreHealth, ThinDevices } from "../../../src/storage/block/store.ts";
+import type {
+  BlockStore,
+  DeviceSize,
+  DeviceTags,
+  ForeignDevices,
+  OtherHosts,
+  Sharing,
+  StoreHealth,
+  ThinDevices,
+} from "../../../src/storage/block/store.ts";
+import type { StorageOwner } from "../../../src/storage/ownership.ts";
 import type { ResolvedOpenOptions, StoragePool } from "../../../src/storage/pool.ts";
 import { type LoopStorage, SHARED } from "./storage.ts";
 
@@ -24,6 +34,8 @@ export async function openLoopPool(storage: LoopStorage, host: string, pool: Poo
 }
 
 abstract class FileStore implements BlockStore {
+  /** Nothing but the pool reads them, so they need not outlast its process. */
+  readonly #tags = new Map<string, DeviceTags>();
   protected readonly host: string;
   protected readonly locate: (...names: string[]) => string;
 
@@ -33,6 +45,11 @@ abstract class FileStore implements BlockStore {
   }
 
   protected abstract extend(path: string, fromBytes: number, toBytes: number): Promise<void>;
+
+  async readOwner(): Promise<StorageOwner | null> {
+    const path = this.locate("catalog");
+    return existsSync(path) ? await new CatalogFile(openRawDevice(path, 10_000)).read() : null;
+  }
 
   async open(mayInitialise: boolean): Promise<RawDevice> {
     const path = this.locate("catalog");
@@ -82,6 +99,14 @@ abstract class FileStore implements BlockStore {
     return rm(this.locate(this.host, device), { force: true });
   }
 
+  async listTags(): Promise<Map<string, Partial<DeviceTags>>> {
+    return new Map([...(await this.list()).keys()].map((device) => [device, this.#tags.get(device) ?? {}]));
+  }
+
+  async setTags(device: string, tags: DeviceTags): Promise<void> {
+    this.#tags.set(device, tags);
+  }
+
   async close(): Promise<void> {}
 }
 
@@ -114,10 +139,19 @@ class ThinStore extends FileStore {
 
 class SharedStore extends FileStore {
   readonly sharing: Sharing;
+  readonly otherHosts: OtherHosts;
 
   constructor(storage: LoopStorage, host: string, toHost: (nodeId: string) => string) {
     super(storage, SHARED, host);
     const key = this.locate(host, "key");
+    this.otherHosts = {
+      listKeys: async () => readdirSync(this.locate()).filter((other) => other !== host && existsSync(this.locate(other, "key"))),
+      peek: async () => ({
+        catalog: openRawDevice(this.locate("catalog"), 10_000),
+        openDevice: (device) => openRawDevice(this.locate("devices", device), 10_000),
+      }),
+      expel: async (hosts) => hosts.forEach((other) => storage.evict(other)),
+    };
     this.sharing = {
       join: async (disconnect) => {
         await this.#requirePaths();
@@ -136,6 +170,10 @@ class SharedStore extends FileStore {
   override async open(mayInitialise: boolean): Promise<RawDevice> {
     const catalog = await super.open(mayInitialise);
     return { ...catalog, read: (offset, length) => this.#requirePaths().then(() => catalog.read(offset, length)) };
+  }
+
+  override close(): Promise<void> {
+    return rm(this.locate(this.host, "key"), { force: true });
   }
 
   protected extend(path: string, fromBytes: number, toBytes: number): Promise<void> {

@@ -2,12 +2,21 @@
 import { systemClock } from "../../../src/base/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { MIB } from "../../../src/base/units.ts";
-import { CATALOG_BYTES } from "../../../src/storage/block/catalog.ts";
+import { CATALOG_BYTES, CatalogFile } from "../../../src/storage/block/catalog.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../../../src/storage/block/raw-device.ts";
-import type { BlockStore, DeviceSize, ForeignDevices, StoreHealth, ThinDevices } from "../../../src/storage/block/store.ts";
+import type {
+  BlockStore,
+  DeviceSize,
+  DeviceTags,
+  ForeignDevices,
+  OtherHosts,
+  StoreHealth,
+  ThinDevices,
+} from "../../../src/storage/block/store.ts";
 import { MARKER_NAME } from "../../../src/storage/dir/pool-marker.ts";
 import { evictedError } from "../../../src/storage/errors.ts";
 import { SanLock, toKey } from "../../../src/storage/lvm/lock.ts";
+import type { StorageOwner } from "../../../src/storage/ownership.ts";
 import type { ByteRange, ResolvedOpenOptions } from "../../../src/storage/pool.ts";
 import { parseVolumeNames, parseVolumes } from "../../support/loop/storage.ts";
 import { BlockDevice } from "../platform/device-mapper.ts";
@@ -38,10 +47,17 @@ export function readMappedBytes({ children }: Inode, name: string): number {
 }
 
 abstract class Store implements BlockStore {
+  /** Nothing but the pool reads them, so they need not outlast its process. */
+  readonly #tags = new Map<string, DeviceTags>();
   protected abstract readonly path: string;
 
   /** How I/O to one of its devices fails now. */
   protected abstract readFault(device: string, fault: Filesystem["fault"]): Filesystem["fault"];
+
+  async readOwner(): Promise<StorageOwner | null> {
+    if (!(await this.read(({ children }) => children.has(CATALOG)))) return null;
+    return await new CatalogFile(openRawDevice(await this.activate(CATALOG), IO_TIMEOUT_MS)).read();
+  }
 
   async open(mayInitialise: boolean): Promise<RawDevice> {
     await this.read(({ children }) => !children.has(CATALOG) && mayInitialise && this.add(CATALOG).truncate(CATALOG_BYTES));
@@ -83,6 +99,14 @@ abstract class Store implements BlockStore {
   }
 
   async deactivate(): Promise<void> {}
+
+  async listTags(): Promise<Map<string, Partial<DeviceTags>>> {
+    return new Map([...(await this.list()).keys()].map((device) => [device, this.#tags.get(device) ?? {}]));
+  }
+
+  setTags(device: string, tags: DeviceTags): Promise<void> {
+    return this.change(() => void this.#tags.set(device, tags));
+  }
 
   async close(): Promise<void> {}
 
@@ -154,6 +178,7 @@ const luns = new WeakMap<Simulation, { keys: Set<string>; flags: Map<string, str
 /** Its lock is the product's. New devices are full of old data. */
 export class SanStore extends Store {
   readonly sharing: SanLock;
+  readonly otherHosts: OtherHosts;
   protected readonly path = PATHS.shared;
   readonly #isRegistered: () => boolean;
 
@@ -163,6 +188,14 @@ export class SanStore extends Store {
     if (!luns.has(simulation)) luns.set(simulation, { keys: new Set(), flags: new Map() });
     const { keys, flags } = luns.get(simulation)!;
     this.#isRegistered = () => keys.has(key);
+    this.otherHosts = {
+      listKeys: () => this.read(() => [...keys].filter((other) => other !== key)),
+      peek: async () => ({
+        catalog: openRawDevice(await this.activate(CATALOG), IO_TIMEOUT_MS),
+        openDevice: (device) => openRawDevice(`${this.path}/${device}`, IO_TIMEOUT_MS),
+      }),
+      expel: (others) => this.read(() => others.forEach((other) => keys.delete(other))),
+    };
     this.sharing = new SanLock({
       key,
       reservations: {

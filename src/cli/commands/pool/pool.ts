@@ -26,13 +26,13 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
     .command("take-over <pool>")
     .summary("Take over a pool's storage with its current contents")
     .description(
-      "Take over a pool's storage with its current contents. An empty disk is formatted. Use this after replacing a disk, or to reuse the storage of a removed node or a deleted pool.",
+      "Take over a pool's storage with its current contents. An empty disk is formatted. Use this after replacing a disk, to reuse the storage of a removed node, a deleted pool or a lost cluster, or for a copy of a LUN. It is refused while somebody else is using the storage.",
     )
     .option("--node <node>", "Node that has the storage (not needed for a shared pool)")
     .sessionAction(async ({ call }, name: string, { node = "" }: { node?: string }) => {
       const { pool } = await call("PoolService", "TakeOverPool", { name, node });
       const missing = pool === null ? "" : listPoolProblems(pool).join("; ");
-      io.out(`${name}: ${missing === "" ? "available on all nodes" : `still unavailable on ${missing}`}\n`);
+      io.out(`${name}: ${missing === "" ? "available on all of its nodes" : `still unavailable on ${missing}`}\n`);
     });
 }
 

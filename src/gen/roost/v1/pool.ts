@@ -12,7 +12,7 @@ export interface PoolService {
   CallStorageNode: Rpc<CallStorageNodeRequest__Output, CallStorageNodeResponse__Output>;
   /** The storage drivers, with their settings. */
   ListPoolDrivers: Rpc<ListPoolDriversRequest__Output, ListPoolDriversResponse__Output>;
-  /** Lets a node use the pool's storage as it is: on a new disk, or left behind by a removed node or pool. Deletes nothing. */
+  /** Lets a node use the pool's storage as it is: on a new disk, or left behind by a removed node or pool, or on a copy of a LUN. Deletes nothing. It is refused while another node, pool or cluster is using the storage, and needs consent if other hosts are still registered with a LUN. */
   TakeOverPool: Rpc<TakeOverPoolRequest__Output, TakeOverPoolResponse__Output>;
 }
 
@@ -44,6 +44,8 @@ export interface Pool__Output {
   managed: boolean;
   /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
   lunId: string;
+  /** The names of the only nodes that use the pool. Empty: all nodes, including those that join later. */
+  allowedNodes: string[];
   /** For the driver lvm: use an array that forgets its reservations when it restarts, although a fenced node can then corrupt the pool. */
   allowVolatileReservations: boolean;
 }

@@ -265,6 +265,8 @@ export interface CreatePoolRequest__Output {
   nfs: string;
   /** All nodes see the same volumes, so the pool's VMs can restart on any of them. */
   shared: boolean;
+  /** The names of the only nodes that use the pool. Empty: all nodes, including those that join later. */
+  allowedNodes: string[];
   /** One of ListPoolDrivers. Defaults to dir. */
   driver: string;
   /** The driver's settings, other than the path and secrets. */
@@ -297,6 +299,8 @@ export interface UpdatePoolRequest__Output {
   nfs: string;
   /** All nodes see the same volumes, so the pool's VMs can restart on any of them. */
   shared: boolean;
+  /** The names of the only nodes that use the pool. Empty: all nodes, including those that join later. */
+  allowedNodes: string[];
   /** One of ListPoolDrivers. Defaults to dir. */
   driver: string;
   /** The driver's settings, other than the path and secrets. */

@@ -1,0 +1,40 @@
+/** The rule for changing which nodes a pool is limited to. Pure. */
+import { precondition } from "../../base/errors.ts";
+import { formatList } from "../../base/text/words.ts";
+import { listClaims } from "../ha/claim.ts";
+import { listNodes } from "../node/choose.ts";
+import { listRequiredPools } from "../placement/constraints.ts";
+import type { View } from "../view.ts";
+import { listDefinitions, type Vm } from "../vm/vm.ts";
+import { listVmsWithTrashed, volumeName, volumeNodeId } from "../volume/volume.ts";
+import { findStorageNode, getBackingName } from "./backing.ts";
+import { isPoolAllowedOn, type Pool } from "./pool.ts";
+
+const MAX_LISTED = 5;
+
+/** @throws RoostError `precondition` if a node that would lose the pool has data or a running VM in it */
+export function requireDroppedNodesIdle(view: View, before: Pool, after: Pick<Pool, "nodeIds">): void {
+  for (const node of listNodes(view.nodes.values(), { state: "member" })) {
+    if (!isPoolAllowedOn(before, node.id) || isPoolAllowedOn(after, node.id)) continue;
+    const users = listUsers(view, before, node.id);
+    if (users.length === 0) continue;
+    const reason = `node ${node.name} still uses pool ${before.name} for ${formatList(users, MAX_LISTED)}`;
+    throw precondition("pool-used-on-node", reason, "move or delete them first, also from the trash, or keep the node in `--nodes`");
+  }
+}
+
+function listUsers(view: View, { name, shared }: Pool, nodeId: string): string[] {
+  const isOnNode = (vm: Vm): boolean => listClaims(vm).some((claim) => claim.nodeId === nodeId) || (!shared && vm.homeNodeId === nodeId);
+  const usesPool = (vm: Vm): boolean => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name));
+  const vms = listVmsWithTrashed(view).filter((vm) => isOnNode(vm) && usesPool(vm));
+  const volumes = [...view.volumes.values()].filter(
+    (volume) => volume.pool === name && volumeNodeId(view, volume) === nodeId && !vms.some(({ id }) => id === volume.vmId),
+  );
+  const isServedHere = (pool: Pool): boolean => (shared ? isPoolAllowedOn(pool, nodeId) : findStorageNode(view, pool)?.id === nodeId);
+  const served = [...view.pools.values()].filter((pool) => getBackingName(pool) === name && isServedHere(pool));
+  return [
+    ...served.map((pool) => `pool ${pool.name}`),
+    ...vms.map(({ definition }) => `VM ${definition.name}`),
+    ...volumes.map((volume) => `volume ${volumeName(volume)}`),
+  ].toSorted();
+}

@@ -1,0 +1,85 @@
+/** Taking over a pool's storage, and limiting a pool to some nodes, from the CLI to the state. */
+import t from "tap";
+import { listRepairs } from "../../../src/model/health/repairs.ts";
+import type { ForeignStorage, PoolStatus } from "../../../src/model/node/node.ts";
+import type { Pool } from "../../../src/model/pool/pool.ts";
+import { diskIn } from "../../state/log.ts";
+import { cliHost } from "../../support/api/cli.ts";
+import { nodeInfo } from "../../support/api/cluster.ts";
+import { testVm } from "../../support/cluster/builders.ts";
+import { createPool } from "../../support/cluster/commands.ts";
+
+const host = await cliHost(2);
+t.teardown(() => host.close());
+const { store, nodeIds } = host.cluster;
+const [n1 = "", n2 = ""] = nodeIds;
+const run = (line: string) => host.run(line.split(" "));
+const getPool = (id: string): Pool => store.view().pools.get(id)!;
+
+await store.propose(createPool({ name: "san", kind: "lvm", shared: true, settings: { device: "3600a098038303053" } }), { actor: "test" });
+await store.propose(createPool({ name: "fast", shared: false }), { actor: "test" });
+
+async function report(...statuses: (Partial<PoolStatus> & { poolId: string })[]): Promise<void> {
+  const pools = statuses.map((status) => ({ available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 40, ...status }));
+  await store.propose({ type: "node.info", nodeId: n1, info: nodeInfo({ pools }) }, { actor: "test" });
+}
+
+await t.test("a take-over is refused while the storage is in use, and needs consent while that is unknown", async (t) => {
+  const refuse = (foreign: ForeignStorage) => report({ poolId: "san", available: false, problem: "it is being written", foreign });
+  const takeOver = "pool take-over san --node n1";
+  await refuse({ use: "active" });
+  t.match(await run(takeOver), { code: 4, err: "node n1 cannot take over pool san: it is being written" });
+
+  await refuse({ use: "unknown", evidence: "before" });
+  const { err } = await run(`${takeOver} --yes`);
+  t.match(err, "cut another cluster's hosts off from the LUN of pool san");
+  const consent = `${takeOver} ${/--accept-loss \w+/.exec(err)?.[0]}`;
+  await refuse({ use: "unknown", evidence: "after" });
+  t.match(await run(consent), { code: 4 }, "consent holds only for what the node had seen");
+  t.equal(getPool("san").takeOver, undefined);
+
+  await refuse({ use: "unknown", evidence: "before" });
+  // The command waits for the node.
+  const stop = store.subscribe(() => {
+    if (getPool("san").takeOver === undefined) return;
+    stop();
+    setImmediate(() => void report({ poolId: "san" }));
+  });
+  t.match(await run(consent), { code: 0 });
+  t.match(getPool("san").takeOver, { nodeId: n1, evidence: "before" });
+});
+
+await t.test("the disks in a pool that was taken over become volumes, and not trash", async (t) => {
+  const file = `vol-${"1".repeat(36)}.qcow2`;
+  const volumes = [{ poolId: "san", name: file, allocatedBytes: 512, sizeBytes: 512 }];
+  const problems = { hypervisorProblem: "", keeperProblem: "", missingPools: [] };
+  const repairs = listRepairs(store.view(), [{ nodeId: n1, volumes, domains: [], registrations: [], sessions: 0, ...problems }]);
+  t.match(repairs, [{ description: /^Register .* as volume recovered-11111111$/, finding: { what: /previous owner/ } }]);
+  await store.propose({ type: "volume.adopt-orphan", pool: "san", file, nodeId: n1, sizeBytes: 512 }, { actor: "test" });
+  t.match([...store.view().volumes.values()], [{ name: "recovered-11111111", removed: undefined }]);
+});
+
+await t.test("a pool can be limited to some nodes, but not taken from one that uses it", async (t) => {
+  await report({ poolId: "fast" });
+  t.match(await run("pool set fast --nodes n1,n9"), { err: /n9/ });
+  const vm = testVm("db", { disks: [diskIn("fast")] }, { home: n2, state: "stopped" });
+  store.state.write({ table: "vms", key: vm.id, row: vm });
+  t.match(await run("pool set fast --nodes n1"), { code: 4, err: "node n2 still uses pool fast for VM db" });
+  await store.propose(createPool({ name: "luns", kind: "iscsi", shared: true, settings: { backing: "fast", node: "n1" } }), {
+    actor: "test",
+  });
+  t.match(await run("pool set fast --nodes n2"), { code: 4, err: "node n1 still uses pool fast for pool luns" });
+  await run("pool delete luns --yes");
+  t.match(await run("pool set fast --nodes n2"), { code: 0 });
+  t.match((await run("pool show fast")).out, /Limited to nodes.* n2\n/);
+  t.match(await run("pool take-over fast --node n1"), { err: "limited to other nodes than n1" });
+  const { out, err } = await run("vm create web --memory 128M --pool fast --disk 1G --node n1 --dry-run");
+  t.match(out + err, "pool fast is limited to other nodes", "although n1 still reports it");
+
+  store.state.write({ table: "vms", key: vm.id, row: null });
+  store.state.write({ table: "nodes", key: n2, row: { ...store.view().nodes.get(n2)!, state: "removed" } });
+  await run(`pool set fast --nodes ${n2},n1`);
+  t.same(getPool("fast").nodeIds, [n2, n1], "a removed node can stay listed");
+  await run("pool set fast --nodes none");
+  t.equal(getPool("fast").nodeIds, undefined);
+});
