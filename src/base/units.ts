@@ -133,6 +133,11 @@ export function formatDuration(ms: number): string {
     .join("");
 }
 
+/** `2026-03-01 14:05 UTC`. */
+export function formatMinute(atMs: number): string {
+  return `${new Date(atMs).toISOString().slice(0, 16).replace("T", " ")} UTC`;
+}
+
 /** Says when something ends or has ended: `in 12d4h`, `3d ago`. */
 export function formatExpiry(endsMs: number, nowMs: number): string {
   return endsMs > nowMs ? `in ${formatDuration(endsMs - nowMs)}` : `${formatDuration(nowMs - endsMs)} ago`;

@@ -372,7 +372,8 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, storeUserData(tx, command));
     settle(tx, REACTIONS);
     markCanaryEvents(tx);
-    recordLayouts(tx, { mayWeaken: isRefusable(type) });
+    // Nobody can consent to what a report of the storage coordinator causes.
+    recordLayouts(tx, { mayWeaken: isRefusable(type) && type !== "ceph.report" });
     const [failure] = tx.failures;
     if (isRefusable(type)) {
       requireWithinLimits(tx, command);

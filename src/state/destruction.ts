@@ -22,6 +22,7 @@ import { FINISHED_STATES, type HypervisorJob, type Task } from "../model/task/ta
 import type { ResourceTable } from "../model/resources.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../model/vm/vm.ts";
 import { listLayoutLosses } from "./ceph/layouts.ts";
+import { listRollbackLosses } from "./ceph/rollback.ts";
 import { listUnknownVolumeLosses } from "./volume/orphans.ts";
 import type { Command } from "./commands.ts";
 import { listNodeBoundVms } from "./node/removal.ts";
@@ -158,8 +159,9 @@ function endsHold(tx: Transaction): boolean {
   return tx.state.cluster?.deletionHold !== undefined && tx.cluster()?.deletionHold === undefined;
 }
 
-function listClusterLosses(tx: Transaction, _before: Cluster, after: Cluster | null): Loss[] {
-  return endsHold(tx) ? listHeldLosses(tx.state) : listShorterTrashLosses(tx.state, resolveSettings(after)["trash.keepMs"]);
+function listClusterLosses(tx: Transaction, before: Cluster, after: Cluster | null): Loss[] {
+  if (endsHold(tx)) return listHeldLosses(tx.state);
+  return [...listShorterTrashLosses(tx.state, resolveSettings(after)["trash.keepMs"]), ...listRollbackLosses(before, after)];
 }
 
 /** Its row also goes when its store is deleted, which leaves the data where it is. */

@@ -1,29 +1,18 @@
 /** The self-test's check of the storage network, between two network namespaces and a bridge. */
-import { execFileSync } from "node:child_process";
 import t from "tap";
 import { NodeProbes } from "../../src/agent/self-test/probes.ts";
 import { storageCluster } from "../support/cluster/storage.ts";
 import { labSkipReason } from "../support/real/lab.ts";
+import { runOnSwitchedHosts } from "../support/real/switched-hosts.ts";
 
-/** The first host is the namespace of the script. The second is behind a switch, one of whose ports has the MTU that is given. */
-const SCRIPT = `
-mount -t tmpfs run /run; ip link set lo up; ip netns add switch; ip netns add peer
-ip -n switch link add br0 up type bridge
-ip link add eth0 mtu 9000 up type veth peer name a mtu 9000 netns switch
-ip -n peer link add eth0 mtu 9000 up type veth peer name b mtu $1 netns switch
-for port in a b; do ip -n switch link set dev $port master br0 up; done
-ip addr add 10.0.0.1/24 dev eth0; ip -n peer addr add 10.0.0.2/24 dev eth0
-# With segmentation offload, a veth pair passes frames of any size.
-ip link set eth0 gso_max_segs 1; ip -n peer link set eth0 gso_max_segs 1
-ip netns exec peer "$2" "$3" open-ports | { read -r ready; "$2" "$3" connect; }`;
+const SCRIPT = `ip netns exec peer "$2" "$3" open-ports | { read -r ready; "$2" "$3" connect; }`;
 
 const [probe] = process.argv.slice(2);
 if (probe === undefined)
   await t.test("jumbo frames that a switch drops", { skip: await labSkipReason() }, async (t) => {
-    const unshare = ["--net", "--mount", "--pid", "--fork", "sh", "-ec", SCRIPT, "sh"];
-    const check = (mtu: string): string => execFileSync("unshare", [...unshare, mtu, process.execPath, import.meta.filename]).toString();
-    t.notMatch(check("9000"), ":7099");
-    t.match(check("1500"), "10.0.0.2:7099 (Ceph disks): small packets pass, but full-size ones are lost");
+    const check = (mtu: number): string => runOnSwitchedHosts(mtu, SCRIPT, import.meta.filename);
+    t.notMatch(check(9000), ":7099");
+    t.match(check(1500), "10.0.0.2:7099 (Ceph disks): small packets pass, but full-size ones are lost");
   });
 else {
   const { state, node, editNode } = await storageCluster();

@@ -47,9 +47,8 @@ t.test("recovery on block devices", { skip: cephMissing || loopMissing || (await
     await Promise.all(nodes.map(halt));
     await Promise.all(nodes.map(moveToSubnet));
     await start(...nodes);
-    const command = `${recover} --network 10.80.0.0/24`;
-    await waitFor("the nodes to report their lost addresses", () => roost(`${command} --dry-run`).catch(() => null), STEP_MS);
-    await roost(command);
+    await drill.untilPlan("--network 10.80.0.0/24");
+    await roost(`${recover} --network 10.80.0.0/24`);
   });
 
   await step("one node continues alone, and two that were given up return", async (t) => {

@@ -11,10 +11,8 @@ import { isUp, startDrill, STEP_MS } from "../support/real/storage-drill.ts";
 t.setTimeout(1_800_000);
 t.test("recovery of the cluster storage", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
   const cluster = await storageClusterForTest(t, "storage-recovery", { fileSize: "2GiB" });
-  const { storage, roost, step, until, untilHint, recover, recoverWithLoss, halt, start, reinstall, joinAnew } = await startDrill(
-    t,
-    cluster,
-  );
+  const { storage, writer, roost, step, until, untilHint, untilPlan, recover, recoverWithLoss, halt, start, reinstall, joinAnew } =
+    await startDrill(t, cluster);
   const { sharedDir, nodes, subnet } = cluster.lab;
   const [n1, n2, n3] = nodes as [LabNode, LabNode, LabNode];
   const [backupPath, keyPath] = ["state.backup", "recovery-key"].map((name) => join(sharedDir, name));
@@ -79,6 +77,8 @@ t.test("recovery of the cluster storage", { skip: cephMissing || (await labSkipR
     }
     await Promise.all([n2, n3].map(joinAnew));
     for (const { name } of [n2, n3]) await roost(`storage disk add ${name} --file-size 2GiB --yes`);
+    // This ends the warning that the survivor may have been behind.
+    await roost("retention release");
   });
 
   /** Adds the address first, so that the old one stays the source of connections until it is removed. */
@@ -107,6 +107,21 @@ t.test("recovery of the cluster storage", { skip: cephMissing || (await labSkipR
     }
     await start(...nodes);
     await untilHint("new addresses");
+    await untilPlan();
     await roost(recover);
+  });
+
+  // It comes last, because it loses the guest's writes.
+  await t.test("the only survivor was off while the others went on", { skip: !t.passing(), timeout: 4 * STEP_MS }, async (t) => {
+    await halt(n1);
+    await writer.waitForWrites(STEP_MS);
+    await Promise.all([n2, n3].map(halt));
+    await roost("cluster recover --off n2,n3 --yes");
+    await start(n1);
+    const [, time = "none"] = /last known to be current at (.*? UTC)/.exec(await untilPlan()) ?? [];
+    t.ok(Date.now() - Date.parse(time) < 10 * 60_000, `the plan gives the age of the data: ${time}`);
+    await recoverWithLoss();
+    await untilHint(`after ${time} may be lost`);
+    t.match((await cluster.roostOn(n1, ["doctor"])).stdout, /may have been rolled back/);
   });
 });

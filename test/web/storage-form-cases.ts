@@ -69,6 +69,10 @@ export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
       async before() {
         const ceph = state.ceph.get("self")!;
         state.write({ table: "ceph", key: "self", row: { ...ceph, status: { ...ceph.status!, problem: "timed out" } } });
+        for (const node of state.nodes.values()) {
+          const info = { ...node.info!, ceph: { ...node.info!.ceph!, monitor: "no-store" as const } };
+          state.write({ table: "nodes", key: node.id, row: { ...node, info } });
+        }
       },
       press: ["Recover cluster storage"],
       would: /Stop Ceph on all nodes, and rebuild the monitors/,

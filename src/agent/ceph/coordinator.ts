@@ -10,11 +10,12 @@ import type { Store } from "../../cluster/store.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { type Ceph, findCeph, findCoordinator, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../model/pool/storage-policy.ts";
+import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Command } from "../../state/commands.ts";
 import type { CephClient } from "../../storage/ceph/client.ts";
-import { listUnusedPools } from "../../storage/ceph/crush.ts";
-import { askManager } from "../../storage/ceph/maps.ts";
+import { listUnusedPools, readPlacement } from "../../storage/ceph/crush.ts";
+import { askManager, type Osd } from "../../storage/ceph/maps.ts";
 import { type CephStep, type Observation, planCeph } from "../../storage/ceph/plan.ts";
 import { EMPTY_STATUS, getReportDelayMs, toCephStatus } from "../../storage/ceph/status.ts";
 import type { CephAdmin } from "./admin.ts";
@@ -138,6 +139,9 @@ export class CephCoordinator {
     const status = toCephStatus(view, seen, ceph.status ?? EMPTY_STATUS, spareNodes);
     const report: Report = { monitors, status, registered: [], drained: [], purged: [] };
     if (canEndTrial(view, ceph)) report.endsTrial = true;
+    if (ceph.isRestored === true) report.placement = readPlacement(view, seen.maps);
+    const maxEpochs = listMaxEpochs(view, ceph, osdMap.osds);
+    if (!isDeepEqual(maxEpochs, ceph.maxEpochs ?? {})) report.maxEpochs = maxEpochs;
     for (const { id, osdId, phase } of sortedRows(view.cephDisks)) {
       const osd = osdMap.osds.find(({ uuid }) => uuid === id);
       if (osd === undefined) {
@@ -153,10 +157,11 @@ export class CephCoordinator {
 
   async #report(ceph: Ceph, report: Report): Promise<void> {
     const { store, clock, nodeId } = this.#effects;
-    const { monitors, status, registered, drained, purged } = report;
+    const { monitors, status, registered, drained, purged, ...changes } = report;
     const hasNews =
-      registered.length + drained.length + purged.length > 0 || (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
-    if (!hasNews && report.endsTrial !== true && ceph.status !== null && ceph.rebuild === undefined) {
+      registered.length + drained.length + purged.length + Object.keys(changes).length > 0 ||
+      (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
+    if (!hasNews && ceph.status !== null && ceph.rebuild === undefined) {
       if (isDeepEqual(status, ceph.status) || clock.monotonicMs() - this.#reportedMs < getReportDelayMs(ceph.status, status)) return;
     }
     try {
@@ -187,6 +192,15 @@ export class CephCoordinator {
       log.info("deleted an unused Ceph pool", { pool: name });
     }
   }
+}
+
+/** `Ceph.maxEpochs` for these OSDs. A rebuild has surveyed only the disks that the state knows. */
+function listMaxEpochs(view: View, { maxEpochs, rebuild }: Ceph, osds: readonly Osd[]): Record<string, number> {
+  const entries = osds.flatMap(({ uuid, up_from }) => {
+    const epoch = maxEpochs?.[uuid] ?? (view.cephDisks.has(uuid) ? undefined : rebuild?.epoch);
+    return epoch === undefined || up_from > epoch ? [] : [[uuid, epoch] as const];
+  });
+  return Object.fromEntries(entries);
 }
 
 function describeStep(step: CephStep): string {

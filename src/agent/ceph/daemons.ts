@@ -1,6 +1,7 @@
 /** Keeps this node's Ceph daemons running as its replica of the state says (docs/design/network-storage.md). */
 import { existsSync } from "node:fs";
 import { realpath } from "node:fs/promises";
+import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
@@ -10,15 +11,25 @@ import { runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { DAEMON_PORTS, findCeph, findCurrentStatus, MONITOR_KEY } from "../../model/ceph/ceph.ts";
+import { isStorageSilent } from "../../model/ceph/monitors.ts";
 import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
-import { deleteMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
+import { deleteMonitor, inspectMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
 import { deleteOsd, isPurged, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
 import { CephVitals } from "./vitals.ts";
-import { surveyMaps } from "./recovery.ts";
+import { requireNoNewerMaps, surveyMaps } from "./recovery.ts";
 import { mayRestart, needsRestart } from "./restarts.ts";
-import { requireCurrent, selectLocalCeph, SERVICE_PREFIX, stopDaemons, Workspace, type WorkspaceEffects } from "./workspace.ts";
+import {
+  CEPH_DIR,
+  type LocalCeph,
+  requireCurrent,
+  selectLocalCeph,
+  SERVICE_PREFIX,
+  stopDaemons,
+  Workspace,
+  type WorkspaceEffects,
+} from "./workspace.ts";
 
 export interface DaemonEffects extends WorkspaceEffects {
   clock: Clock;
@@ -36,6 +47,7 @@ const RESTART_TURN_MS = 15_000;
 /** Asking the monitors takes a process. */
 const RETRY_MS = 3_000;
 const PURGE_CHECK_MS = 30_000;
+const MONITOR_CHECK_MS = 1_000;
 const FSYNC_CHECK_MS = 2_000;
 const SMART_CHECK_MS = 30 * 60_000;
 
@@ -52,6 +64,7 @@ export class CephDaemons {
   #turnSinceMs: number | null = null;
   #formerAddress: string | null = null;
   #survey: NodeCeph["survey"];
+  #monitor: NodeCeph["monitor"];
 
   constructor(effects: DaemonEffects) {
     this.#effects = effects;
@@ -70,8 +83,16 @@ export class CephDaemons {
     const survey = local?.rebuild?.source === null && this.#survey;
     const memoryMib =
       local === null ? 0 : computeCephMemoryMib(local.profile, { hasMonitor: local.wantsMonitor, disks: local.disks.length });
+    const monitor = local !== null && this.#monitor;
     return {
-      ceph: { version, address, ...this.#vitals.describe(problems), ...(survey && { survey }), ...(outdated !== null && { outdated }) },
+      ceph: {
+        version,
+        address,
+        ...this.#vitals.describe(problems),
+        ...(monitor && { monitor }),
+        ...(survey && { survey }),
+        ...(outdated !== null && { outdated }),
+      },
       memoryMib,
     };
   }
@@ -87,6 +108,7 @@ export class CephDaemons {
       await stopDaemons(effects, null, () => true);
       return false;
     }
+    this.#launch("inspection", () => this.#inspectMonitor(local), MONITOR_CHECK_MS);
     if (local.isIsolated) {
       this.#launch("isolation", () => stopDaemons(effects, local, () => true));
       return true;
@@ -116,7 +138,8 @@ export class CephDaemons {
     // The new monitor may be reading one of the disks.
     if (local.rebuild !== null) return true;
     this.#supervise("mgr", () => reconcileManager(workspace));
-    for (const disk of local.disks) this.#supervise(disk.id, () => reconcileOsd(workspace, disk), `osd.${disk.osdId}`);
+    for (const disk of local.disks)
+      this.#supervise(disk.id, () => reconcileOsd(workspace, disk, () => requireNoNewerMaps(workspace, disk.id)), `osd.${disk.osdId}`);
     if (local.wantsMonitor) this.#launch("fsync", () => this.#vitals.measureFsync(workspace.path("fsync-probe")), FSYNC_CHECK_MS);
     for (const { id } of local.disks.filter(({ device }) => device !== null)) {
       const link = workspace.path(`osd-${id}`, "block");
@@ -156,6 +179,19 @@ export class CephDaemons {
     const options = { privileges: PRIVILEGES.networkTool, timeoutMs: 5_000, package: "iproute2" };
     await runProgram("ss", ["--kill", "--tcp", `src [${address}] and ( ${toCeph} )`], options);
     this.#formerAddress = null;
+  }
+
+  /** Only when it matters, because the monitors write each query to their log. */
+  async #inspectMonitor({ fsid, monitors, apiAddress, network }: LocalCeph): Promise<void> {
+    const { store, dataDir, nodeId, onChange } = this.#effects;
+    const listed = monitors.find((monitor) => monitor.nodeId === nodeId);
+    const dir = join(dataDir, CEPH_DIR, fsid);
+    const state = isStorageSilent(store.view())
+      ? await inspectMonitor(dir, listed, await this.#findAddress(apiAddress, network))
+      : undefined;
+    if (state === this.#monitor) return;
+    this.#monitor = state;
+    onChange();
   }
 
   async #surveyMaps(workspace: Workspace): Promise<void> {

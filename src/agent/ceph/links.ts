@@ -1,13 +1,12 @@
 /** Watches this node's links in the storage network, and isolates it if `planIsolation` chooses it (docs/design/network-storage.md). */
-import { once } from "node:events";
-import { connect } from "node:net";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
-import { DAEMON_PORTS, findCeph, listDaemonHosts } from "../../model/ceph/ceph.ts";
+import { findCeph, listDaemonHosts } from "../../model/ceph/ceph.ts";
 import { isIsolated, planIsolation } from "../../model/ceph/links.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { listNodes } from "../../model/node/choose.ts";
+import { type LinkProbe, probeLink as probeWithTcp } from "./link-probe.ts";
 
 export interface LinkEffects {
   nodeId: string;
@@ -15,12 +14,14 @@ export interface LinkEffects {
   clock: Clock;
   log: Logger;
   /** Replaced in tests. */
-  probeLink?: (address: string) => Promise<boolean>;
+  probeLink?: (address: string) => Promise<LinkProbe>;
 }
 
-const PROBE_TIMEOUT_MS = 1_500;
 /** In a row. */
 const FAILED_PROBES = 3;
+/** A probe has eight packets, so this is a loss of about 1%. A link counts as lossy until a whole window has had no loss. */
+const LOSS = { probes: 4, window: 60 };
+const DOWN: LinkProbe = { state: "down", hasLoss: false };
 /** After a failure of the whole network, the first report blames one node. This is longer than the others take to follow. */
 const CHOSEN_MS = 6_000;
 /** A switch port that is only renegotiating should not cost a VM its memory. */
@@ -31,10 +32,16 @@ const STABLE_MS = 60_000;
 const HARM_MS = 60_000;
 const HOLD_MS = 10 * 60_000;
 
+interface Link {
+  /** The last `LOSS.window` probes, oldest first. */
+  probes: LinkProbe[];
+  isLossy: boolean;
+}
+
 export class LinkMonitor {
   readonly #effects: LinkEffects;
   /** By node. */
-  #failures = new Map<string, number>();
+  #links = new Map<string, Link>();
   #chosenSinceMs: number | null = null;
   #isolatedUntilMs = -Infinity;
   #harmlessMs = 0;
@@ -44,10 +51,18 @@ export class LinkMonitor {
     this.#effects = effects;
   }
 
-  describe(): Pick<NodeCeph, "unreachable" | "isolated"> {
-    const unreachable = [...this.#failures].flatMap(([nodeId, count]) => (count >= FAILED_PROBES ? nodeId : []));
+  describe(): Pick<NodeCeph, "unreachable" | "dropsLargePackets" | "lossy" | "isolated"> {
+    const list = (matches: (link: Link) => boolean): string[] => [...this.#links].flatMap(([id, link]) => (matches(link) ? id : []));
+    const unreachable = list((link) => keepsFailing(link, ({ state }) => state !== "up"));
+    const dropsLargePackets = list((link) => keepsFailing(link, ({ state }) => state === "drops-large-packets"));
+    const lossy = list(({ isLossy }) => isLossy);
     const isolated = this.#effects.clock.monotonicMs() < this.#isolatedUntilMs;
-    return { ...(unreachable.length > 0 && { unreachable }), ...(isolated && { isolated }) };
+    return {
+      ...(unreachable.length > 0 && { unreachable }),
+      ...(dropsLargePackets.length > 0 && { dropsLargePackets }),
+      ...(lossy.length > 0 && { lossy }),
+      ...(isolated && { isolated }),
+    };
   }
 
   /** True if this node's VMs have waited long enough for a storage that has provably continued without it. */
@@ -63,18 +78,18 @@ export class LinkMonitor {
   }
 
   async check(): Promise<void> {
-    const { store, nodeId, clock, log, probeLink = isReachable } = this.#effects;
+    const { store, nodeId, clock, log, probeLink = probeWithTcp } = this.#effects;
     const hosts = listDaemonHosts(store.view());
     const peers = listNodes(store.view().nodes.values(), { state: "responsive" }).filter(
       ({ id, info }) => id !== nodeId && info?.ceph !== undefined && hosts.has(id),
     );
     // A node has no address while its interface has no carrier.
-    const results = await Promise.all(
-      peers.map(async ({ info }) => info!.ceph!.address !== null && (await probeLink(info!.ceph!.address))),
+    const probes = await Promise.all(
+      peers.map(async ({ info }) => (info!.ceph!.address === null ? DOWN : await probeLink(info!.ceph!.address))),
     );
     // Without a leader, the cluster network has failed too, which is the keeper's business.
-    const failed = peers.filter((_, index) => !results[index] && store.leadership().leaderNodeId !== null);
-    this.#failures = new Map(failed.map(({ id }) => [id, (this.#failures.get(id) ?? 0) + 1]));
+    const judged = store.leadership().leaderNodeId === null ? [] : peers;
+    this.#links = new Map(judged.map(({ id }, index) => [id, addProbe(this.#links.get(id), probes[index]!)]));
     const { nodes, obstacle } = planIsolation(store.view());
     const nowMs = clock.monotonicMs();
     const wasIsolated = nowMs < this.#isolatedUntilMs;
@@ -90,9 +105,12 @@ export class LinkMonitor {
   }
 }
 
-/** A refusal also proves the link, so the result does not depend on the daemons, which an isolated node has stopped. */
-async function isReachable(host: string): Promise<boolean> {
-  const socket = connect({ host, port: DAEMON_PORTS.first });
-  const connected = once(socket, "connect", { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) }).finally(() => socket.destroy());
-  return await connected.then(() => true).catch((error: NodeJS.ErrnoException) => error.code === "ECONNREFUSED");
+function addProbe(link: Link | undefined, probe: LinkProbe): Link {
+  const probes = [...(link?.probes ?? []), probe].slice(-LOSS.window);
+  const losses = probes.filter(({ hasLoss }) => hasLoss).length;
+  return { probes, isLossy: losses >= (link?.isLossy === true ? 1 : LOSS.probes) };
+}
+
+function keepsFailing({ probes }: Link, hasFailed: (probe: LinkProbe) => boolean): boolean {
+  return probes.slice(-FAILED_PROBES).filter(hasFailed).length === FAILED_PROBES;
 }

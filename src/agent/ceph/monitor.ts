@@ -1,11 +1,15 @@
 /** This node's monitor and manager. A monitor store is deleted only after the other monitors have confirmed that they do without it. */
 import { existsSync } from "node:fs";
 import { mkdir, rename, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import { deferAsync } from "../../base/defer.ts";
-import { ignore } from "../../base/failures.ts";
+import { ANY_ERROR, ignore } from "../../base/failures.ts";
 import { syncPath, writeDurably } from "../../base/files/atomic-write.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { type CephMonitor, formatMonitorHosts, ADMIN_KEY, MONITOR_KEY } from "../../model/ceph/ceph.ts";
+import type { NodeCeph } from "../../model/ceph/node-info.ts";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
+import { askDaemon } from "./admin-socket.ts";
 import { formatKeyring } from "./config.ts";
 import { copyFormerStore, FORMER_STORE, markStore, restoreMapsFromDisk, retireOutdatedStore } from "./recovery.ts";
 import { requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
@@ -49,6 +53,23 @@ export async function reconcileMonitor(workspace: Workspace): Promise<ServiceSta
       return [workspace.path("mon")];
     },
   });
+}
+
+/**
+ * @param dir the workspace's directory
+ * @param listed this node's monitor in the state, if it has one
+ * @param address the host's address in the storage network now
+ */
+export async function inspectMonitor(dir: string, listed: CephMonitor | undefined, address: string | null): Promise<NodeCeph["monitor"]> {
+  const answer = await askDaemon(join(dir, "run", "mon.asok"), { prefix: "mon_status", format: "json" })
+    .then((status) => (/"state": ?"(?:leader|peon)"/.test(status) ? "in-quorum" : "running"))
+    .catch(ignore(["ENOENT", "ECONNREFUSED"], "stopped" as const))
+    .catch(ignore(ANY_ERROR));
+  if (answer === "in-quorum") return answer;
+  if (listed === undefined) return undefined;
+  if (answer === "stopped" && !existsSync(join(dir, "mon"))) return "no-store";
+  const hasAddress = address === listed.address || listHostAddresses().some((own) => own.address === listed.address);
+  return hasAddress ? answer : "no-address";
 }
 
 export async function reconcileManager(workspace: Workspace): Promise<ServiceStatus | null> {

@@ -1,5 +1,6 @@
 /** Watches Ceph for the coordinator. It remembers enough to know when Ceph's statistics can be trusted, and to ask as little as possible. */
 import type { Clock } from "../../base/clock.ts";
+import { unavailable } from "../../base/errors.ts";
 import { logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import { sortedRows } from "../../model/resource.ts";
@@ -15,6 +16,7 @@ const SETTLE_MS = 6_000;
 const MAPS_MAX_AGE_MS = 60_000;
 /** The weight of the newest sample. One slow commit does not make a slow disk. */
 const LATENCY_WEIGHT = 0.1;
+const STATUS_ATTEMPTS = 3;
 
 export class CephObserver {
   readonly #clock: Clock;
@@ -35,10 +37,7 @@ export class CephObserver {
   }
 
   async observe(client: CephClient, view: View): Promise<Observation> {
-    const [summary, manager] = await Promise.all([
-      client.query<Summary>({ prefix: "status" }),
-      client.query<Manager>({ prefix: "mgr stat" }),
-    ]);
+    const { summary, manager } = await readSummary(client);
     const nowMs = this.#clock.monotonicMs();
     const epochs = `${summary.monmap.epoch} ${summary.osdmap.epoch}`;
     if (this.#maps?.epochs !== epochs || nowMs - this.#maps.readMs > MAPS_MAX_AGE_MS)
@@ -78,4 +77,19 @@ export class CephObserver {
     this.#spare = { groups, nodeIds };
     return nodeIds;
   }
+}
+
+/**
+ * During an election, a monitor answers `status` with an empty quorum, which says nothing about the others. `mgr stat` waits for the end of
+ * the election, so the next attempt usually succeeds.
+ */
+async function readSummary(client: CephClient): Promise<Pick<Observation, "summary" | "manager">> {
+  for (let attempt = 0; attempt < STATUS_ATTEMPTS; attempt++) {
+    const [summary, manager] = await Promise.all([
+      client.query<Summary>({ prefix: "status" }),
+      client.query<Manager>({ prefix: "mgr stat" }),
+    ]);
+    if (summary.quorum_names.length > 0) return { summary, manager };
+  }
+  throw unavailable("ceph-unreachable", "the monitor that answered is not in quorum");
 }

@@ -28,8 +28,15 @@ interface OsdLabel {
   ready?: string;
 }
 
-/** Resolves to null if the OSD should not be running. */
-export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promise<ServiceStatus | null> {
+/**
+ * Resolves to null if the OSD should not be running.
+ * @param requireStartable runs before each start
+ */
+export async function reconcileOsd(
+  workspace: Workspace,
+  disk: CephDisk,
+  requireStartable: () => Promise<void>,
+): Promise<ServiceStatus | null> {
   const { id, osdId } = disk;
   if (osdId === null || disk.phase === "lost") {
     await workspace.stop(OSD_PREFIX + id);
@@ -45,6 +52,7 @@ export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promis
     explainExit: (output) => (OUT_OF_SPACE.test(output) ? TOO_FULL_TO_START : undefined),
     async prepare() {
       await workspace.writeKeyring(`osd-${id}`, `osd.${osdId}`, `osd.${id}`);
+      await requireStartable();
       const { labeled, isFormatted } = await openOsd(workspace, disk);
       if (!isFormatted) return [dir, keyring, await format(workspace, disk, labeled, dir)];
       if (await isResized(workspace, disk))
@@ -93,7 +101,8 @@ export async function isPurged(workspace: Workspace, id: string): Promise<boolea
 /** A device keeps its label, so that using it again takes a confirmation. */
 export async function deleteOsd(workspace: Workspace, id: string): Promise<void> {
   await workspace.effects.services.stop(OSD_PREFIX + id);
-  for (const suffix of ["", ".img", ".keyring"]) await rm(workspace.path(`osd-${id}${suffix}`), { recursive: true, force: true });
+  for (const suffix of ["", ".img", ".checked", ".keyring"])
+    await rm(workspace.path(`osd-${id}${suffix}`), { recursive: true, force: true });
   workspace.effects.log.info("deleted the files of a removed disk", { diskId: id });
 }
 

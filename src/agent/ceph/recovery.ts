@@ -2,8 +2,10 @@
 import { existsSync } from "node:fs";
 import { cp, mkdir, readFile, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { precondition } from "../../base/errors.ts";
 import { ignore, logFailure } from "../../base/failures.ts";
 import { syncPath, writeDurably } from "../../base/files/atomic-write.ts";
+import { findCeph } from "../../model/ceph/ceph.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { openOsd } from "./osd.ts";
 import { SERVICE_PREFIX, stopDaemons, STORE_TIMEOUT_MS, type Workspace } from "./workspace.ts";
@@ -28,9 +30,7 @@ export async function surveyMaps(workspace: Workspace): Promise<NonNullable<Node
       ]);
       return Number(/last\s+committed:\s*(\d+)/.exec(versions)?.[1]);
     }
-    // `dump-super` has the epoch too, but exits with an arbitrary code.
-    const args = ["--op", "get-osdmap", "--file", workspace.path(`osd-${diskId}`, "osdmap")];
-    return Number(/osdmap#(\d+)/.exec(await runOnOsd(workspace, diskId, args))?.[1]);
+    return await readDiskEpoch(workspace, diskId);
   };
   const diskIds = local.disks.filter(({ phase }) => phase === "active" || phase === "draining").map(({ id }) => id);
   const copies = await Promise.all(
@@ -40,6 +40,32 @@ export async function surveyMaps(workspace: Workspace): Promise<NonNullable<Node
     })),
   );
   return { rebuiltIn: local.rebuiltIn, copies };
+}
+
+/** NaN if the tool does not print it. */
+async function readDiskEpoch(workspace: Workspace, diskId: string): Promise<number> {
+  // `dump-super` has the epoch too, but exits with an arbitrary code.
+  const args = ["--op", "get-osdmap", "--file", workspace.path(`osd-${diskId}`, "osdmap")];
+  return Number(/osdmap#(\d+)/.exec(await runOnOsd(workspace, diskId, args))?.[1]);
+}
+
+/**
+ * The rebuilt monitors have issued the epochs after their source's again, with other contents. An OSD that has seen the first ones would
+ * disagree with the others about which replica is current.
+ * @throws RoostError `precondition` if the disk has missed a rebuild, and has such maps
+ */
+export async function requireNoNewerMaps(workspace: Workspace, diskId: string): Promise<void> {
+  const maxEpoch = findCeph(workspace.effects.store.view())?.maxEpochs?.[diskId];
+  // Its first start gives it the new monitors' maps, so it can be checked only once.
+  const marker = workspace.path(`osd-${diskId}.checked`);
+  if (maxEpoch === undefined || (await readFile(marker, "utf8").catch(ignore("ENOENT"))) === String(maxEpoch)) return;
+  if (!((await readDiskEpoch(workspace, diskId)) <= maxEpoch))
+    throw precondition(
+      "osd-missed-rebuild",
+      "it has newer maps than the monitors were rebuilt from, so it cannot rejoin",
+      "once all data is available without it, replace it with `roost storage disk replace`",
+    );
+  await writeDurably(marker, String(maxEpoch));
 }
 
 /** A monitor from before the last rebuild must never run again, because it could outvote the new ones. */

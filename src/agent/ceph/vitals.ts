@@ -1,7 +1,5 @@
 /** What this node learns about its daemons and disks over time: crashes, SMART warnings, and the speed of its monitor's disk. */
 import { open } from "node:fs/promises";
-import { connect } from "node:net";
-import { text } from "node:stream/consumers";
 import { unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
@@ -12,6 +10,7 @@ import { CRASH_LIMIT, type NodeCeph } from "../../model/ceph/node-info.ts";
 import { isDiskUp } from "../../model/ceph/safety.ts";
 import { findSlowdown, toSlowdown } from "../../model/ceph/slowdown.ts";
 import { scaleTimeouts } from "../../storage/ceph/timeouts.ts";
+import { askDaemon } from "./admin-socket.ts";
 import type { DaemonEffects } from "./daemons.ts";
 
 /** The parts of `smartctl --json` that predict a failure. */
@@ -87,9 +86,7 @@ export class CephVitals {
     if (this.#tuned.get(socketPath) === `${pid} ${factor}`) return;
     this.#tuned.delete(socketPath);
     const ask = async (prefix: string, words: { var: string; val?: string[] }): Promise<string> => {
-      const socket = connect({ path: socketPath, signal: AbortSignal.timeout(5_000) });
-      socket.write(`${JSON.stringify({ prefix, ...words })}\0`);
-      const reply = await text(socket);
+      const reply = await askDaemon(socketPath, { prefix, ...words });
       if (reply.includes("ERROR")) throw unavailable("ceph-failed", `Ceph refused ${prefix} ${words.var}`);
       return reply;
     };

@@ -1,7 +1,7 @@
 /** What a self-test can only measure on the host itself. The requests name no addresses or files, so they cannot be aimed at anything else. */
 import { once } from "node:events";
 import { open, rm } from "node:fs/promises";
-import { connect, createServer, type Server, type Socket } from "node:net";
+import { connect, createServer, type Server } from "node:net";
 import { join } from "node:path";
 import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -10,6 +10,7 @@ import type { ProbeNodeRequest__Output, ProbeNodeResponse } from "../../gen/roos
 import { listNodePorts, type NodePort } from "../../model/self-test/ports.ts";
 import { findSelfTest } from "../../model/self-test/self-test.ts";
 import type { View } from "../../model/view.ts";
+import { echo } from "../ceph/link-probe.ts";
 import { type HangDeps, readHang, startHang } from "./hang.ts";
 
 const FSYNC = { count: 50, bytes: 4_096, limitMs: 10_000 };
@@ -87,11 +88,6 @@ async function measureFsync(path: string): Promise<number[]> {
     durationsMs.push(performance.now() - startedMs);
   }
   return durationsMs.toSorted((a, b) => a - b);
-}
-
-function echo(socket: Socket): void {
-  socket.setTimeout(LISTEN_MS, () => socket.destroy());
-  socket.on("error", () => socket.destroy()).pipe(socket);
 }
 
 async function checkPort({ host, port, purpose, checksMtu }: NodePort): Promise<string | null> {

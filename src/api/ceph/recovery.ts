@@ -1,10 +1,13 @@
 /** `roost storage recover`: finds what is left of the cluster storage, and says how it would be put together again. */
 import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
+import { formatDuration, formatMinute } from "../../base/units.ts";
 import type { RecoverStorageRequest__Output, RecoverStorageResponse } from "../../gen/roost/v1/storage.ts";
 import { listDaemonHosts, type NewCephDisk, requireCeph } from "../../model/ceph/ceph.ts";
 import { formatDisk } from "../../model/ceph/progress.ts";
-import { hasLostQuorum, listAbandonedDisks } from "../../model/ceph/recovery.ts";
+import { isStorageSilent, requireMonitorsLost } from "../../model/ceph/monitors.ts";
+import { listAbandonedDisks } from "../../model/ceph/recovery.ts";
+import { findRollbackMs } from "../../model/ceph/rollback.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../context.ts";
 import { inspectHosts, listHosts } from "./hosts.ts";
@@ -15,7 +18,8 @@ export async function recoverStorage(request: RecoverStorageRequest__Output, con
   const earlier = findCachedResult(context, view, request.requestId);
   if (earlier !== null) return { taskId: earlier.taskIds?.[0] ?? "" };
   const ceph = requireCeph(view);
-  const rebuilds = hasLostQuorum(view);
+  const evidence = isStorageSilent(view) ? requireMonitorsLost(view) : null;
+  const rebuilds = evidence !== null;
   const network = request.network || ceph.network;
   validateNetwork(network);
   if (!rebuilds && network !== ceph.network) throw invalid("network", "can be changed only while the monitors have no quorum");
@@ -46,16 +50,19 @@ export async function recoverStorage(request: RecoverStorageRequest__Output, con
   }
 
   const abandoned = listAbandonedDisks(view, [...found.keys()], rebuilds);
+  const abandonedIds = abandoned.map(({ id }) => id);
+  const rollbackMs = findRollbackMs(view, abandonedIds, rebuilds);
   const list = (disks: NewCephDisk[]): string => formatList(disks.map((disk) => formatDisk(view, disk)));
   const steps = [
     found.size > 0 && `Adopt ${list([...found.values()])}, with all data.`,
-    rebuilds && "Stop Ceph on all nodes, and rebuild the monitors from the newest maps that a monitor or a disk has.",
+    rebuilds && `Stop Ceph on all nodes, and rebuild the monitors from the newest surviving maps, because ${evidence}.`,
     abandoned.length > 0 && `Give up ${list(abandoned)} for good. To avoid that, first bring the missing hosts back.`,
+    rollbackMs !== null && describeRollback(rollbackMs, context.nowMs()),
   ].filter((step) => step !== false);
   if (steps.length === 0)
     throw precondition("nothing-to-recover", "the monitors have quorum, and no host has a disk to adopt", "see `roost storage show`");
   if (request.dryRun) return { steps };
-  if (request.steps.length > 0 && request.steps.join() !== steps.join())
+  if (request.steps.length > 0 && toPlanKey(request.steps) !== toPlanKey(steps))
     throw conflict("storage-changed", "the plan has changed since you confirmed it", "review it, and try again");
   const { taskIds = [] } = await propose(
     context,
@@ -63,4 +70,14 @@ export async function recoverStorage(request: RecoverStorageRequest__Output, con
     request.requestId,
   );
   return { steps, taskId: taskIds[0] ?? "" };
+}
+
+function describeRollback(asOfMs: number, nowMs: number): string {
+  const when = `${formatMinute(asOfMs)} (${formatDuration(nowMs - asOfMs)} ago)`;
+  return `Continue with data that was last known to be current at ${when}. If VMs kept running on the missing hosts, their writes since then are lost.`;
+}
+
+/** The age grows while the user reads the plan, which does not make it another plan. */
+function toPlanKey(steps: readonly string[]): string {
+  return steps.join().replace(/\([^()]+ ago\)/, "");
 }

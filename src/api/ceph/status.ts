@@ -29,19 +29,13 @@ const NO_QUORUM: StorageHealth = { health: "unknown", summary: "The state of the
 export async function getStorage({ consistency }: GetStorageRequest__Output, context: CallContext): Promise<GetStorageResponse> {
   const { view, info, hasQuorum } = await readBestEffort(context, consistency);
   const ceph = findCeph(view);
-  const health = hasQuorum ? assessStorage(view, context.nowMs()) : null;
-  const storage =
-    ceph === null ? null : toStorage(view, ceph, health ?? NO_QUORUM, hasQuorum ? findCurrentStatus(view) : null, context.nowMs());
+  const storage = ceph === null ? null : toStorage(view, ceph, hasQuorum, context.nowMs());
   return { storage, hostCount: countHosts(view), read: info };
 }
 
-function toStorage(
-  view: View,
-  ceph: Ceph,
-  { health, summary, findings }: StorageHealth,
-  status: CephStatus | null,
-  nowMs: number,
-): Storage {
+function toStorage(view: View, ceph: Ceph, hasQuorum: boolean, nowMs: number): Storage {
+  const { health, summary, findings } = (hasQuorum ? assessStorage(view, nowMs) : null) ?? NO_QUORUM;
+  const status = hasQuorum ? findCurrentStatus(view) : null;
   const { fsid, network, monitors } = ceph;
   const { compare } = new Intl.Collator("en", { numeric: true });
   const versions = listStorageNodes(view).flatMap(({ info }) => info?.ceph?.version ?? []);
@@ -59,7 +53,7 @@ function toStorage(
     trial: ceph.profile === "trial",
     recovery: status === null ? null : measureRecovery(status),
     monitors: monitors
-      .map(({ nodeId, address }) => ({ node: nodeName(view, nodeId), address, state: getMonitorState(view, status, nodeId) }))
+      .map(({ nodeId, address }) => ({ node: nodeName(view, nodeId), address, state: getMonitorState(view, status, nodeId, hasQuorum) }))
       .toSorted((a, b) => compare(a.node, b.node)),
     disks: [...view.cephDisks.values()]
       .map((disk) => toDisk(view, status, disk))
@@ -74,9 +68,12 @@ function mayHaveFailed(node: Node | undefined): boolean {
   return node === undefined || (!isResponsive(node) && node.parkedMs === 0);
 }
 
-function getMonitorState(view: View, status: CephStatus | null, nodeId: string): NonNullable<StorageMonitor["state"]> {
-  if (status?.quorum.includes(nodeId) === false) return "down";
-  return status === null || mayHaveFailed(view.nodes.get(nodeId)) ? "unknown" : "up";
+/** @param hasQuorum without Raft's quorum, the nodes' reports are old too */
+function getMonitorState(view: View, status: CephStatus | null, nodeId: string, hasQuorum: boolean): NonNullable<StorageMonitor["state"]> {
+  const node = view.nodes.get(nodeId);
+  if (status !== null) return !status.quorum.includes(nodeId) ? "down" : mayHaveFailed(node) ? "unknown" : "up";
+  const own = hasQuorum && node !== undefined && isResponsive(node) ? node.info?.ceph?.monitor : undefined;
+  return own === undefined ? "unknown" : own === "in-quorum" ? "up" : "down";
 }
 
 function toDisk(view: View, status: CephStatus | null, disk: CephDisk): StorageDisk {

@@ -1,5 +1,6 @@
 /** This node's daemons of the cluster storage. They keep running when the agent stops. */
 import { CephDaemons } from "../../agent/ceph/daemons.ts";
+import { LinkResponder } from "../../agent/ceph/link-probe.ts";
 import { LinkMonitor } from "../../agent/ceph/links.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { ignore, runInBackground } from "../../base/failures.ts";
@@ -54,12 +55,15 @@ export async function startCephDaemons(context: PartContext, store: Store, remov
     },
   });
   const links = new LinkMonitor(effects);
+  const responder = new LinkResponder();
+  stopping.onStop(() => responder.listen(null));
   let [reportedLinks, isWatching] = ["{}", false];
   controllers.start({
     name: "storage-links",
     watches: () => !isWatching && isNeeded(),
     async reconcile() {
       isWatching = isNeeded();
+      responder.listen(isWatching ? (store.view().nodes.get(identity.nodeId)?.info?.ceph?.address ?? null) : null);
       if (isWatching) await links.check();
       const now = JSON.stringify(links.describe());
       if (now !== reportedLinks || links.isStranded()) notify();

@@ -5,7 +5,7 @@ import type { View } from "../view.ts";
 import { listStorageHosts, type StorageHost } from "./layout.ts";
 import { formatDisk } from "./progress.ts";
 import { getLayout } from "./redundancy.ts";
-import { getFullRatios, isDiskStaying, isDiskUp } from "./safety.ts";
+import { getFullRatios, isAwaitingReplacement, isDiskStaying, isDiskUp } from "./safety.ts";
 import { type CephDisk, type CephStatus, findCeph, type NewCephDisk } from "./ceph.ts";
 import { DEFAULT_REPLICAS, getDataPool } from "../pool/storage-policy.ts";
 
@@ -39,7 +39,7 @@ export function computeUsableBytes(domains: readonly number[], ratio: number): n
 /** The disks that Ceph places data on, whether they are up or not. */
 function listDisksIn(view: View, status: CephStatus | null): CephDisk[] {
   const out = new Set(status?.disks.flatMap(({ id, isIn }) => (isIn ? [] : id)));
-  return sortedRows(view.cephDisks).filter(({ id, phase }) => phase === "active" && !out.has(id));
+  return sortedRows(view.cephDisks).filter((disk) => (disk.phase === "active" || isAwaitingReplacement(view, disk)) && !out.has(disk.id));
 }
 
 /** The working disk that is closest to full, and how full it is, from 0 to 1. */

@@ -2,7 +2,20 @@
  * The Ceph cluster that the agents run on the hosts' own disks (docs/design/network-storage.md). These rows say what should exist. Each agent
  * runs its own daemons accordingly, and the coordinator brings Ceph's maps in line and reports what it sees.
  */
-import { flag, type Infer, list, nullable, number, object, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import {
+  flag,
+  type Infer,
+  list,
+  nullable,
+  number,
+  object,
+  objectSchema,
+  oneOf,
+  optional,
+  record,
+  text,
+  wholeNumber,
+} from "../../base/schema.ts";
 import { precondition } from "../../base/errors.ts";
 import { MONITOR_PORT } from "../../base/host-port.ts";
 import type { Text } from "../messages/message.ts";
@@ -41,8 +54,17 @@ export interface Ceph {
   isFormed: boolean;
   /** The revision in which the monitors were last rebuilt (./recovery.ts). */
   rebuiltIn?: number;
-  /** Set until the rebuilt monitor has quorum. `source` is null until all of `nodeIds` have reported their copies of the maps. */
-  rebuild?: { nodeIds: string[]; startedAtMs: number; source: MapSource | null; failed: MapSource[] };
+  /** Set until the rebuilt monitor has quorum. `source` is null until all of `nodeIds` have reported their maps. `epoch` is the source's. */
+  rebuild?: { nodeIds: string[]; startedAtMs: number; source: MapSource | null; failed: MapSource[]; epoch?: number };
+  /**
+   * By the id of a disk that missed a rebuild because the state did not know it: the epoch of the OSD map that the new monitors started from.
+   * The disk must not start if it has a newer one. The entry ends once it has rejoined.
+   */
+  maxEpochs?: Record<string, number>;
+  /** By the id of a disk that may have missed writes: when it was last known to have them all (./rollback.ts). */
+  upToDateAtMs?: Record<string, number>;
+  /** The state has been restored or recovered, and the coordinator has not yet compared its zones and layouts with Ceph's. */
+  isRestored?: true;
   /** The ids of the disks that were purged last. They keep their labels, but must never be adopted. */
   purgedDisks?: string[];
   /** The id of the pool `cluster`, whose row is created with this one. */
@@ -66,12 +88,17 @@ export interface CephKey {
 }
 
 /** Some of a pool's replicas. No two of them share a host, or with `across: "zone"`, a zone. */
-export interface ReplicaGroup {
+export type ReplicaGroup = Infer<typeof replicaGroupSchema>;
+const replicaGroupSchema = object({
   /** Null: anywhere in the cluster. */
-  zone: string | null;
-  across: "host" | "zone";
-  replicas: number;
-}
+  zone: nullable(text),
+  across: oneOf("host", "zone"),
+  replicas: wholeNumber,
+});
+
+/** What Ceph's CRUSH map says: the zones by node id, and the layouts by Ceph pool. */
+export type CrushPlacement = Infer<typeof crushPlacementSchema>;
+export const crushPlacementSchema = object({ zones: record(text), layouts: record(list(replicaGroupSchema)) });
 
 /** A copy of Ceph's maps: on a disk, or with a `diskId` of null, in the store of the node's monitor. */
 export interface MapSource {
@@ -90,6 +117,8 @@ export interface CephDisk extends NewCephDisk {
   phase: "adding" | "active" | "draining" | "lost";
   /** An operator has confirmed that it may be purged even if it holds the last copy of some data. */
   acceptsLoss?: true;
+  /** The id of the disk that replaces it. */
+  replacedBy?: string;
   revision: number;
 }
 

@@ -13,6 +13,11 @@ export const nodeCephSchema = object({
   address: nullable(text),
   /** The daemons that should be running but are not. `daemon` is `mon`, `mgr`, or the id of a disk. */
   problems: list(object({ daemon: text, message: text })),
+  /**
+   * While the storage is silent (./monitors.ts): its monitor, as the node itself sees it. `running`: but not in quorum. `no-address`: the host
+   * has lost the address at which the others expect it. Absent: it has none, or the monitor did not answer.
+   */
+  monitor: optional(oneOf("in-quorum", "running", "stopped", "no-store", "no-address")),
   /** While the monitors are being rebuilt: the epoch of the OSD map on each disk, and with a `diskId` of null, in the monitor's store. 0: unreadable. */
   survey: optional(object({ rebuiltIn: wholeNumber, copies: list(object({ diskId: nullable(text), epoch: wholeNumber })) })),
   /** The daemons that are next to restart, such as onto upgraded packages. `mon` includes the manager. */
@@ -25,6 +30,10 @@ export const nodeCephSchema = object({
   slowdown: optional(wholeNumber),
   /** The ids of the storage nodes that are running, but that this one cannot reach in the storage network. */
   unreachable: optional(list(text)),
+  /** Those of `unreachable` that small packets do reach. */
+  dropsLargePackets: optional(list(text)),
+  /** The ids of the storage nodes whose links work, but keep losing packets. */
+  lossy: optional(list(text)),
   /** It has left the storage because of a broken link (./links.ts). */
   isolated: optional(oneOf(true)),
 });

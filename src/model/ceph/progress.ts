@@ -25,7 +25,7 @@ export function findStorageWait(view: StorageView, job: StorageJob, { added, rem
     return typeof source === "string" ? source : null;
   }
   if (status === null || status.problem !== undefined || status.quorum.length === 0 || rebuild !== undefined)
-    return `the monitors have no quorum${describeProblem(view, "mon")}${view.ceph.isFormed && rebuild === undefined ? `; ${RECOVERY_HINT}` : ""}`;
+    return `the monitors are not responding${describeProblem(view, "mon")}${view.ceph.isFormed && rebuild === undefined ? `; ${RECOVERY_HINT}` : ""}`;
   const list = (disks: CephDisk[]): string => formatList(disks.map((disk) => formatDisk(view, disk)));
   const copying = status.recovery === null ? null : `${formatBytes(status.recovery.leftBytes)} left to copy`;
   const unsteady = status.groups.inactive > 0 || status.groups.total === 0 ? "some data is not available yet" : copying;

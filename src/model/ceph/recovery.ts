@@ -1,6 +1,6 @@
 /**
  * Recovery of the cluster storage after a disaster (docs/design/network-storage.md). Disks that have turned up on another host are adopted.
- * Monitors without quorum are rebuilt in three steps:
+ * Monitors that are lost (./monitors.ts) are rebuilt in three steps:
  *
  * 1. Every node stops its daemons, and reports how new the OSD map is in its monitor's store and on each of its disks.
  * 2. The node with the newest map creates a monitor from it, which has quorum alone.
@@ -10,13 +10,9 @@ import { formatList } from "../../base/text/words.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import { type Ceph, type CephDisk, findCeph, findCoordinator, type MapSource } from "./ceph.ts";
+import { type Ceph, type CephDisk, type MapSource } from "./ceph.ts";
 
 export const RECOVERY_HINT = "if they are lost for good or have new addresses, run `roost storage recover`";
-
-export function hasLostQuorum(view: Pick<View, "nodes" | "ceph">): boolean {
-  return findCeph(view)?.status?.problem !== undefined || findCoordinator(view, null) === null;
-}
 
 /**
  * The disks that a recovery gives up. One that misses a rebuild may have newer maps than the new monitor, whose history then differs from its own.

@@ -1,5 +1,5 @@
 /** The layouts that are in effect. Only src/state/ceph/layouts.ts changes them, and it weakens one only with the operator's consent. Pure. */
-import type { DataPool } from "../pool/storage-policy.ts";
+import { type DataPool, getDataPool } from "../pool/storage-policy.ts";
 import type { View } from "../view.ts";
 import { isDeepEqual } from "../vm/validate.ts";
 import { type CephDisk, findCeph, type ReplicaGroup } from "./ceph.ts";
@@ -12,6 +12,13 @@ type Layout = ReplicaGroup[];
 export function getLayout(view: Pick<View, "ceph" | "cephDisks" | "nodes">, pool: DataPool, hosts?: readonly StorageHost[]): Layout {
   const recorded = findCeph(view)?.layouts?.[pool.name];
   return recorded ?? getReplicaLayout(hosts ?? listStorageHosts(view, [...view.cephDisks.values()].filter(isDiskStaying)), pool);
+}
+
+/** True if the zones could each hold a replica, but do not, because one was too small when the disks or zones last changed. */
+export function isZoneLayoutPostponed(view: Pick<View, "ceph" | "cephDisks" | "nodes">): boolean {
+  const pool = getDataPool();
+  const current = getLayout(view, pool);
+  return current[0]!.across === "host" && chooseLayout(view, [...view.cephDisks.values()], pool, false, current)[0]!.across === "zone";
 }
 
 /** What is given up by a change from one layout to the other, worded to follow "would". Null if nothing is. */

@@ -29,6 +29,16 @@ export function isDiskStaying({ phase }: Pick<CephDisk, "phase">): boolean {
   return phase === "adding" || phase === "active";
 }
 
+/** True while its replacement has not started. Its replicas stay assigned to it, because the other disks may lack the space for them. */
+export function isAwaitingReplacement({ cephDisks }: Pick<View, "cephDisks">, disk: CephDisk): boolean {
+  return !isDiskStaying(disk) && disk.acceptsLoss !== true && cephDisks.get(disk.replacedBy ?? "")?.phase === "adding";
+}
+
+/** True if the disk has a weight in the CRUSH map once it has started. */
+export function isDiskPlaced(view: Pick<View, "cephDisks">, disk: CephDisk): boolean {
+  return isDiskStaying(disk) || isAwaitingReplacement(view, disk);
+}
+
 /** Ceph then keeps a replica on a disk that is being removed, even beside another on the same node, and calls the data clean. */
 export function hasTooFewHosts({ cephDisks }: Pick<View, "cephDisks">): boolean {
   return new Set([...cephDisks.values()].filter(isDiskStaying).map(({ nodeId }) => nodeId)).size < DEFAULT_REPLICAS;

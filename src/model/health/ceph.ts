@@ -3,7 +3,7 @@
  * for work that an operator has planned.
  */
 import { formatCount, formatList } from "../../base/text/words.ts";
-import { formatBytes, formatDuration } from "../../base/units.ts";
+import { formatBytes, formatDuration, formatMinute } from "../../base/units.ts";
 import { formatText } from "../messages/format.ts";
 import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
@@ -26,11 +26,14 @@ import {
   VERSION_HINT,
 } from "../ceph/ceph.ts";
 import { allowsSingleReplica, DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
+import { listQuorumNodes } from "../ceph/monitors.ts";
 import { RECOVERY_HINT } from "../ceph/recovery.ts";
+import { isZoneLayoutPostponed } from "../ceph/redundancy.ts";
+import { findHeldRollbackMs } from "../ceph/rollback.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { explainChecks } from "./ceph-checks.ts";
-import { linkFindings } from "./ceph-links.ts";
+import { linkFindings, packetLossFindings } from "./ceph-links.ts";
 import type { Finding } from "./finding.ts";
 import { formatProblemTitle } from "./alert.ts";
 
@@ -132,7 +135,7 @@ function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
       "bring the voters back; run `roost doctor --host` on each to see what it lacks; if the subnet has changed, run `roost storage recover --network CIDR`";
     return [...links, report("storage-stale", "error", what, todo)];
   }
-  if (status === null || status.problem !== undefined) return [...links, describeUnavailable(ceph, nodes)];
+  if (status === null || status.problem !== undefined) return [...links, describeSilence(view, ceph, nodes)];
   const active = sortedRows(view.cephDisks).filter(({ phase }) => phase === "active");
   const facts = { view, ceph, status, nodes, active, down: active.filter((disk) => !isDiskUp(status, disk)) };
   const running = nodes.filter((node) => isResponsive(node) && !isPlannedAway(node) && !isIsolated(view, node.id));
@@ -141,7 +144,10 @@ function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
   const isTroubled = causes.length > 0 || facts.down.length > 0;
   return [
     ...causes,
+    ...rollbackFindings(view),
+    ...packetLossFindings(view),
     ...replicaFindings(view),
+    ...zoneFindings(view),
     ...(local.length === 0 ? managerFindings(facts) : []),
     ...(isTroubled ? [] : setupFindings(facts)),
     ...explainChecks(status.checks, isTroubled).map((check): Finding => ({
@@ -165,7 +171,12 @@ function hasCheck({ checks }: CephStatus, ...codes: string[]): boolean {
   return checks.some(({ code }) => codes.includes(code));
 }
 
-function describeUnavailable({ monitors, status }: Ceph, nodes: readonly Node[]): Finding {
+function describeSilence(view: View, { monitors, status }: Ceph, nodes: readonly Node[]): Finding {
+  const inQuorum = listQuorumNodes(view);
+  if (status?.problem !== undefined && inQuorum.length > 0) {
+    const what = `Ceph has quorum according to ${formatNames(inQuorum)}, but roost cannot query it (${formatText(status.problem)}), so nothing monitors or repairs the storage`;
+    return report("storage-stale", "error", what, "on each voter, check the clock, `roost log` and `roost doctor --host`");
+  }
   const causes = nodes
     .filter(({ id }) => monitors.some(({ nodeId }) => nodeId === id))
     .flatMap((node) => {
@@ -343,6 +354,15 @@ function spaceFindings({ view, status, down }: Facts): Finding[] {
   return [report("storage-headroom", "warning", what, todo)];
 }
 
+function rollbackFindings(view: View): Finding[] {
+  const asOfMs = findHeldRollbackMs(view.cluster);
+  if (asOfMs === null) return [];
+  const what = `disks that may have had newer data were given up, so whatever VMs wrote after ${formatMinute(asOfMs)} may be lost`;
+  const todo =
+    "check the VMs' file systems and data; restore those that have a newer backup with `roost restore`; then run `roost retention release`";
+  return [report("storage-rolled-back", "warning", what, todo)];
+}
+
 function replicaFindings(view: View): Finding[] {
   if (allowsSingleReplica(view)) {
     const what = "storage.minReplicas is 1, so writes continue on a volume's last replica, and are lost if that disk fails too";
@@ -351,6 +371,12 @@ function replicaFindings(view: View): Finding[] {
   if (listDataPools(view).every(({ replicas }) => replicas > 2)) return [];
   const what = "they block when one of their disks or nodes fails, and their nodes cannot be drained";
   return [report("storage-two-replicas", "warning", what, "copy them with `roost volume clone --replicas 3`, and delete the originals")];
+}
+
+function zoneFindings(view: View): Finding[] {
+  if (!isZoneLayoutPostponed(view)) return [];
+  const what = "the smallest zone had no space for a replica of all data, so the failure of one zone can take several replicas";
+  return [report("storage-zones", "warning", what, "add a disk in the smallest zone with `roost storage disk add`")];
 }
 
 /** Weaknesses that are worth fixing once nothing is broken. */

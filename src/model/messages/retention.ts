@@ -1,6 +1,6 @@
 /** Messages about automatic deletion. */
 import { formatCount } from "../../base/text/words.ts";
-import { formatDuration } from "../../base/units.ts";
+import { formatDuration, formatMinute } from "../../base/units.ts";
 import type { HoldCause } from "../retention/hold.ts";
 
 /** Worded to follow "because". */
@@ -8,6 +8,8 @@ export function describeHoldCause(cause: HoldCause): string {
   switch (cause.kind) {
     case "recovery":
       return "the cluster state was restored or recovered, and its retention rules may be out of date";
+    case "storage-rollback":
+      return `the cluster storage was recovered, and may have lost the writes after ${formatMinute(cause.asOfMs)}`;
     case "clock-jump":
       return cause.jumpMs > 0
         ? `the leader's clock jumped forward by ${formatDuration(cause.jumpMs)}, or the cluster was down for that long`

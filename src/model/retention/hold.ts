@@ -4,6 +4,8 @@ import { HOUR_MS, MINUTE_MS } from "../../base/units.ts";
 export type HoldCause =
   /** The state was restored or recovered, so its rules may be ones that were changed since. */
   | { kind: "recovery" }
+  /** The cluster storage may have gone back to `asOfMs`, so a backup may be the only copy of newer data. */
+  | { kind: "storage-rollback"; asOfMs: number }
   /** Positive: forward. An outage of the whole cluster looks the same as a jump forward. */
   | { kind: "clock-jump"; jumpMs: number }
   /** The schedule's retention would have deleted `count` backups at once. */

@@ -36,6 +36,6 @@ export function listNodePorts(view: View, node: Node): NodePort[] {
     add(api.host, [iscsiPort(api.port)], "iSCSI", false);
   add(findCeph(view)?.monitors.find(({ nodeId }) => nodeId === node.id)?.address, [MONITOR_PORT], "Ceph monitor", false);
   if (listNodeDisks(view, node.id).length > 0) add(node.info?.ceph?.address, [DAEMON_PORTS.first, DAEMON_PORTS.last], "Ceph disks");
-  // No daemon gets as far as the last port of the range, so the test's own listener answers there.
+  // No daemon gets as far as the last port of the range, so the agent echoes there.
   return ports.map((one) => (one.purpose === "Ceph disks" && one.port === DAEMON_PORTS.last ? { ...one, checksMtu: true } : one));
 }

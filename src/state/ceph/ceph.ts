@@ -9,7 +9,8 @@ import { formatDisk } from "../../model/ceph/progress.ts";
 import { checkLastCopy, checkStorageCanSpare, getFullRatios, isDiskStaying, isDiskUp, requireCapacity } from "../../model/ceph/safety.ts";
 import { type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk, requireCeph } from "../../model/ceph/ceph.ts";
 import { predictFill } from "../../model/ceph/capacity.ts";
-import { hasLostQuorum } from "../../model/ceph/recovery.ts";
+import { isStorageSilent } from "../../model/ceph/monitors.ts";
+import { trackUpToDate } from "../../model/ceph/rollback.ts";
 import { CEPH_POOL, DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import { CLUSTER_POOL_KIND } from "../../model/pool/drivers.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -17,6 +18,8 @@ import { requireSealedText } from "../cluster/secrets.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { adoptPlacement } from "./layouts.ts";
+import { recordRollback } from "./rollback.ts";
 import { forgetStorage, putDisk, startStorageTask } from "./tasks.ts";
 
 const MAX_PURGED_DISKS = 100;
@@ -83,8 +86,13 @@ export function removeDisks(tx: Transaction, { diskIds, replacement }: Command<"
   const isShrinking = disks.some(({ sizeBytes }) => sizeBytes > (replacement?.sizeBytes ?? 0));
   if (isShrinking && !isRisky)
     requireSpaceWithout(tx, disks, replacement, "replace it with a disk that is as large, or first add a disk or free up space");
-  for (const disk of working) putDisk(tx, { ...disk, phase: "draining" });
-  for (const disk of failed) putDisk(tx, { ...disk, phase: "lost", ...(isRisky && { acceptsLoss: true }) });
+  const replaced = replacement !== null && { replacedBy: replacement.id };
+  // A replacement that has not started may be replaced in turn.
+  for (const disk of tx.rows("cephDisks", ({ replacedBy = "" }) => diskIds.includes(replacedBy))) putDisk(tx, { ...disk, ...replaced });
+  for (const disk of working) putDisk(tx, { ...disk, ...replaced, phase: "draining" });
+  for (const disk of failed) putDisk(tx, { ...disk, ...replaced, phase: "lost", ...(isRisky && { acceptsLoss: true }) });
+  const failedIds = failed.map(({ id }) => id);
+  recordRollback(tx, failedIds, { rebuilds: false });
   const added = replacement === null ? [] : createDisks(tx, [replacement]);
   const action = replacement === null ? "remove-storage-disks" : "replace-storage-disk";
   return { ids: diskIds, taskIds: [startStorageTask(tx, action, formatDisks(tx, disks), { added, removed: diskIds }).id] };
@@ -108,7 +116,7 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead, keepsDisks 
     throw precondition(
       "may-hold-last-copy",
       `node ${node.name} may hold the last copy of some data, because ${risk}`,
-      hasLostQuorum(tx.state)
+      isStorageSilent(tx.state)
         ? "if the monitors are lost for good, first run `roost storage recover`; if this node's disks have survived, pass `--confirmed --keep-disks`"
         : `bring it or the other failed nodes back, pass \`--confirmed --keep-disks\`, or accept the loss with \`roost storage disk delete ${node.name} --all\``,
     );
@@ -126,7 +134,7 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead, keepsDisks 
 
 export function report(
   tx: Transaction,
-  { revision, monitors, status, registered, drained, purged, endsTrial }: Command<"ceph.report">,
+  { revision, monitors, status, registered, drained, purged, endsTrial, maxEpochs, placement }: Command<"ceph.report">,
 ): CommandResult {
   const { rebuild, ...ceph } = requireCeph(tx.state);
   // Until a source is chosen, only the old monitors can have responded.
@@ -144,7 +152,17 @@ export function report(
   }
   const retired = purged.length > 0 && { purgedDisks: [...(ceph.purgedDisks ?? []), ...purged].slice(-MAX_PURGED_DISKS) };
   const formed = monitors.length === 0 ? rebuild && { rebuild } : { monitors, isFormed: true };
-  tx.put("ceph", "self", { ...ceph, ...formed, ...retired, ...(endsTrial && { profile: "production" }), status, revision: tx.index });
+  tx.put("ceph", "self", {
+    ...ceph,
+    ...formed,
+    ...retired,
+    ...(endsTrial && { profile: "production" }),
+    ...(maxEpochs && { maxEpochs }),
+    upToDateAtMs: trackUpToDate(ceph, status, tx.atMs),
+    status,
+    revision: tx.index,
+  });
+  if (placement !== undefined) adoptPlacement(tx, placement);
   const pool = tx.get("pools", ceph.poolId);
   const hosts = formatMonitorHosts(monitors);
   // A new revision makes the nodes connect again. A connection from before a rebuild would hang.

@@ -2,7 +2,7 @@
 import { computeUsableBytes, sumFailureDomains } from "../../model/ceph/capacity.ts";
 import { listStorageHosts } from "../../model/ceph/layout.ts";
 import { getFullRatios, isDiskStaying } from "../../model/ceph/safety.ts";
-import type { Ceph } from "../../model/ceph/ceph.ts";
+import type { Ceph, CrushPlacement } from "../../model/ceph/ceph.ts";
 import { chooseLayout, describeWeakening } from "../../model/ceph/redundancy.ts";
 import { DEFAULT_REPLICAS, getDataPool, hasPolicies } from "../../model/pool/storage-policy.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -32,6 +32,21 @@ export function recordLayouts(tx: Transaction, { mayWeaken }: { mayWeaken: boole
     layouts[pool.name] = current?.[0]?.across === "host" && next[0]?.across === "zone" && !fitsZones ? current : next;
   }
   if (!isDeepEqual(layouts, ceph.layouts)) tx.put("ceph", "self", { ...ceph, layouts, revision: tx.index });
+}
+
+/** Ceph's map is newer than a restored state, which must not undo the zones and the stronger layouts that were set since. */
+export function adoptPlacement(tx: Transaction, { zones, layouts: found }: CrushPlacement): void {
+  const { isRestored, ...ceph } = tx.get("ceph", "self")!;
+  if (isRestored !== true) return;
+  for (const node of tx.rows("nodes")) {
+    const zone = zones[node.id] ?? node.zone;
+    if (zone !== node.zone && node.state !== "removed") tx.putNode({ ...node, zone });
+  }
+  const layouts = Object.entries(ceph.layouts ?? {}).map(([pool, restored]) => {
+    const inEffect = found[pool] ?? restored;
+    return [pool, describeWeakening(inEffect, restored) === null ? restored : inEffect] as const;
+  });
+  tx.put("ceph", "self", { ...ceph, layouts: Object.fromEntries(layouts), revision: tx.index });
 }
 
 export function listLayoutLosses(_tx: Transaction, before: Ceph, after: Ceph | null): Loss[] {

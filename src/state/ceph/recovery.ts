@@ -1,6 +1,7 @@
 /** Appliers for the recovery of the cluster storage (model/ceph/recovery.ts). */
 import { precondition } from "../../base/errors.ts";
 import { CLUSTER_POOL, MONITOR_KEY, requireCeph } from "../../model/ceph/ceph.ts";
+import { requireMonitorsLost } from "../../model/ceph/monitors.ts";
 import { listAbandonedDisks } from "../../model/ceph/recovery.ts";
 import { checkLastCopy } from "../../model/ceph/safety.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -9,6 +10,7 @@ import type { CommandResult } from "../outcome.ts";
 import { updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireOwnSubnet } from "./ceph.ts";
+import { recordRollback } from "./rollback.ts";
 import { putDisk, startStorageTask } from "./tasks.ts";
 
 export function recoverStorage(tx: Transaction, { found, rebuilds, network }: Command<"ceph.recover">): CommandResult {
@@ -34,6 +36,7 @@ export function recoverStorage(tx: Transaction, { found, rebuilds, network }: Co
     const { nodeIds: earlier = [], source = null, failed = [] } = ceph.rebuild ?? {};
     const holders = [...new Set([...earlier, ...[...ceph.monitors, ...tx.rows("cephDisks")].map(({ nodeId }) => nodeId)])].toSorted();
     for (const nodeId of holders) requireAccountedFor(tx, nodeId);
+    requireMonitorsLost(tx.state);
     const nodes = tx.rows("nodes", (node) => holders.includes(node.id) && isResponsive(node));
     // The new monitor would require its own release of the others.
     if (new Set(nodes.map(({ info }) => Number.parseInt(info?.ceph?.version ?? ""))).size > 1)
@@ -52,7 +55,9 @@ export function recoverStorage(tx: Transaction, { found, rebuilds, network }: Co
   for (const task of tx.listOpenTasks(ceph.fsid))
     if (task.action === "restart-storage") updateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
   for (const disk of abandoned) putDisk(tx, { ...disk, phase: "lost", ...(isRisky && { acceptsLoss: true }) });
-  return { taskIds: [startStorageTask(tx, "recover-storage", CLUSTER_POOL, { added, removed: abandoned.map(({ id }) => id) }).id] };
+  const removed = abandoned.map(({ id }) => id);
+  recordRollback(tx, removed, { rebuilds });
+  return { taskIds: [startStorageTask(tx, "recover-storage", CLUSTER_POOL, { added, removed }).id] };
 }
 
 function requireAccountedFor(tx: Transaction, nodeId: string): void {

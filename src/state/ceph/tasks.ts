@@ -50,8 +50,10 @@ function chooseFounder(tx: Transaction): void {
   const ceph = tx.get("ceph", "self")!;
   const source = chooseMapSource((id) => tx.get("nodes", id)!, ceph);
   if (typeof source === "string") return;
-  const monitors = [{ nodeId: source.nodeId, address: tx.get("nodes", source.nodeId)!.info!.ceph!.address! }];
-  tx.put("ceph", "self", { ...ceph, monitors, rebuild: { ...ceph.rebuild!, source }, revision: tx.index });
+  const { address, survey } = tx.get("nodes", source.nodeId)!.info!.ceph!;
+  const monitors = [{ nodeId: source.nodeId, address: address! }];
+  const { epoch } = survey!.copies.find(({ diskId }) => diskId === source.diskId)!;
+  tx.put("ceph", "self", { ...ceph, monitors, rebuild: { ...ceph.rebuild!, source, epoch }, revision: tx.index });
 }
 
 export function advanceStorageTasks(tx: Transaction): void {

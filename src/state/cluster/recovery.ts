@@ -11,6 +11,7 @@ import { fence, newNode } from "../node/node.ts";
 import { markVmUnknown } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { trackUpToDate } from "../../model/ceph/rollback.ts";
 import { msg } from "../../model/messages/message.ts";
 import { holdDeletion } from "../retention/hold.ts";
 
@@ -92,7 +93,9 @@ function forgetReports(tx: Transaction, why: string): void {
   const ceph = tx.get("ceph", "self");
   if (!ceph?.status) return;
   const status = { ...ceph.status, spareNodes: [], problem: msg("silent-since-recovery", { why }) };
-  tx.put("ceph", "self", { ...ceph, status, revision: tx.index });
+  // The trash clock ticks every few minutes, so it says how old this state is. The storage may have gone on since.
+  const stateAtMs = Math.max(ceph.createdAtMs, Math.min(tx.atMs, tx.get("trashClock", "self")?.wallMs ?? 0));
+  tx.put("ceph", "self", { ...ceph, status, upToDateAtMs: trackUpToDate(ceph, status, stateAtMs), isRestored: true, revision: tx.index });
 }
 
 /** The stores may hold newer backups than this state lists. Each is scanned at once, and until then no name stands for a backup. */

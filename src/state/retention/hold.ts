@@ -6,7 +6,7 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** A hold is never replaced by one that is easier to end, or that says less about what to check. */
-const PRECEDENCE: Readonly<Record<HoldCause["kind"], number>> = { "clock-jump": 0, surge: 1, recovery: 2 };
+const PRECEDENCE: Readonly<Record<HoldCause["kind"], number>> = { "clock-jump": 0, surge: 1, recovery: 2, "storage-rollback": 3 };
 
 export function holdDeletion(tx: Transaction, cause: HoldCause): void {
   const cluster = tx.requireCluster();

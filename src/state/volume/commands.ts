@@ -1,8 +1,8 @@
 /** Commands for volumes, images and pools. */
 import { storagePolicySchema } from "../../model/pool/storage-policy.ts";
-import { flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { flag, list, nullable, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
-import { cephMonitorSchema, cephStatusSchema, newCephDiskSchema } from "../../model/ceph/ceph.ts";
+import { cephMonitorSchema, cephStatusSchema, crushPlacementSchema, newCephDiskSchema } from "../../model/ceph/ceph.ts";
 import { vmDefinitionSchema } from "../../model/vm/vm.ts";
 
 export const VOLUME_COMMANDS = {
@@ -137,5 +137,9 @@ export const CEPH_COMMANDS = {
     drained: list(text),
     purged: list(text),
     endsTrial: optional(oneOf(true)),
+    /** Replaces `Ceph.maxEpochs`. */
+    maxEpochs: optional(record(wholeNumber)),
+    /** Only while `Ceph.isRestored`. */
+    placement: optional(crushPlacementSchema),
   }),
 };

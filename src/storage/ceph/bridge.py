@@ -276,6 +276,15 @@ def purge_image(io, id, prefix, snapshot_prefix):
     return parent_id
 
 @pool_operation
+def list_foreign_snapshots(io, id, prefix, snapshot_prefix):
+    # Raises ENOENT unless the image is in the trash. A snapshot that was deleted but still has clones counts under its former name.
+    if not images.trash_get(io, id)["name"].startswith(prefix):
+        return []
+    with rbd.Image(io, image_id=id, read_only=True) as image:
+        names = [snapshot.get("trash", {}).get("original_name", snapshot["name"]) for snapshot in image.list_snaps()]
+    return [name for name in names if not name.startswith(snapshot_prefix)]
+
+@pool_operation
 def list_clients(io, name):
     with rbd.Image(io, name, read_only=True) as image:
         locks = image.list_lockers()

@@ -1,6 +1,7 @@
 /** Derives Ceph's CRUSH map from the rows. The map is replaced as a whole, because Ceph's commands cannot create rules with several steps. Pure. */
+import type { CrushPlacement, ReplicaGroup } from "../../model/ceph/ceph.ts";
 import { getLayout } from "../../model/ceph/redundancy.ts";
-import { isDiskStaying } from "../../model/ceph/safety.ts";
+import { isDiskPlaced } from "../../model/ceph/safety.ts";
 import { CEPH_POOL, type DataPool, listDataPools } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CephMaps, CrushBucket, CrushMap, CrushRule } from "./maps.ts";
@@ -70,6 +71,29 @@ export function planCrushMap(view: View, maps: CephMaps): CrushMap {
   return { buckets, rules };
 }
 
+/** The reverse of `planCrushMap`. It finds a node's zone by its disks, because a reinstalled host has another id. */
+export function readPlacement(view: View, { crush, osdMap }: CephMaps): CrushPlacement {
+  const zones: CrushPlacement["zones"] = {};
+  for (const { osd, uuid } of osdMap.osds) {
+    const nodeId = view.cephDisks.get(uuid)?.nodeId;
+    const host = findParent(crush, "host", osd);
+    const zone = host && findParent(crush, "zone", host.id)?.name.slice(ZONE_PREFIX.length);
+    if (nodeId !== undefined && zone !== undefined && zone !== "") zones[nodeId] = zone;
+  }
+  const layouts: CrushPlacement["layouts"] = {};
+  for (const { name, replicas } of listDataPools(view)) {
+    const steps = crush.rules.find(({ rule_name }) => rule_name === name)?.steps ?? [];
+    const groups = steps.flatMap(({ op, num = 0, type }, index): ReplicaGroup | [] => {
+      if (op !== "chooseleaf_firstn") return [];
+      const root = steps[index - 1]?.item_name ?? ROOT;
+      const zone = root.startsWith(ZONE_PREFIX) ? root.slice(ZONE_PREFIX.length) : null;
+      return { zone, across: type === "zone" ? "zone" : "host", replicas: num > 0 ? num : replicas };
+    });
+    if (groups.length > 0) layouts[name] = groups;
+  }
+  return { zones, layouts };
+}
+
 /** The pools in Ceph that were created for a storage policy that no volume has now. */
 export function listUnusedPools(view: View, { osdMap }: CephMaps): DataPool[] {
   const needed = new Set(listDataPools(view).map(({ name }) => name));
@@ -83,7 +107,7 @@ function listOsdPlaces(view: View, { osdMap, crush }: CephMaps): { id: number; w
   return osdMap.osds.flatMap(({ osd: id, uuid, up_from }) => {
     const disk = view.cephDisks.get(uuid);
     if (disk !== undefined) {
-      const gib = isDiskStaying(disk) && up_from > 0 ? Math.ceil(disk.sizeBytes / 2 ** 30) : 0;
+      const gib = isDiskPlaced(view, disk) && up_from > 0 ? Math.ceil(disk.sizeBytes / 2 ** 30) : 0;
       return [{ id, weight: Math.min(gib * WEIGHT_PER_GIB, MAX_DEVICE_WEIGHT), nodeId: disk.nodeId }];
     }
     // After a recovery, the rows may be older than Ceph. The OSD stays where it is.

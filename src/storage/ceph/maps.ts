@@ -5,7 +5,7 @@ import { OWN_OPTIONS_KEY } from "./options.ts";
 
 /** `ceph status`. */
 export interface Summary {
-  health: { checks: Record<string, { severity: string; summary: { message: string }; muted?: boolean }> };
+  health: { checks: Record<string, { severity: string; summary: { message: string; count?: number }; muted?: boolean }> };
   quorum_names: string[];
   monmap: { epoch: number };
   osdmap: { epoch: number };

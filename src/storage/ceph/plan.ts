@@ -4,7 +4,7 @@ import { isResponsive } from "../../model/node/node.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { checkCanRetire, isCrashLooping } from "../../model/ceph/crashes.ts";
 import { getMinReplicas, listEligibleHosts, listStorageHosts } from "../../model/ceph/layout.ts";
-import { getFullRatios, isDiskStaying } from "../../model/ceph/safety.ts";
+import { getFullRatios, isAwaitingReplacement, isDiskPlaced, isDiskStaying } from "../../model/ceph/safety.ts";
 import { type Ceph, type CephMonitor, findCeph, listMonitorNodes } from "../../model/ceph/ceph.ts";
 import { listHeldDisks } from "../../model/ceph/capacity.ts";
 import { CEPH_POOL, type DataPool, listDataPools } from "../../model/pool/storage-policy.ts";
@@ -51,8 +51,12 @@ export const CENTRAL_CONFIG: Readonly<Record<string, string>> = {
 const GROUPS_PER_DISK = { production: 100, trial: 16 };
 const MIN_GROUPS = 8;
 const MIN_MONITORS = 3;
+/** Ceph has about ten manager modules that are always on. If this many fail, the manager cannot load any. */
+const MANY_MODULES = 5;
 
 export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] {
+  // The next report brings the rows up to date (state/ceph/layouts.ts).
+  if (ceph.isRestored === true) return [];
   const { maps } = seen;
   const source = formatCrushMap(planCrushMap(view, maps));
   const isCrushCurrent = source === formatCrushMap(maps.crush);
@@ -69,6 +73,7 @@ export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] 
     ...planMaintenance(view, maps),
     ...planCrashLoops(view, seen),
     ...planManager(view, seen),
+    ...planMutes(seen),
     ...planRelease(seen),
     ...planMonitors(view, seen),
   ];
@@ -123,8 +128,11 @@ function planPurges(view: View, { maps, stats, isSettled }: Observation): CephSt
   const isSafe = isSettled && stats !== null && isAllDataAvailable(stats);
   return maps.osdMap.osds.flatMap((osd): CephStep[] => {
     const disk = view.cephDisks.get(osd.uuid);
-    const acceptsLoss = disk?.acceptsLoss === true;
-    return disk?.phase === "lost" && (isSafe || acceptsLoss || osd.up_from === 0) ? [{ kind: "purge-osd", osd, acceptsLoss }] : [];
+    if (disk?.phase !== "lost") return [];
+    const acceptsLoss = disk.acceptsLoss === true;
+    return (isSafe && !isAwaitingReplacement(view, disk)) || acceptsLoss || osd.up_from === 0
+      ? [{ kind: "purge-osd", osd, acceptsLoss }]
+      : [];
   });
 }
 
@@ -139,7 +147,7 @@ function planMaintenance(view: View, { osdMap }: CephMaps): CephStep[] {
   return osdMap.osds.flatMap(({ osd, uuid, state }) => {
     const disk = cephDisks.get(uuid);
     if (disk === undefined) return [];
-    const isExpected = isDiskStaying(disk) && (isClusterOff || held.has(uuid) || nodes.get(disk.nodeId)?.drain !== undefined);
+    const isExpected = isDiskPlaced(view, disk) && (isClusterOff || held.has(uuid) || nodes.get(disk.nodeId)?.drain !== undefined);
     if (isExpected === state.includes("noout")) return [];
     return [command(isExpected ? "osd set-group" : "osd unset-group", { flags: "noout", who: [`osd.${osd}`] })];
   });
@@ -160,6 +168,16 @@ function planManager({ nodes }: View, { manager, summary, stats }: Observation):
   const node = nodes.get(manager.active_name);
   const hasFailed = stats === null && node !== undefined && !isResponsive(node) && !summary.quorum_names.includes(node.id);
   return hasFailed && manager.num_standby > 0 ? [command("mgr fail", { who: node.id })] : [];
+}
+
+/**
+ * A trial runs without the manager's modules, and Debian 13's Ceph cannot load them. Ceph's own health would then always be bad, and hide
+ * real faults. Ceph drops the mute when the check clears, so a single module that fails later is reported.
+ */
+function planMutes({ summary }: Observation): CephStep[] {
+  return Object.entries(summary.health.checks)
+    .filter(([code, check]) => code.startsWith("MGR_MODULE_") && check.muted !== true && (check.summary.count ?? 0) >= MANY_MODULES)
+    .map(([code]) => command("health mute", { code }));
 }
 
 /** The last step of a Ceph upgrade. An OSD that is down may still have the older release, which could then never start again. */

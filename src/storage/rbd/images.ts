@@ -4,6 +4,8 @@ import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import { unavailable } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore, runInBackground } from "../../base/failures.ts";
+import { formatCount, formatList } from "../../base/text/words.ts";
+import type { PoolWarning } from "../../model/node/node.ts";
 import type { ByteRange, CallOptions, Checkpoint, VolumeSnapshot } from "../pool.ts";
 import type { RbdClients } from "./clients.ts";
 import { hasCode, type RbdConnection } from "./connection.ts";
@@ -28,6 +30,9 @@ const CHECKPOINT = /^roost\.backup\.[^.]+\.(.+)$/;
 const DATA_POOL_WAIT_MS = 30_000;
 const DATA_POOL_POLL_MS = 250;
 const SWEEP_INTERVAL_MS = 600_000;
+/** How soon a warning ends once its snapshots are gone. */
+const RECHECK_INTERVAL_MS = 30_000;
+const MAX_LISTED = 3;
 
 /** The temporary images of this process, which can have a pool open more than once. */
 const inUse = new Set<string>();
@@ -40,7 +45,10 @@ export class RbdImages {
   /** Clones of one volume would otherwise compete for its lock. */
   readonly #snapshots = new SerialQueue();
   readonly #purges = new SerialQueue();
+  /** By the id of an image in the trash: the snapshots that another program has taken of it. They are not ours to delete. */
+  readonly #foreignSnapshots = new Map<string, string[]>();
   #sweptAtMs = -Infinity;
+  #recheckedAtMs = -Infinity;
 
   constructor(ceph: RbdConnection, clients: RbdClients) {
     this.#ceph = ceph;
@@ -162,8 +170,29 @@ export class RbdImages {
     await this.#purges.run(async () => {});
   }
 
+  /** About deleted volumes whose space cannot be freed. */
+  listWarnings(): PoolWarning[] {
+    const ids = [...this.#foreignSnapshots.keys()].toSorted();
+    if (ids.length === 0) return [];
+    const { cephPool, pool } = this.#ceph;
+    const names = [...new Set([...this.#foreignSnapshots.values()].flat())].toSorted();
+    const rbd = pool.managed === true ? "rbd --conf /var/lib/roost/ceph/*/ceph.conf" : "rbd";
+    const command = `${rbd} snap purge --pool ${cephPool} --image-id ${ids[0]}`;
+    const where = pool.managed === true ? " on a voter" : "";
+    return [
+      {
+        what: `the space of ${formatCount(ids.length, "deleted volume")} is kept by RBD snapshots that roost did not create (${formatList(names, MAX_LISTED)})`,
+        do: `if no other program needs them, delete their clones, and run \`${command}\`${where}`,
+      },
+    ];
+  }
+
   /** Now and then, deletes what a killed agent or a removed node has left. Never rejects. */
   async sweep(): Promise<void> {
+    if (performance.now() - this.#recheckedAtMs >= RECHECK_INTERVAL_MS) {
+      this.#recheckedAtMs = performance.now();
+      await Promise.all([...this.#foreignSnapshots.keys()].map((id) => this.#purge(id)));
+    }
     if (performance.now() - this.#sweptAtMs < SWEEP_INTERVAL_MS) return;
     this.#sweptAtMs = performance.now();
     const { nodeId, nodeName } = this.#ceph.options;
@@ -191,11 +220,20 @@ export class RbdImages {
     return this.#purges.run(async () => {
       for (let id: string | null = imageId; id !== null;) {
         const args: object = { id, prefix, snapshot_prefix: SNAPSHOT_PREFIX };
-        id = await this.#ceph
+        const parentId: string | null = await this.#ceph
           .call<string | null>("purge_image", args, { timeoutMs: options.limits.copyMs })
           .catch(ignore(ANY_OPERATIONAL, null));
+        if (parentId === null) await this.#noteForeignSnapshots(id, args).catch(ignore(ANY_OPERATIONAL));
+        else this.#foreignSnapshots.delete(id);
+        id = parentId;
       }
     });
+  }
+
+  async #noteForeignSnapshots(id: string, args: object): Promise<void> {
+    const names = (await this.#ceph.find<string[]>("list_foreign_snapshots", args)) ?? [];
+    if (names.length === 0) this.#foreignSnapshots.delete(id);
+    else this.#foreignSnapshots.set(id, names);
   }
 }
 

@@ -98,8 +98,10 @@ class RbdPool implements StoragePool {
 
   async status(): Promise<PoolStatus> {
     const status = await this.#status.read();
-    if (status.available) runInBackground("sweeping a pool", this.#images.sweep());
-    return status;
+    if (!status.available) return status;
+    runInBackground("sweeping a pool", this.#images.sweep());
+    const warnings = this.#images.listWarnings();
+    return warnings.length === 0 ? status : { ...status, warnings };
   }
 
   async list(): Promise<VolumeInfo[]> {

@@ -47,7 +47,7 @@ export function ClusterStorage(): JSX.Element {
           </p>
         </div>
         <div class="acts">
-          {storage.health !== "ok" && (
+          {mayNeedRecovery(storage) && (
             <FormButton role="admin" form={(forms) => forms.recoverStorage()}>
               Recover cluster storage
             </FormButton>
@@ -201,6 +201,11 @@ function DiskState({ disk: { state, problem } }: { disk: StorageDisk__Output }):
       )}
     </>
   );
+}
+
+/** Storage that only has warnings is working, so it needs a recovery only to adopt disks. */
+function mayNeedRecovery({ health, findings }: Storage__Output): boolean {
+  return health === "warning" ? findings.some(({ hint }) => hint.includes("roost storage recover")) : health !== "ok";
 }
 
 function DiskUsage({ disk: { node, osd, usedBytes, sizeBytes } }: { disk: StorageDisk__Output }): JSX.Element {

@@ -29,3 +29,14 @@ await t.test("a coordinator that cannot reach Ceph hands over to the next voter,
   t.equal(reconnects, 5, "each attempt may reach another monitor");
   t.match(findCeph(state)?.status, { problem: "cannot connect", spareNodes: { length: 0 } });
 });
+
+await t.test("the empty quorum that a monitor reports during an election is not taken for Ceph's", async (t) => {
+  const { store, state, node, report, addKeys } = await storageCluster();
+  await addKeys();
+  await report();
+  const answer = { quorum_names: [], monmap: { epoch: 1 }, osdmap: { epoch: 1 } };
+  const client = { query: async () => answer, close() {} } as unknown as CephClient;
+  const admin = { client: () => client, readKey: () => "", restoreKey: async () => {} };
+  await t.rejects(new CephCoordinator({ store, admin, clock: new ManualClock(), log: silentLogger, nodeId: node("n1").id }).runRound());
+  t.match(findCeph(state)?.status, { problem: "the monitor that answered is not in quorum" });
+});

@@ -1,16 +1,18 @@
 /** The link monitors of several nodes, over one state. */
 import t from "tap";
+import type { LinkProbe } from "../../../src/agent/ceph/link-probe.ts";
 import { LinkMonitor } from "../../../src/agent/ceph/links.ts";
 import { silentLogger as log } from "../../../src/base/log.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
 import { isIsolated, planIsolation, withIsolatedPools } from "../../../src/model/ceph/links.ts";
-import { linkFindings } from "../../../src/model/health/ceph-links.ts";
+import { linkFindings, packetLossFindings } from "../../../src/model/health/ceph-links.ts";
 import { storageCluster } from "../../support/cluster/storage.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
 
 const DEGRADED = { total: 8, clean: 0, degraded: 8, inactive: 0 };
 
-async function network(size = 3) {
+/** @param fault what the probes of a bad link find */
+async function network(size = 3, fault: LinkProbe = { state: "down", hasLoss: false }) {
   const cluster = await storageCluster(size);
   const { state, store, node, editNode, report } = cluster;
   await report();
@@ -18,8 +20,8 @@ async function network(size = 3) {
   const names = Array.from({ length: size }, (_, index) => `n${index + 1}`);
   let broken: string[] = [];
   const monitors = names.map((name, index) => {
-    const probeLink = async (address: string): Promise<boolean> =>
-      !broken.some((link) => link.includes(String(index + 1)) && link.includes(address.at(-1)!));
+    const probeLink = async (address: string): Promise<LinkProbe> =>
+      broken.some((link) => link.includes(String(index + 1)) && link.includes(address.at(-1)!)) ? fault : { state: "up", hasLoss: false };
     return { name, monitor: new LinkMonitor({ nodeId: node(name).id, store, clock, log, probeLink }) };
   });
   /** Returns the nodes that are isolated in the end, and those that have released their VMs at any time. @param links such as `12` */
@@ -31,8 +33,8 @@ async function network(size = 3) {
       for (const { name, monitor } of monitors) {
         await monitor.check();
         const { info } = node(name);
-        const { unreachable: _, isolated: _isolated, ...ceph } = info!.ceph!;
-        editNode(name, { info: { ...info!, ceph: { ...ceph, ...monitor.describe() } } });
+        const { version, address, problems } = info!.ceph!;
+        editNode(name, { info: { ...info!, ceph: { version, address, problems, ...monitor.describe() } } });
         if (monitor.isStranded()) stranded.add(name);
       }
     }
@@ -119,4 +121,22 @@ await t.test("a disk that has handed over its replicas does not end an isolation
   t.same((await run(16, "15")).isolated, ["n5"]);
   await show([disk("n4")!.id, disk("n5")!.id], { groups: DEGRADED });
   t.same((await run(16, "15")).isolated, ["n5"]);
+});
+
+await t.test("a node with a wrong MTU leaves, and the finding says why", async (t) => {
+  const { run, explain } = await network(3, { state: "drops-large-packets", hasLoss: false });
+  t.same((await run(16, "13", "23")).isolated, ["n3"]);
+  t.match(explain(), /^only small packets pass between n1 and n3, and between n2 and n3, which usually means an MTU mismatch/);
+});
+
+await t.test("packet loss is a finding until it has stopped for a while, and isolates nobody", async (t) => {
+  const { run, state } = await network(3, { state: "up", hasLoss: true });
+  const explain = () => packetLossFindings(state)[0]?.what;
+  await run(6, "12");
+  t.equal(explain(), undefined, "a few lost packets are normal");
+  t.same(await run(30, "12"), NOBODY);
+  await run(118);
+  t.match(explain(), /^packets are lost between n1 and n2/);
+  await run(2);
+  t.equal(explain(), undefined);
 });

@@ -10,10 +10,12 @@ import { CephAdmin } from "../../../src/agent/ceph/admin.ts";
 import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
 import { CephDaemons } from "../../../src/agent/ceph/daemons.ts";
 import { systemClock as clock } from "../../../src/base/clock.ts";
+import { ignoring } from "../../../src/base/failures.ts";
 import { silentLogger as log } from "../../../src/base/log.ts";
 import { createProcessLauncher, Services } from "../../../src/base/process/services.ts";
 import { findCeph, type MapSource } from "../../../src/model/ceph/ceph.ts";
 import { getClientKey } from "../../../src/model/ceph/keys.ts";
+import { requireMonitorsLost } from "../../../src/model/ceph/monitors.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
@@ -84,7 +86,11 @@ export async function startLocalCluster(t: Test) {
     return status.groups.total > 0 && status.groups.clean === status.groups.total && status.spareNodes.length === hosts.length;
   };
   /** As `roost storage recover` does. Resolves to the source of the maps. */
-  const rebuild = async (): Promise<MapSource | null> => {
+  const rebuild = async (isDone = isClean): Promise<MapSource | null> => {
+    await until(
+      "evidence that the monitors are lost",
+      () => ignoring("monitors-may-be-healthy", () => requireMonitorsLost(state)) !== undefined,
+    );
     store.nowMs = Date.now();
     await cluster.ask({ type: "ceph.recover", found: [], rebuilds: true, network: null });
     await until("a source", async () => {
@@ -93,14 +99,14 @@ export async function startLocalCluster(t: Test) {
       return findCeph(state)!.rebuild?.source !== null;
     });
     const { source } = findCeph(state)!.rebuild!;
-    await until("the rebuild", () => findCeph(state)!.rebuild === undefined && findCeph(state)!.status!.quorum.length === 3 && isClean());
+    await until("the rebuild", () => findCeph(state)!.rebuild === undefined && findCeph(state)!.status!.quorum.length === 3 && isDone());
     return source;
   };
-  const loseMonitors = async (): Promise<void> => {
-    for (const { kill, path } of hosts) {
-      await kill();
+  /** Kills all daemons, and deletes the monitor stores of the first `count` hosts. */
+  const loseMonitors = async (count = hosts.length): Promise<void> => {
+    for (const { daemons, kill } of hosts) await daemons.settle().then(() => kill());
+    for (const { path } of hosts.slice(0, count))
       for (const name of ["mon", "mon.old"]) rmSync(path(name), { recursive: true, force: true });
-    }
   };
   return { ...cluster, admin, subnet, hosts, until, openClusterPool, isClean, rebuild, loseMonitors };
 }

@@ -36,6 +36,7 @@ export async function testRelease(t: Test): Promise<void> {
   for (const login of before)
     await t.rejects(new CephClient({ monitors, ...login }).query({ prefix: "df" }), /permission/, `${login.entity} has been replaced`);
 
+  await loseMonitors(2);
   await rebuild();
   await loseMonitors();
   await rebuild();

@@ -2,13 +2,13 @@
 import t from "tap";
 import { listProblems } from "../../../src/api/alert-sources.ts";
 import { startApi } from "../../../src/api/server.ts";
+import { storageService } from "../../../src/api/ceph/ceph.ts";
 import { alertService } from "../../../src/api/cluster/alert.ts";
 import { statusService } from "../../../src/api/cluster/status.ts";
 import { usageService } from "../../../src/api/cluster/usage.ts";
 import { runProgram } from "../../../src/cli/program.ts";
 import { diagnose } from "../../../src/model/health/doctor.ts";
 import { assessStorage } from "../../../src/model/health/ceph.ts";
-import type { NodeCeph } from "../../../src/model/ceph/node-info.ts";
 import { checkCanTakeOut, computeUsableBytes, measureSafeCapacity } from "../../../src/model/ceph/capacity.ts";
 import { type CephStatus, findCeph } from "../../../src/model/ceph/ceph.ts";
 import { findStorageWait } from "../../../src/model/ceph/progress.ts";
@@ -36,10 +36,6 @@ async function formed(size = 3) {
     ...cluster,
     assess,
     found: (afterMs?: number) => assess(afterMs).findings.map(({ code, where }) => `${code} ${where}`),
-    setCeph: (name: string, changes: Partial<NodeCeph>) => {
-      const { info } = node(name);
-      editNode(name, { info: { ...info!, ceph: { ...info!.ceph!, ...changes } } });
-    },
     /** What Ceph reports once the node's daemons are gone. */
     lose: (name: string, changes: Partial<CephStatus<string>> = {}) =>
       report({
@@ -145,6 +141,29 @@ t.test("blocked I/O never suggests replacing the last copy", async (t) => {
   t.same(found(), ["storage-unavailable cluster"]);
   for (const name of ["n1", "n2"]) editNode(name, { state: "unreachable" });
   t.match(assess(), { health: "unknown", findings: [{ code: "storage-stale" }] });
+});
+
+t.test("a coordinator that gets no answer does not prove that Ceph is down", async (t) => {
+  const cluster = await formed();
+  const { report, setCeph, assess, found } = cluster;
+  const listStates = async () =>
+    (await storageService.GetStorage({ consistency: "CONSISTENCY_STALE" }, cluster.as())).storage!.monitors!.map(({ state }) => state);
+  await report({ problem: "the Ceph client is not installed" });
+  t.same(await listStates(), ["unknown", "unknown", "unknown"]);
+  for (const name of ["n1", "n2"]) setCeph(name, { monitor: "in-quorum" });
+  setCeph("n3", { monitor: "running" });
+  t.same([await listStates(), found()], [["up", "up", "down"], ["storage-stale cluster"]]);
+  t.match(assess().findings[0]!.what, /^Ceph has quorum according to n1, n2, but .*client is not installed/);
+  t.notMatch(JSON.stringify(assess()), /storage recover/);
+});
+
+t.test("zones that are too small for a replica are a finding", async (t) => {
+  const { state, ask, node, disk, fill, found } = await formed(4);
+  state.write({ table: "cephDisks", key: disk("n4")!.id, row: { ...disk("n4")!, sizeBytes: 20 * GIB } });
+  await fill(0, { usedBytes: 90 * GIB });
+  for (const [name, zone] of Object.entries({ n1: "a", n2: "a", n3: "b", n4: "c" }))
+    await ask({ type: "node.edit", nodeId: node(name).id, labels: {}, zone, partition: null });
+  t.same(found(), ["storage-headroom cluster", "storage-zones cluster"]);
 });
 
 t.test("space", async (t) => {

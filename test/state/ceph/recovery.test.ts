@@ -32,9 +32,13 @@ await t.test("the newest maps are chosen, once every node has reported", async (
 });
 
 await t.test("a rebuild needs every node to be accounted for, and consent for the disks that miss it", async (t) => {
-  const { state, ask, report, editNode, disk } = await storageCluster();
+  const { state, ask, report, editNode, setCeph, disk } = await storageCluster();
   await t.rejects(ask(REBUILD), /has never formed/);
   await report();
+  await t.rejects(ask(REBUILD), /they are responding/);
+  await report({ problem: "timed out" });
+  await t.rejects(ask(REBUILD), /n1, n2, n3 may be healthy/);
+  setCeph("n2", { monitor: "no-store" });
   editNode("n3", { state: "unreachable" });
   await t.rejects(ask(REBUILD, { acceptsLoss: true }), /n3 may still be running a part of the cluster storage/);
   editNode("n3", { state: "fenced" });

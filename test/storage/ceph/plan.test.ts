@@ -1,7 +1,7 @@
 import t from "tap";
 import { getReplicaLayout } from "../../../src/model/ceph/layout.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
-import { formatCrushMap, planCrushMap } from "../../../src/storage/ceph/crush.ts";
+import { formatCrushMap, planCrushMap, readPlacement } from "../../../src/storage/ceph/crush.ts";
 import type { CephMaps } from "../../../src/storage/ceph/maps.ts";
 import { listOverrides, planOptions } from "../../../src/storage/ceph/options.ts";
 import { CENTRAL_CONFIG, type Observation, planCeph } from "../../../src/storage/ceph/plan.ts";
@@ -97,6 +97,73 @@ await t.test("a policy's replicas are spread over its zones as far as their host
   t.same(layout("aabbc", 4), ["2 in a", "2 in b"]);
   t.same(layout("abbbc", 3), ["1 in a", "2 in b"]);
   t.same(layout("abcc", 3), ["3 in any"]);
+});
+
+await t.test("a restored state does not undo the zones that were set after it", async (t) => {
+  const { state, maps, plan, ask, node, report } = await convergedCluster(4);
+  const [before, nodes] = [findCeph(state)!, [...state.nodes.values()]];
+  for (const [name, zone] of Object.entries({ n1: "a", n2: "a", n3: "b", n4: "c" }))
+    await ask({ type: "node.edit", nodeId: node(name).id, labels: {}, zone, partition: null });
+  plan();
+  const zoned = formatCrushMap(maps.crush);
+  t.match(zoned, "type zone");
+  state.write({ table: "ceph", key: "self", row: before });
+  for (const row of nodes) state.write({ table: "nodes", key: row.id, row });
+  // The only host of zone c has joined since.
+  const added = [...state.cephDisks.values()].find(({ nodeId }) => nodeId === node("n4").id)!;
+  state.write({ table: "cephDisks", key: added.id, row: null });
+  await ask({
+    type: "cluster.recover",
+    keepNodeId: node("n1").id,
+    node: null,
+    generation: state.cluster!.generation + 1,
+    off: [],
+    why: "",
+  });
+  state.write({ table: "nodes", key: added.nodeId, row: null });
+  t.same(planCeph(state, findCeph(state)!, { maps } as Observation), []);
+  await report({}, { placement: readPlacement(state, maps) });
+  t.equal(formatCrushMap(planCrushMap(state, maps)), zoned);
+  t.equal(findCeph(state)!.isRestored, undefined);
+});
+
+await t.test("a failed disk keeps its place until its replacement is up, so that its data does not fill its neighbor", async (t) => {
+  const { state, maps, osds, plan, ask, report, disk, newDisk } = await convergedCluster();
+  const register = (uuid: string, up: number): void => void osds.push({ osd: osds.length, uuid, up, in: 1, up_from: 5 * up, state: [] });
+  const neighbors = ["n1", "n2", "n3"].map((name) => newDisk(name, "/dev/sdc"));
+  await ask({ type: "ceph.add-disks", disks: neighbors });
+  for (const { id } of neighbors) register(id, 1);
+  const failed = disk("n3")!.id;
+  const show = (...down: string[]) =>
+    report({
+      disks: [...state.cephDisks.keys()].map((id) => ({ id, isUp: !down.includes(id), isIn: true, usedBytes: 55 * GIB })),
+      usedBytes: 330 * GIB,
+    });
+  await show();
+  osds[2]!.up = 0;
+  await show(failed);
+  const replacement = newDisk("n3", "/dev/sdd");
+  await ask({ type: "ceph.remove-disks", diskIds: [failed], replacement });
+  register(replacement.id, 0);
+  await show(failed, replacement.id);
+  t.same(
+    plan().filter((step) => !step.startsWith("osd pool")),
+    ["osd set-group noout osd.2"],
+  );
+  t.notMatch(formatCrushMap(maps.crush), "item osd.2 weight 0\n");
+  Object.assign(osds.at(-1)!, { up: 1, up_from: 9 });
+  await show(failed);
+  t.ok(plan().includes("purge-osd"));
+  t.match(formatCrushMap(maps.crush), "item osd.2 weight 0\n");
+});
+
+await t.test("Ceph's alarm is muted if its manager can load no modules, but not if one fails", async (t) => {
+  const { seen, plan } = await convergedCluster();
+  const planWith = (count: number, muted = false): string[] => {
+    seen.summary.health.checks["MGR_MODULE_ERROR"] = { severity: "HEALTH_ERR", summary: { message: "", count }, muted };
+    return plan();
+  };
+  t.same([planWith(10), planWith(10, true), planWith(1)], [["health mute MGR_MODULE_ERROR"], [], []]);
 });
 
 await t.test("a lost OSD is purged only while settled statistics show all data available without it", async (t) => {

@@ -2,6 +2,7 @@ import { readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { ignore } from "../../../src/base/failures.ts";
+import { waitFor } from "../../../scripts/lab/wait.ts";
 import { copyVolume } from "../../../src/storage/copy/copy-volume.ts";
 import { exportUnlocked } from "../../../src/storage/copy/export.ts";
 import { poolContract } from "../../contract/pool.ts";
@@ -57,6 +58,22 @@ await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t
     t.same(await a.checkpoints!.list("disk"), ["first"]);
     await a.checkpoints!.remove("disk", "first");
     t.same([await a.checkpoints!.list("disk"), await a.checkpoints!.list("missing")], [[], []]);
+  });
+
+  await t.test("a deleted volume that another program's snapshot keeps is a warning, whose advice frees it", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph);
+    const rbd = async (...args: string[]): Promise<string> => (await run("rbd", ["-c", ceph.configPath, ...args])).stdout;
+    await a.create("disk", { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });
+    await rbd("snap", "create", `roost/roost.${a.pool.id}.disk@theirs`);
+    await a.delete("disk");
+    const warning = await waitFor("a warning", async () => (await a.status()).warnings?.[0] ?? null, 20_000);
+    t.match(warning.what, /^the space of 1 deleted volume is kept by .*\(theirs\)$/);
+    await rbd(.../`rbd (.*)`/.exec(warning.do)![1]!.split(" "));
+    // The pool looks again after a while.
+    const now = performance.now.bind(performance);
+    t.capture(performance, "now", () => now() + 60_000);
+    await waitFor("the warning to end", async () => (await a.status()).warnings === undefined, 20_000);
+    t.notMatch(await rbd("trash", "ls", "roost"), a.pool.id);
   });
 
   await t.test("another node cannot make a volume read from a private file of this host", { skip: process.getuid?.() !== 0 }, async (t) => {

@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import { sealSecret } from "../../../src/cluster/secrets/vault.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import { type CephDisk, type CephStatus, findCeph, getKeyPlace, type NewCephDisk } from "../../../src/model/ceph/ceph.ts";
+import type { NodeCeph } from "../../../src/model/ceph/node-info.ts";
 import { planKeys } from "../../../src/model/ceph/keys.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { EMPTY_STATUS } from "../../../src/storage/ceph/status.ts";
@@ -23,13 +24,17 @@ export async function storageCluster(size = 3, existing?: TestCluster) {
   const editNode = (name: string, changes: Partial<Node>): void => {
     state.write({ table: "nodes", key: node(name).id, row: { ...node(name), ...changes } });
   };
+  const setCeph = (name: string, changes: Partial<NodeCeph>): void => {
+    const { info } = node(name);
+    editNode(name, { info: { ...info!, ceph: { ...info!.ceph!, ...changes } } });
+  };
   const newDisk = (name: string, device: string, sizeBytes = 100 * GIB): NewCephDisk => ({
     id: randomUUID(),
     nodeId: node(name).id,
     device,
     sizeBytes,
   });
-  const disk = (name: string, device = "/dev/sdb"): CephDisk | undefined =>
+  const disk = (name: string, device: string | null = "/dev/sdb"): CephDisk | undefined =>
     [...state.cephDisks.values()].find((one) => one.nodeId === node(name).id && one.device === device);
 
   const names = Array.from({ length: size }, (_, index) => `n${index + 1}`);
@@ -73,5 +78,5 @@ export async function storageCluster(size = 3, existing?: TestCluster) {
     const created = Object.entries(keys).map(([name, key]) => ({ name, secret: seal(name, key) }));
     return ask({ type: "ceph.set-keys", revision, created, deleted: [] });
   };
-  return { ...cluster, state, ask, addKeys, node, editNode, newDisk, disk, monitors, initTaskId, report };
+  return { ...cluster, state, ask, addKeys, node, editNode, setCeph, newDisk, disk, monitors, initTaskId, report };
 }

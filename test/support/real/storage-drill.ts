@@ -46,6 +46,19 @@ export async function startDrill(t: Test, cluster: Cluster) {
   const untilHint = (text: string): Promise<unknown> => until(`the hint "${text}"`, (now) => JSON.stringify(now).includes(text));
   const recover = `storage recover --yes --wait --timeout ${STEP_MS - 10_000}ms`;
 
+  /** Until the nodes have reported enough about their monitors for a rebuild. Resolves to the plan. */
+  const untilPlan = (options = ""): Promise<string> =>
+    waitFor(
+      "a plan that rebuilds the monitors",
+      async (saw) => {
+        const { stdout, stderr } = await cluster.roostOn(n1, `storage recover --dry-run ${options}`.trim().split(" "));
+        saw(stdout + stderr);
+        return stdout.includes("rebuild the monitors") ? stdout : null;
+      },
+      STEP_MS,
+      { everyMs: 1_000 },
+    );
+
   /** Cuts the power, and boots without the agent. */
   const halt = async (node: LabNode): Promise<void> => {
     await node.kill("all");
@@ -76,5 +89,5 @@ export async function startDrill(t: Test, cluster: Cluster) {
     if (flag === undefined) throw new Error(`expected a loss to accept: ${stderr}`);
     await roost(`${recover} ${flag}`);
   };
-  return { storage, writer, roost, step, until, untilHint, recover, recoverWithLoss, halt, start, reinstall, joinAnew };
+  return { storage, writer, roost, step, until, untilHint, untilPlan, recover, recoverWithLoss, halt, start, reinstall, joinAnew };
 }

@@ -9,7 +9,7 @@ export function addStorageRecoverCommand(group: RoostCommand): void {
     .command("recover")
     .summary("Recover the storage after a disaster")
     .description(
-      "Rebuild the monitors if they have lost quorum for good, and adopt disks that are on a reinstalled or another host. It shows its plan first, and formats nothing. See `roost docs storage-recovery`.",
+      "Rebuild the monitors if too many are lost for a quorum, and adopt disks that are on a reinstalled or another host. It shows its plan first, and formats nothing. See `roost docs storage-recovery`.",
     )
     .option("--network <cidr>", "The new subnet of the storage network, if it has changed")
     .option("--dry-run", "Show what would be done")

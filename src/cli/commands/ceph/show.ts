@@ -59,6 +59,7 @@ function formatStorage(io: Io, storage: Storage__Output, isWide: boolean): strin
   const { health, summary, findings, recovery, monitors, tasks, worstFailure } = storage;
   const up = monitors.filter(({ state }) => state === "up").length;
   const isUnknown = monitors.every(({ state }) => state === "unknown");
+  const atLeast = monitors.some(({ state }) => state === "unknown") ? "at least " : "";
   const names = monitors.map(({ node, state }) => (state === "up" || isUnknown ? node : `${node} (${state})`));
   const doing = recovery?.degraded === true ? "restoring replicas" : "rebalancing";
   const fields = formatFields([
@@ -69,7 +70,7 @@ function formatStorage(io: Io, storage: Storage__Output, isWide: boolean): strin
     ["Raw", formatUsage(storage.rawUsedBytes, storage.rawBytes)],
     ["Recovery", recovery === null ? "" : `${doing}, ${formatRecovery(recovery)}`],
     ["Network", storage.network || "shared with the cluster network"],
-    ["Monitors", `${isUnknown ? "unknown" : `${up} of ${monitors.length} in quorum`}: ${names.join(", ")}`],
+    ["Monitors", `${isUnknown ? "unknown" : `${atLeast}${up} of ${monitors.length} in quorum`}: ${names.join(", ")}`],
     ["Ceph", `${storage.versions.join(", ")}${isWide ? ` (fsid ${storage.fsid})` : ""}`],
     ...storage.keyNotes.map((note): [string, string] => ["Keys", note]),
     ...tasks.map((task): [string, string] => ["Task", `${task.id} ${task.action} ${task.objectName}, ${formatTaskLine(io, task)}`]),

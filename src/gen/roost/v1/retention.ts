@@ -10,8 +10,8 @@ export interface RetentionService {
 }
 
 export interface DeletionHold__Output {
-  /** One of: recovery, clock-jump, surge. Only a hold after a clock jump ends by itself. */
-  cause: "recovery" | "clock-jump" | "surge";
+  /** One of: recovery, storage-rollback, clock-jump, surge. Only a hold after a clock jump ends by itself. */
+  cause: "recovery" | "storage-rollback" | "clock-jump" | "surge";
   /** The cause as a clause, with its details. */
   reason: string;
   sinceMs: number;

@@ -25,7 +25,7 @@ export interface StorageService {
   DeleteStorageDisks: Rpc<DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse__Output>;
   /** Adds a disk and removes another of the same node, in one task. Unlike a removal alone, this also works on three nodes with one disk each. */
   ReplaceStorageDisk: Rpc<ReplaceStorageDiskRequest__Output, ReplaceStorageDiskResponse__Output>;
-  /** Rebuilds the monitors if they have no quorum, and adopts disks that are on another node than the state says. It formats nothing. */
+  /** Rebuilds the monitors if too many are lost for a quorum, and adopts disks that are on another node than the state says. It formats nothing. */
   RecoverStorage: Rpc<RecoverStorageRequest__Output, RecoverStorageResponse__Output>;
 }
 
