@@ -30,13 +30,18 @@ export async function probeLink(host: string): Promise<LinkProbe> {
     const firstMs = Math.min(...answeredMs);
     if (firstMs === Infinity) return { state: "down", hasLoss: false };
     const hasLoss = Math.max(...answeredMs) - firstMs > RETRANSMIT_MS;
-    const open = sockets.find(({ readyState }) => readyState === "open");
-    // An agent that is restarting or busy echoes nothing at all, which says nothing about the link.
-    const dropsLarge = open !== undefined && (await sendForEcho(open, 1)) === "echoed" && (await sendForEcho(open, LARGE_BYTES)) === "lost";
+    const [open, witness] = sockets.filter(({ readyState }) => readyState === "open");
+    const dropsLarge = open !== undefined && witness !== undefined && (await dropsLargePackets(open, witness));
     return { state: dropsLarge ? "drops-large-packets" : "up", hasLoss };
   } finally {
     for (const socket of sockets) socket.destroy();
   }
+}
+
+/** An agent that is restarting or busy echoes nothing, which says nothing about the link. So it must echo a small packet before and after. */
+async function dropsLargePackets(socket: Socket, witness: Socket): Promise<boolean> {
+  if ((await sendForEcho(socket, 1)) !== "echoed" || (await sendForEcho(socket, LARGE_BYTES)) !== "lost") return false;
+  return (await sendForEcho(witness, 1)) === "echoed" && socket.bytesRead <= LARGE_BYTES;
 }
 
 /** Resolves to the monotonic time in ms at which the other host's kernel accepted or refused the connection, or else to Infinity. */

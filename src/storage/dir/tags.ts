@@ -10,11 +10,13 @@ import { writeAtomically } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
 
 export const TAGS_NAME = ".roost-tags";
+/** Enough for 40,000 volumes. */
+const MAX_BYTES = 8 * 2 ** 20;
 
 export function writeTags(dir: PoolDir, tags: ReadonlyMap<string, VolumeTags>): Promise<void> {
   return dir.withPool("tagging volumes", async () => {
     const path = join(dir.path, TAGS_NAME);
-    const before = (await nullIfMissing(readFile(path)))?.toString() ?? "{}";
+    const before = (await nullIfMissing(readFile(path, MAX_BYTES)))?.toString() ?? "{}";
     // A damaged file is replaced.
     const old = ignoring("RoostError", () => parseJsonAs(tagIndexSchema, before, path)) ?? null;
     const index = updateTagIndex(old, tags, await readdir(dir.path));
