@@ -145,7 +145,7 @@ export const EXPORTED_READS: Readonly<Record<string, ExportedRead>> = {
   pools: read("ResourceService", "ListPools", {
     pools: {
       ...POOL,
-      ...keep("driver", "secretNames", "nfs"),
+      ...keep("driver", "secretNames", "nfs", "allowedNodes"),
       nodes: { ...keep("node", "fileSystem"), problem: SENTENCE },
       findings: { ...keep("severity", "nodes"), ...sentences("message", "hint") },
     },
