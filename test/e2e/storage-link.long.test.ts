@@ -3,6 +3,7 @@
  * host gets only small packets, as with a wrong MTU.
  */
 import t from "tap";
+import { waitFor } from "../../scripts/lab/wait.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { storageClusterForTest } from "../support/real/cluster-storage.ts";
 import { labSkipReason } from "../support/real/lab.ts";
@@ -41,7 +42,13 @@ t.test("one side of a broken link leaves the storage", { skip: cephMissing || (a
   await n3.must(["nft", [...CHAIN, ...large].join("; ")]);
   const mtu = /^storage-link: only small packets pass between n1 and n3, and between n2 and n3, .* MTU mismatch; .*running without n3$/m;
   t.comment(await waitForFindings(cluster, mtu, 120_000));
-  t.match((await cluster.roost(["storage", "show"])).stdout, /2 of 3 in quorum: n1, n2, n3 \(down\)/);
+  // The finding appears when n3 decides to leave, and Ceph notices that later.
+  const hasLeftQuorum = async (saw: (what: unknown) => void): Promise<boolean> => {
+    const { stdout } = await cluster.roost(["storage", "show"]);
+    saw(stdout);
+    return stdout.includes("2 of 3 in quorum: n1, n2, n3 (down)");
+  };
+  await waitFor("the monitor on n3 to leave the quorum", hasLeftQuorum, 120_000, { everyMs: 2_000 });
   t.match((await cluster.roost(["storage", "recover", "--dry-run"])).stderr, /have quorum|need no rebuild/);
   await cluster.until("running elsewhere", ["a", "b"], ({ state, node }) => state === "running" && node !== "n3", 120_000);
   for (const writer of writers) {

@@ -139,7 +139,7 @@ export class CephCoordinator {
     const status = toCephStatus(view, seen, ceph.status ?? EMPTY_STATUS, spareNodes);
     const report: Report = { monitors, status, registered: [], drained: [], purged: [] };
     if (canEndTrial(view, ceph)) report.endsTrial = true;
-    if (ceph.isRestored === true) report.placement = readPlacement(view, seen.maps);
+    if (ceph.restored !== undefined) report.placement = readPlacement(view, seen.maps);
     const maxEpochs = listMaxEpochs(view, ceph, osdMap.osds);
     if (!isDeepEqual(maxEpochs, ceph.maxEpochs ?? {})) report.maxEpochs = maxEpochs;
     for (const { id, osdId, phase } of sortedRows(view.cephDisks)) {

@@ -6,9 +6,12 @@ import { deferAsync } from "../../base/defer.ts";
 import { ANY_ERROR, ignore } from "../../base/failures.ts";
 import { syncPath, writeDurably } from "../../base/files/atomic-write.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
+import { object, text } from "../../base/schema.ts";
+import { parseJsonAs } from "../../base/text/json.ts";
 import { type CephMonitor, formatMonitorHosts, ADMIN_KEY, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { listHostAddresses } from "../../network/host-interfaces.ts";
+import { listMonitors, monitorMapSchema } from "../../storage/ceph/maps.ts";
 import { askDaemon } from "./admin-socket.ts";
 import { formatKeyring } from "./config.ts";
 import { copyFormerStore, FORMER_STORE, markStore, restoreMapsFromDisk, retireOutdatedStore } from "./recovery.ts";
@@ -16,6 +19,7 @@ import { requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
 
 const MONITOR = `${SERVICE_PREFIX}mon`;
 const MANAGER = `${SERVICE_PREFIX}mgr`;
+const monitorStatusSchema = object({ name: text, state: text, monmap: monitorMapSchema });
 
 /** Resolves to null if no monitor should be running. */
 export async function reconcileMonitor(workspace: Workspace): Promise<ServiceStatus | null> {
@@ -61,15 +65,25 @@ export async function reconcileMonitor(workspace: Workspace): Promise<ServiceSta
  * @param address the host's address in the storage network now
  */
 export async function inspectMonitor(dir: string, listed: CephMonitor | undefined, address: string | null): Promise<NodeCeph["monitor"]> {
-  const answer = await askDaemon(join(dir, "run", "mon.asok"), { prefix: "mon_status", format: "json" })
-    .then((status) => (/"state": ?"(?:leader|peon)"/.test(status) ? "in-quorum" : "running"))
-    .catch(ignore(["ENOENT", "ECONNREFUSED"], "stopped" as const))
+  const status = await askMonitor(dir)
+    .catch(ignore(["ENOENT", "ECONNREFUSED"], { state: "stopped" as const, address: undefined }))
     .catch(ignore(ANY_ERROR));
-  if (answer === "in-quorum") return answer;
-  if (listed === undefined) return undefined;
-  if (answer === "stopped" && !existsSync(join(dir, "mon"))) return "no-store";
+  if (listed === undefined) return status?.state === "in-quorum" ? "in-quorum" : undefined;
+  if (status?.state === "stopped" && !existsSync(join(dir, "mon"))) return "no-store";
   const hasAddress = address === listed.address || listHostAddresses().some((own) => own.address === listed.address);
-  return hasAddress ? answer : "no-address";
+  // A monitor listens where its own map says. If a restored state has an older address, even a monitor in quorum is out of reach.
+  const hasMoved = status?.address !== undefined && status.address !== listed.address;
+  return hasAddress && !hasMoved ? status?.state : "no-address";
+}
+
+/** The address is undefined until the monitor has joined. */
+async function askMonitor(dir: string): Promise<{ state: "in-quorum" | "running"; address: string | undefined }> {
+  const reply = await askDaemon(join(dir, "run", "mon.asok"), { prefix: "mon_status", format: "json" });
+  const { name, state, monmap } = parseJsonAs(monitorStatusSchema, reply, "the monitor's status");
+  return {
+    state: state === "leader" || state === "peon" ? "in-quorum" : "running",
+    address: listMonitors(monmap).find(({ nodeId }) => nodeId === name)?.address,
+  };
 }
 
 export async function reconcileManager(workspace: Workspace): Promise<ServiceStatus | null> {

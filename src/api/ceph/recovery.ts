@@ -1,4 +1,5 @@
 /** `roost storage recover`: finds what is left of the cluster storage, and says how it would be put together again. */
+import { createHash } from "node:crypto";
 import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatDuration, formatMinute } from "../../base/units.ts";
@@ -61,23 +62,22 @@ export async function recoverStorage(request: RecoverStorageRequest__Output, con
   ].filter((step) => step !== false);
   if (steps.length === 0)
     throw precondition("nothing-to-recover", "the monitors have quorum, and no host has a disk to adopt", "see `roost storage show`");
-  if (request.dryRun) return { steps };
-  if (request.steps.length > 0 && toPlanKey(request.steps) !== toPlanKey(steps))
+  // The evidence and the age may change while the user reads the plan, which does not make it another plan.
+  const adopted = [...found.values()].map(({ id, nodeId }) => `${id} ${nodeId}`).toSorted();
+  const effects = JSON.stringify({ adopted, rebuilds, network, abandonedIds, rollbackMs });
+  const planId = createHash("sha256").update(effects).digest("base64url").slice(0, 16);
+  if (request.dryRun) return { steps, planId };
+  if (request.planId !== "" && request.planId !== planId)
     throw conflict("storage-changed", "the plan has changed since you confirmed it", "review it, and try again");
   const { taskIds = [] } = await propose(
     context,
     { type: "ceph.recover", found: [...found.values()], rebuilds, network },
     request.requestId,
   );
-  return { steps, taskId: taskIds[0] ?? "" };
+  return { steps, planId, taskId: taskIds[0] ?? "" };
 }
 
 function describeRollback(asOfMs: number, nowMs: number): string {
   const when = `${formatMinute(asOfMs)} (${formatDuration(nowMs - asOfMs)} ago)`;
   return `Continue with data that was last known to be current at ${when}. If VMs kept running on the missing hosts, their writes since then are lost.`;
-}
-
-/** The age grows while the user reads the plan, which does not make it another plan. */
-function toPlanKey(steps: readonly string[]): string {
-  return steps.join().replace(/\([^()]+ ago\)/, "");
 }

@@ -63,8 +63,11 @@ export interface Ceph {
   maxEpochs?: Record<string, number>;
   /** By the id of a disk that may have missed writes: when it was last known to have them all (./rollback.ts). */
   upToDateAtMs?: Record<string, number>;
-  /** The state has been restored or recovered, and the coordinator has not yet compared its zones and layouts with Ceph's. */
-  isRestored?: true;
+  /**
+   * Set from a restore or recovery of the state until the coordinator has compared its zones and layouts with Ceph's. `zones` are those that
+   * were restored, by node id.
+   */
+  restored?: { zones: Record<string, string> };
   /** The ids of the disks that were purged last. They keep their labels, but must never be adopted. */
   purgedDisks?: string[];
   /** The id of the pool `cluster`, whose row is created with this one. */

@@ -17,9 +17,22 @@ export function isStorageSilent(view: MonitorView): boolean {
   return ceph?.status?.problem !== undefined || ceph?.rebuild !== undefined || findCoordinator(view, null) === null;
 }
 
-/** The nodes whose monitors say that they are in quorum. After a restore, the state may not list all of these monitors. */
-export function listQuorumNodes(view: Pick<View, "nodes">): Node[] {
-  return listNodes(view.nodes.values(), { state: "responsive", where: ({ info }) => info?.ceph?.monitor === "in-quorum" });
+/**
+ * The nodes whose monitors say that they are in quorum. After a restore, the state may not list all of these monitors, so any voter counts. Other
+ * nodes are not trusted with this.
+ */
+export function listQuorumNodes(view: MonitorView): Node[] {
+  const { monitors } = requireCeph(view);
+  const mayHaveMonitor = ({ id, role }: Node): boolean => role === "voter" || monitors.some(({ nodeId }) => nodeId === id);
+  return listNodes(view.nodes.values(), {
+    state: "responsive",
+    where: (node) => mayHaveMonitor(node) && node.info?.ceph?.monitor === "in-quorum",
+  });
+}
+
+/** The coordinator connects only to the monitors that the state lists. Without any of them, it never finds a quorum of others. */
+export function areAllMonitorsLost(view: MonitorView): boolean {
+  return requireCeph(view).monitors.every(({ nodeId }) => describeLoss(view.nodes.get(nodeId)) !== null);
 }
 
 /** Why the node's monitor cannot return by itself, or null if it may be healthy. */
@@ -53,24 +66,25 @@ export function requireMonitorsLost(view: MonitorView): string {
   if (rebuild !== undefined) return "the last rebuild has not finished";
   if (!isStorageSilent(view))
     throw precondition("monitors-may-be-healthy", "the monitors need no rebuild, because they are responding", "see `roost storage show`");
+  const nodes = monitors.map(({ nodeId }) => view.nodes.get(nodeId));
+  const others = nodes.flatMap((node) => (node !== undefined && describeLoss(node) === null ? node : []));
+  const unreachable = others.find((node) => !isResponsive(node));
+  const fenceHint =
+    unreachable && `bring ${unreachable.name} back, or power it off and run \`roost node fence ${unreachable.name} --confirmed\``;
   const inQuorum = listQuorumNodes(view);
-  if (inQuorum.length > 0)
+  if (inQuorum.length > 0 && !areAllMonitorsLost(view))
     throw precondition(
       "monitors-may-be-healthy",
       `the monitors need no rebuild, because Ceph has quorum according to ${formatNames(inQuorum)}`,
-      "`roost storage show` says why roost cannot query them",
+      fenceHint !== undefined && !others.some(isResponsive) ? fenceHint : "`roost storage show` says why roost cannot query them",
     );
-  const nodes = monitors.map(({ nodeId }) => view.nodes.get(nodeId));
   const losses = nodes.flatMap((node) => describeLoss(node) ?? []);
   if (2 * losses.length >= monitors.length) return losses.join(" and ");
-  const others = nodes.flatMap((node) => (node !== undefined && describeLoss(node) === null ? node : []));
-  const unreachable = others.find((node) => !isResponsive(node));
   throw precondition(
     "monitors-may-be-healthy",
     `the monitors on ${formatNames(others)} may be healthy, and ${formatCount(others.length, "monitor")} can form a quorum`,
-    unreachable === undefined
-      ? "check the storage network and the clocks; if a running monitor is damaged, set it aside as in `roost docs storage-recovery`"
-      : `bring ${unreachable.name} back, or power it off and run \`roost node fence ${unreachable.name} --confirmed\``,
+    fenceHint ??
+      "check the storage network and the clocks; if a running monitor is damaged, set it aside as in `roost docs storage-recovery`",
   );
 }
 

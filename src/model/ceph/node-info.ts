@@ -15,7 +15,7 @@ export const nodeCephSchema = object({
   problems: list(object({ daemon: text, message: text })),
   /**
    * While the storage is silent (./monitors.ts): its monitor, as the node itself sees it. `running`: but not in quorum. `no-address`: the host
-   * has lost the address at which the others expect it. Absent: it has none, or the monitor did not answer.
+   * or its monitor no longer has the address that the state lists. Absent: it has none, or the monitor did not answer.
    */
   monitor: optional(oneOf("in-quorum", "running", "stopped", "no-store", "no-address")),
   /** While the monitors are being rebuilt: the epoch of the OSD map on each disk, and with a `diskId` of null, in the monitor's store. 0: unreadable. */

@@ -4,7 +4,7 @@
  */
 import type { Cluster } from "../cluster/cluster.ts";
 import type { View } from "../view.ts";
-import { type Ceph, type CephStatus, requireCeph } from "./ceph.ts";
+import { type Ceph, type CephDisk, type CephStatus, requireCeph } from "./ceph.ts";
 import { getMinReplicas } from "./layout.ts";
 import { checkLastCopy } from "./safety.ts";
 
@@ -24,7 +24,7 @@ export function trackUpToDate({ upToDateAtMs = {} }: Ceph, status: CephStatus, a
  * @param rebuilds the monitors are rebuilt too
  */
 export function findRollbackMs(
-  view: Pick<View, "ceph" | "cephDisks" | "cluster">,
+  view: Pick<View, "ceph" | "cephDisks" | "cluster" | "nodes">,
   abandonedIds: readonly string[],
   rebuilds: boolean,
 ): number | null {
@@ -32,10 +32,19 @@ export function findRollbackMs(
   if (abandonedIds.length === 0 || (!rebuilds && checkLastCopy(status) === null)) return null;
   const disks = [...view.cephDisks.values()];
   const gone = disks.filter(({ id, phase }) => abandonedIds.includes(id) || phase === "lost");
+  const remaining = disks.filter((disk) => !gone.includes(disk));
+  // Such a disk may be lost too. But it may also be intact and start later, since no disk starts without monitors.
+  const isFailing = ({ id, nodeId }: CephDisk): boolean =>
+    view.nodes.get(nodeId)?.info?.ceph?.problems.some(({ daemon }) => daemon === id) === true;
+  const doubtfulHosts = new Set([...gone, ...remaining.filter(isFailing)].map(({ nodeId }) => nodeId));
   // Each write is on several hosts. While Ceph is running, the disks that were given up before may have been purged already.
   const isCountComplete = rebuilds || status?.problem !== undefined;
-  if (isCountComplete && new Set(gone.map(({ nodeId }) => nodeId)).size < getMinReplicas(view, FEWEST_REPLICAS)) return null;
-  const times = disks.flatMap((disk) => (gone.includes(disk) ? [] : (upToDateAtMs[disk.id] ?? [])));
+  if (isCountComplete && doubtfulHosts.size < getMinReplicas(view, FEWEST_REPLICAS)) return null;
+  // A disk that is out keeps its old replicas, and Ceph falls back to them. So it counts unless it has failed and a better one is left.
+  const isOut = ({ id }: CephDisk): boolean => status?.disks.some((disk) => disk.id === id && !disk.isIn) === true;
+  const hasDiskInUse = remaining.some((disk) => !isOut(disk) && !isFailing(disk));
+  const sources = remaining.filter((disk) => !(hasDiskInUse && isOut(disk) && isFailing(disk)));
+  const times = sources.flatMap(({ id }) => upToDateAtMs[id] ?? []);
   return times.length === 0 ? null : Math.min(...times);
 }
 

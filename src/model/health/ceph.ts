@@ -26,7 +26,7 @@ import {
   VERSION_HINT,
 } from "../ceph/ceph.ts";
 import { allowsSingleReplica, DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
-import { listQuorumNodes } from "../ceph/monitors.ts";
+import { areAllMonitorsLost, listQuorumNodes } from "../ceph/monitors.ts";
 import { RECOVERY_HINT } from "../ceph/recovery.ts";
 import { isZoneLayoutPostponed } from "../ceph/redundancy.ts";
 import { findHeldRollbackMs } from "../ceph/rollback.ts";
@@ -175,7 +175,10 @@ function describeSilence(view: View, { monitors, status }: Ceph, nodes: readonly
   const inQuorum = listQuorumNodes(view);
   if (status?.problem !== undefined && inQuorum.length > 0) {
     const what = `Ceph has quorum according to ${formatNames(inQuorum)}, but roost cannot query it (${formatText(status.problem)}), so nothing monitors or repairs the storage`;
-    return report("storage-stale", "error", what, "on each voter, check the clock, `roost log` and `roost doctor --host`");
+    const todo = areAllMonitorsLost(view)
+      ? "all monitors that the cluster state lists are lost; run `roost storage recover`"
+      : "on each voter, check the clock, `roost log` and `roost doctor --host`";
+    return report("storage-stale", "error", what, todo);
   }
   const causes = nodes
     .filter(({ id }) => monitors.some(({ nodeId }) => nodeId === id))

@@ -6,9 +6,8 @@ import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getClientKey, getClientNode, listClaimIds } from "../../model/ceph/keys.ts";
 import { formatDisk } from "../../model/ceph/progress.ts";
-import { checkLastCopy, checkStorageCanSpare, getFullRatios, isDiskStaying, isDiskUp, requireCapacity } from "../../model/ceph/safety.ts";
+import { checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp } from "../../model/ceph/safety.ts";
 import { type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk, requireCeph } from "../../model/ceph/ceph.ts";
-import { predictFill } from "../../model/ceph/capacity.ts";
 import { isStorageSilent } from "../../model/ceph/monitors.ts";
 import { trackUpToDate } from "../../model/ceph/rollback.ts";
 import { CEPH_POOL, DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
@@ -18,6 +17,7 @@ import { requireSealedText } from "../cluster/secrets.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { requireRemovable, requireSpaceWithout } from "./capacity.ts";
 import { adoptPlacement } from "./layouts.ts";
 import { recordRollback } from "./rollback.ts";
 import { forgetStorage, putDisk, startStorageTask } from "./tasks.ts";
@@ -78,14 +78,7 @@ export function removeDisks(tx: Transaction, { diskIds, replacement }: Command<"
   }
   // A disk that is being added may have come up since the last report.
   const [working, failed] = partition(disks, (disk) => isDiskUp(status, disk) || disk.phase === "adding");
-  if (working.some(({ phase }) => phase === "active")) {
-    const others = tx.rows("cephDisks", (disk) => disk.phase === "active" && isDiskUp(status, disk) && !diskIds.includes(disk.id));
-    requireCapacity(tx.state, replacement === null ? others : [...others, replacement]);
-  }
-  // A replacement of the same size only restores the previous state.
-  const isShrinking = disks.some(({ sizeBytes }) => sizeBytes > (replacement?.sizeBytes ?? 0));
-  if (isShrinking && !isRisky)
-    requireSpaceWithout(tx, disks, replacement, "replace it with a disk that is as large, or first add a disk or free up space");
+  requireRemovable(tx, disks, replacement);
   const replaced = replacement !== null && { replacedBy: replacement.id };
   // A replacement that has not started may be replaced in turn.
   for (const disk of tx.rows("cephDisks", ({ replacedBy = "" }) => diskIds.includes(replacedBy))) putDisk(tx, { ...disk, ...replaced });
@@ -196,15 +189,6 @@ export function setKeys(tx: Transaction, { revision, created, deleted }: Command
   }
   tx.put("ceph", "self", { ...ceph, keys: Object.fromEntries(keys), revision: tx.index });
   return {};
-}
-
-/** Removing a disk restores its replicas on the others, as marking it out does. */
-function requireSpaceWithout(tx: Transaction, disks: readonly CephDisk[], replacement: NewCephDisk | null, hint: string): void {
-  const ids = disks.flatMap(({ id, phase }) => (phase === "active" ? id : []));
-  if (requireCeph(tx.state).status?.disks.some(({ id, isIn }) => isIn && ids.includes(id)) !== true) return;
-  const ratio = predictFill(tx.state, ids, replacement === null ? [] : [replacement]) ?? 0;
-  if (ratio > getFullRatios(tx.rows("cephDisks")).nearfull)
-    throw precondition("storage-too-small", `restoring the missing replicas would make another disk ${Math.ceil(100 * ratio)}% full`, hint);
 }
 
 function createDisks(tx: Transaction, disks: readonly NewCephDisk[]): string[] {

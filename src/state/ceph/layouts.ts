@@ -36,11 +36,12 @@ export function recordLayouts(tx: Transaction, { mayWeaken }: { mayWeaken: boole
 
 /** Ceph's map is newer than a restored state, which must not undo the zones and the stronger layouts that were set since. */
 export function adoptPlacement(tx: Transaction, { zones, layouts: found }: CrushPlacement): void {
-  const { isRestored, ...ceph } = tx.get("ceph", "self")!;
-  if (isRestored !== true) return;
+  const { restored: backup, ...ceph } = tx.get("ceph", "self")!;
+  if (backup === undefined) return;
   for (const node of tx.rows("nodes")) {
     const zone = zones[node.id] ?? node.zone;
-    if (zone !== node.zone && node.state !== "removed") tx.putNode({ ...node, zone });
+    const isSetSinceRestore = node.zone !== (backup.zones[node.id] ?? "");
+    if (zone !== node.zone && !isSetSinceRestore && node.state !== "removed") tx.putNode({ ...node, zone });
   }
   const layouts = Object.entries(ceph.layouts ?? {}).map(([pool, restored]) => {
     const inEffect = found[pool] ?? restored;

@@ -1,7 +1,7 @@
 /** Appliers for the recovery of the cluster storage (model/ceph/recovery.ts). */
 import { precondition } from "../../base/errors.ts";
 import { CLUSTER_POOL, MONITOR_KEY, requireCeph } from "../../model/ceph/ceph.ts";
-import { requireMonitorsLost } from "../../model/ceph/monitors.ts";
+import { listQuorumNodes, requireMonitorsLost } from "../../model/ceph/monitors.ts";
 import { listAbandonedDisks } from "../../model/ceph/recovery.ts";
 import { checkLastCopy } from "../../model/ceph/safety.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -34,7 +34,10 @@ export function recoverStorage(tx: Transaction, { found, rebuilds, network }: Co
   if (rebuilds) {
     requireOwnSubnet(tx, network);
     const { nodeIds: earlier = [], source = null, failed = [] } = ceph.rebuild ?? {};
-    const holders = [...new Set([...earlier, ...[...ceph.monitors, ...tx.rows("cephDisks")].map(({ nodeId }) => nodeId)])].toSorted();
+    const listed = [...ceph.monitors, ...tx.rows("cephDisks")].map(({ nodeId }) => nodeId);
+    // Monitors that a restored state does not list must stop too, and may have the newest maps.
+    const running = listQuorumNodes(tx.state).map(({ id }) => id);
+    const holders = [...new Set([...earlier, ...listed, ...running])].toSorted();
     for (const nodeId of holders) requireAccountedFor(tx, nodeId);
     requireMonitorsLost(tx.state);
     const nodes = tx.rows("nodes", (node) => holders.includes(node.id) && isResponsive(node));

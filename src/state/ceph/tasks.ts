@@ -12,6 +12,7 @@ import { deleteResource } from "../resources.ts";
 import type { Change } from "../settle.ts";
 import { enqueue, updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { requireRemovable } from "./capacity.ts";
 
 export function putDisk(tx: Transaction, disk: CephDisk): void {
   tx.put("cephDisks", disk.id, { ...disk, revision: tx.index });
@@ -97,7 +98,7 @@ function measureProgress({ name, progress }: Job, { status }: Ceph): JobProgress
   return { what: msg("copying-data"), done: total - leftBytes, total, unit: "bytes" };
 }
 
-/** Reverts what the task has not finished yet. @throws RoostError `precondition` if nothing can be reverted */
+/** Reverts what the task has not finished yet. @throws RoostError `precondition` if nothing can be reverted, or the other disks would fill up */
 export function cancelStorageTask(tx: Transaction, task: Task): void {
   if (task.action === "restart-storage" || task.action === "recover-storage") return;
   const ceph = invalidateStatus(tx);
@@ -114,9 +115,11 @@ export function cancelStorageTask(tx: Transaction, task: Task): void {
       `task ${task.id} can no longer be cancelled, because its disks have already been ${removed.length > 0 ? "removed" : "added"}`,
       "wait for the data to be rebalanced",
     );
-  for (const disk of unstarted) putDisk(tx, { ...disk, phase: "draining" });
   // Never back to `adding`, which would let the node format it.
   for (const { acceptsLoss: _, ...disk } of kept) putDisk(tx, { ...disk, phase: "active" });
+  // The disk of an earlier replacement may still be waiting for one of these.
+  requireRemovable(tx, unstarted, null);
+  for (const disk of unstarted) putDisk(tx, { ...disk, phase: "draining" });
 }
 
 /** Until the monitors have had quorum, no disk has been formatted. */

@@ -95,7 +95,8 @@ function forgetReports(tx: Transaction, why: string): void {
   const status = { ...ceph.status, spareNodes: [], problem: msg("silent-since-recovery", { why }) };
   // The trash clock ticks every few minutes, so it says how old this state is. The storage may have gone on since.
   const stateAtMs = Math.max(ceph.createdAtMs, Math.min(tx.atMs, tx.get("trashClock", "self")?.wallMs ?? 0));
-  tx.put("ceph", "self", { ...ceph, status, upToDateAtMs: trackUpToDate(ceph, status, stateAtMs), isRestored: true, revision: tx.index });
+  const restored = ceph.restored ?? { zones: Object.fromEntries(tx.rows("nodes").map(({ id, zone }) => [id, zone])) };
+  tx.put("ceph", "self", { ...ceph, status, upToDateAtMs: trackUpToDate(ceph, status, stateAtMs), restored, revision: tx.index });
 }
 
 /** The stores may hold newer backups than this state lists. Each is scanned at once, and until then no name stands for a backup. */

@@ -139,7 +139,7 @@ export const CEPH_COMMANDS = {
     endsTrial: optional(oneOf(true)),
     /** Replaces `Ceph.maxEpochs`. */
     maxEpochs: optional(record(wholeNumber)),
-    /** Only while `Ceph.isRestored`. */
+    /** Only while `Ceph.restored` is set. */
     placement: optional(crushPlacementSchema),
   }),
 };

@@ -71,14 +71,17 @@ export function planCrushMap(view: View, maps: CephMaps): CrushMap {
   return { buckets, rules };
 }
 
-/** The reverse of `planCrushMap`. It finds a node's zone by its disks, because a reinstalled host has another id. */
+/** The reverse of `planCrushMap`. */
 export function readPlacement(view: View, { crush, osdMap }: CephMaps): CrushPlacement {
   const zones: CrushPlacement["zones"] = {};
-  for (const { osd, uuid } of osdMap.osds) {
-    const nodeId = view.cephDisks.get(uuid)?.nodeId;
-    const host = findParent(crush, "host", osd);
+  const hosts = listBuckets(crush.buckets, "host");
+  for (const node of view.nodes.values()) {
+    const disk = osdMap.osds.find(({ uuid }) => view.cephDisks.get(uuid)?.nodeId === node.id);
+    // A reinstalled host has another id. Its disks are only the second choice, because they may have come from another zone.
+    const predecessor = disk !== undefined && node.zone === "" ? findParent(crush, "host", disk.osd) : undefined;
+    const host = hosts.find(({ name }) => name === node.id) ?? predecessor;
     const zone = host && findParent(crush, "zone", host.id)?.name.slice(ZONE_PREFIX.length);
-    if (nodeId !== undefined && zone !== undefined && zone !== "") zones[nodeId] = zone;
+    if (zone !== undefined && zone !== "") zones[node.id] = zone;
   }
   const layouts: CrushPlacement["layouts"] = {};
   for (const { name, replicas } of listDataPools(view)) {

@@ -1,4 +1,5 @@
 /** Reads what the coordinator needs to know about Ceph. The types name only the fields of Ceph's JSON that it uses. */
+import { type Infer, list, object, text } from "../../base/schema.ts";
 import type { CephMonitor } from "../../model/ceph/ceph.ts";
 import { type CephClient, CephError } from "./client.ts";
 import { OWN_OPTIONS_KEY } from "./options.ts";
@@ -52,6 +53,9 @@ export interface CrushMap {
   rules: CrushRule[];
 }
 
+type MonitorMap = Infer<typeof monitorMapSchema>;
+export const monitorMapSchema = object({ mons: list(object({ name: text, public_addr: text })) });
+
 /** What the monitors store. It changes rarely. */
 export interface CephMaps {
   monitors: CephMonitor[];
@@ -100,19 +104,18 @@ const TO_MANAGER = { daemon: "mgr", timeoutMs: 3_000 } as const;
 export async function readMaps(client: CephClient): Promise<CephMaps> {
   // Before the CRUSH map, so that `crush_version` is never newer than that.
   const osdMap = await client.query<CephMaps["osdMap"] & Record<`${string}_ratio`, number>>({ prefix: "osd dump" });
-  const [{ mons }, crush, { auth_dump: entities }, options, { mon = {}, osd = {} }, stored] = await Promise.all([
-    client.query<{ mons: { name: string; public_addr: string }[] }>({ prefix: "mon dump" }),
+  const [monitorMap, crush, { auth_dump: entities }, options, { mon = {}, osd = {} }, stored] = await Promise.all([
+    client.query<MonitorMap>({ prefix: "mon dump" }),
     client.query<CrushMap>({ prefix: "osd crush dump" }),
     client.query<{ auth_dump: CephMaps["entities"] }>({ prefix: "auth ls" }),
     client.query<{ section: string; mask: string; name: string; value: string }[]>({ prefix: "config dump" }),
     client.query<{ mon?: object; osd?: object }>({ prefix: "versions" }),
     client.query<Record<string, string>>({ prefix: "config-key dump", key: OWN_OPTIONS_KEY }),
   ]);
-  const monitors = mons.map(({ name, public_addr }) => ({ nodeId: name, address: public_addr.replaceAll(/^\[|\]?:\d+\/\d+$/g, "") }));
   // Such as `ceph version 18.2.7 (6b0e988) reef (stable)`.
   const releases = Object.keys({ ...mon, ...osd }).map((version) => /\) (\w+) \(/.exec(version)?.[1] ?? "");
   return {
-    monitors: monitors.toSorted((a, b) => (a.nodeId < b.nodeId ? -1 : 1)),
+    monitors: listMonitors(monitorMap),
     osdMap,
     crush,
     entities,
@@ -151,4 +154,9 @@ export async function askManager(client: CephClient, question: "ok-to-stop" | "s
     if (error instanceof CephError && (error.code === "EBUSY" || error.code === "EAGAIN")) return false;
     throw error;
   }
+}
+
+export function listMonitors({ mons }: MonitorMap): CephMonitor[] {
+  const monitors = mons.map(({ name, public_addr }) => ({ nodeId: name, address: public_addr.replaceAll(/^\[|\]?:\d+\/\d+$/g, "") }));
+  return monitors.toSorted((a, b) => (a.nodeId < b.nodeId ? -1 : 1));
 }

@@ -56,7 +56,7 @@ const MANY_MODULES = 5;
 
 export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] {
   // The next report brings the rows up to date (state/ceph/layouts.ts).
-  if (ceph.isRestored === true) return [];
+  if (ceph.restored !== undefined) return [];
   const { maps } = seen;
   const source = formatCrushMap(planCrushMap(view, maps));
   const isCrushCurrent = source === formatCrushMap(maps.crush);

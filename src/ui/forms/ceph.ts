@@ -225,6 +225,6 @@ export function recoverStorage(): Form {
     call: ({ network }) => post("/storage/recover", { network }),
     command: ({ network }) => formatCommand(["storage", "recover"], { network: network || false }),
     plan: ({ steps }: RecoverStorageResponse__Output) => steps,
-    pin: ({ steps }: RecoverStorageResponse__Output) => ({ steps }),
+    pin: ({ planId }: RecoverStorageResponse__Output) => ({ planId }),
   };
 }

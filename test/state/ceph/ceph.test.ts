@@ -214,3 +214,31 @@ await t.test("neither a dead node's removal nor a new zone may fill the other di
   await report({ usedBytes: 360 * GIB, down: [disk("n5")!.id], groups: DEGRADED });
   await t.rejects(ask({ type: "node.remove", nodeId: node("n5").id, dead: true, proof: null }), errorWith("storage-too-small", "91% full"));
 });
+
+await t.test("withdrawing a replacement that has not started is checked like the removal of the old disk", async (t) => {
+  for (const hasFailed of [false, true]) {
+    const { ask, remove, report, newDisk, disk, node, editNode } = await formedCluster(4);
+    const old = disk("n4")!.id;
+    const show = (...down: string[]) => report({ usedBytes: 300 * GIB, down: hasFailed ? [old, ...down] : down });
+    const removeDisk = (id: string, replacement: NewCephDisk | null = null) =>
+      ask({ type: "ceph.remove-disks", diskIds: [id], replacement });
+    const tooSmall = errorWith("storage-too-small");
+    await show();
+    const first = newDisk("n4", "/dev/sdc");
+    const firstTaskId = await remove("n4", { replacement: first });
+    await show(first.id);
+    await t.rejects(removeDisk(first.id), tooSmall);
+    await t.rejects(removeDisk(first.id, newDisk("n4", "/dev/sdd", 10 * GIB)), tooSmall);
+
+    const second = newDisk("n4", "/dev/sdd");
+    const { taskIds: [secondTaskId = ""] = [] } = await removeDisk(first.id, second);
+    await report({ usedBytes: 300 * GIB, down: [first.id, second.id] }, { purged: [first.id] });
+    await t.rejects(ask({ type: "task.cancel", taskId: secondTaskId }), tooSmall);
+    editNode("n4", { state: "fenced" });
+    await report({ usedBytes: 300 * GIB, down: [old, second.id] });
+    await t.rejects(ask({ type: "node.remove", nodeId: node("n4").id, dead: true, proof: null }), tooSmall);
+    await ask({ type: "task.cancel", taskId: firstTaskId });
+    t.equal(disk("n4")!.phase, "active");
+    await t.resolves(removeDisk(second.id));
+  }
+});

@@ -124,7 +124,27 @@ await t.test("a restored state does not undo the zones that were set after it", 
   t.same(planCeph(state, findCeph(state)!, { maps } as Observation), []);
   await report({}, { placement: readPlacement(state, maps) });
   t.equal(formatCrushMap(planCrushMap(state, maps)), zoned);
-  t.equal(findCeph(state)!.isRestored, undefined);
+  t.equal(findCeph(state)!.restored, undefined);
+});
+
+await t.test("after a restore, a node takes the zone of its own host in Ceph, unless it was given one since", async (t) => {
+  const { state, maps, plan, ask, node, editNode, disk, report } = await convergedCluster(6);
+  const setZone = (name: string, zone: string) =>
+    ask({ type: "node.edit", nodeId: node(name).id, labels: {}, zone, partition: null }, { acceptsLoss: true });
+  const zones = { n1: "a", n2: "b", n3: "c", n4: "d", n5: "e", n6: "f" };
+  for (const [name, zone] of Object.entries(zones)) await setZone(name, zone);
+  plan();
+  for (const name of Object.keys(zones)) editNode(name, { zone: "" });
+  const generation = state.cluster!.generation + 1;
+  await ask({ type: "cluster.recover", keepNodeId: node("n1").id, node: null, generation, off: [], why: "" });
+  await setZone("n1", "new");
+  // The disk of n3 has been moved into n2, that of n4 is newer than the state, and n5 and n6 have been reinstalled.
+  state.write({ table: "cephDisks", key: disk("n3")!.id, row: { ...disk("n3")!, nodeId: node("n2").id } });
+  state.write({ table: "cephDisks", key: disk("n4")!.id, row: null });
+  for (const name of ["n5", "n6"]) maps.crush.buckets.find((bucket) => bucket.name === node(name).id)!.name = `former-${name}`;
+  await setZone("n6", "new");
+  await report({}, { placement: readPlacement(state, maps) });
+  t.same(Object.fromEntries(Object.keys(zones).map((name) => [name, node(name).zone])), { ...zones, n1: "new", n6: "new" });
 });
 
 await t.test("a failed disk keeps its place until its replacement is up, so that its data does not fill its neighbor", async (t) => {

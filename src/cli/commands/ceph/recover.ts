@@ -23,7 +23,7 @@ export function addStorageRecoverCommand(group: RoostCommand): void {
         return io.err("Dry run: nothing was changed.\n");
       }
       await confirm(io, preview.steps, "Recover the cluster storage?", yes);
-      const response = await call("StorageService", "RecoverStorage", { network, steps: preview.steps });
+      const response = await call("StorageService", "RecoverStorage", { network, planId: preview.planId });
       if (wait) await followTask(session, { id: response.taskId, name: "cluster" });
       const outcome = wait
         ? "recovered; check it with `roost storage show`"

@@ -35,8 +35,8 @@ export interface RecoverStorageRequest__Output {
   /** Only returns the steps. */
   dryRun: boolean;
   requestId: string;
-  /** The steps that the user has confirmed, if any. The request fails if it would take others now. */
-  steps: string[];
+  /** The id of the plan that the user has confirmed, if any. The request fails if it would do something else now. */
+  planId: string;
 }
 export type RecoverStorageRequest = Sent<RecoverStorageRequest__Output>;
 
@@ -45,6 +45,8 @@ export interface RecoverStorageResponse__Output {
   steps: string[];
   /** Empty in a dry run. */
   taskId: string;
+  /** Identifies what the steps do, however they are worded. */
+  planId: string;
 }
 export type RecoverStorageResponse = Sent<RecoverStorageResponse__Output>;
 
