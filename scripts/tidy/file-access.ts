@@ -24,7 +24,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/file-ownership.ts": "chown mkdir readFile",
   "hypervisor/libvirt/migration.ts": "chmod chown lstat rm",
   "hypervisor/libvirt/secrets.ts": "readFile",
-  "storage/iscsi/addresses.ts": "mkdir rename rm writeFile",
+  "storage/iscsi/addresses.ts": "mkdir readFile rename rm writeFile",
   "storage/iscsi/gateway.ts": "existsSync mkdir readFile writeFile writeDurably",
   "storage/rbd/connection.ts": "mkdir rm writeDurably",
   // Private temporary directories.

@@ -46,6 +46,7 @@ export function checkOwner(pool: Pool, found: StorageOwner, context: OwnerContex
   if (isCopiedLun(pool, found))
     return {
       use: "none",
+      originalPoolId: found.poolId,
       text: `${place} is a copy of LUN ${found.wwid ?? "?"}; to give it a new identity and use its volumes, ${takeOver}`,
     };
   if (found.poolId !== pool.id) {

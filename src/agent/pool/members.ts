@@ -2,6 +2,7 @@
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
+import { isPoolAllowedOn } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { PoolMembers } from "../../storage/pool.ts";
@@ -15,7 +16,10 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
   const forgotten = new Set<string>();
   /** The volumes that this process has seen in the state. It never sees a state from before a restore. */
   const seen = new Set<string>();
-  const hasPool = ({ info }: Node): boolean => info?.pools.some((status) => status.poolId === poolId && !status.available) !== true;
+  // A node that is left out reports nothing, but may have failed to give up its devices.
+  const hasPool = ({ id, info }: Node): boolean =>
+    isPoolAllowedOn(view().pools.get(poolId) ?? {}, id) &&
+    info?.pools.some((status) => status.poolId === poolId && !status.available) !== true;
   const isSettled = (vm: Vm | undefined): boolean => (vm?.state === "running" || vm?.state === "paused") && !vm.migration && !vm.plugging;
   return {
     ownNumber: view().nodes.get(nodeId)?.peerId ?? 0,

@@ -1,7 +1,7 @@
 /** Keeps the pools that the state lists open on this node. */
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import type { Clock } from "../../base/clock.ts";
-import { asRoostError, notFound } from "../../base/errors.ts";
+import { asRoostError, notFound, unavailable } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore, logFailure, runInBackground } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
@@ -42,6 +42,9 @@ import { describeMembers } from "./members.ts";
 /** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
 const NEW_POOL_MS = 60_000;
 const RETRY_MS = { young: 500, old: 5_000 };
+
+/** The delay after a failed release doubles up to this, because its storage may be gone for good. */
+const MAX_RELEASE_RETRY_MS = 600_000;
 
 const PROVISIONED_TTL_MS = 60_000;
 
@@ -91,6 +94,17 @@ function hasSameStorage(a: Pool, b: Pool): boolean {
 /** What the node may do with a pool's directory that has no marker. */
 type MarkerPolicy = "never" | "if-unmarked" | "take-over";
 
+/** Undoes what a pool has done to this host. */
+interface Release {
+  /** Undefined if the node's record of it is damaged. */
+  pool: Pool | undefined;
+  storage: StoragePool | undefined;
+  state: "due" | "running" | "ended";
+  /** Monotonic. */
+  dueAtMs: number;
+  failures: number;
+}
+
 export class PoolManager {
   readonly #nodeId: string;
   readonly #known: KnownPools;
@@ -101,12 +115,14 @@ export class PoolManager {
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #log: Logger;
-  readonly #opened = new Map<string, { revision: number; pool: StoragePool }>();
+  readonly #opened = new Map<string, { revision: number; clusterGeneration: number | undefined; pool: StoragePool }>();
   readonly byName = new Map<string, StoragePool>();
   /** By pool, as last counted. */
   readonly #provisioned = new Map<string, { totals: Pick<PoolStatus, "promisedBytes" | "snapshotBytes">; atMs: number }>();
   /** The pools that this node has let go of, or is letting go of. */
-  readonly #released = new Map<string, "running" | "ended">();
+  readonly #releases = new Map<string, Release>();
+  /** By pool: why it cannot be opened yet. */
+  readonly #waiting = new Map<string, string>();
   #staging: StoragePool | undefined;
   readonly #refreshes = new SerialQueue();
 
@@ -134,9 +150,27 @@ export class PoolManager {
     return this.byName;
   }
 
-  /** False for a pool whose storage this node has never seen, such as another host's volume group. */
-  hasHad(poolId: string): boolean {
-    return this.#known.takenOverAt(poolId) !== null;
+  /** False for a pool whose storage this node has never seen, such as another host's volume group, or that it has left without data. */
+  mayHaveData(poolId: string): boolean {
+    return this.#known.takenOverAt(poolId) !== null && !this.#known.isVacated(poolId);
+  }
+
+  /**
+   * Opens a pool that this node has let go of, for as long as `work` reads it.
+   * @throws RoostError `unavailable` while the pool is being released, or if the node is using it
+   */
+  async borrow<T>(pool: Pool, work: (storage: StoragePool) => Promise<T>): Promise<T> {
+    await this.refresh();
+    const release = this.#releases.get(pool.id);
+    if (release === undefined || release.state === "running") throw unavailable("pool-unavailable", `pool ${pool.name} is busy`);
+    release.state = "running";
+    try {
+      release.storage = await this.#openStorage(pool, "never");
+      return await work(release.storage);
+    } finally {
+      release.state = "due";
+      await this.refresh();
+    }
   }
 
   async require(name: string): Promise<StoragePool> {
@@ -145,6 +179,8 @@ export class PoolManager {
     const node = this.#store.view().nodes.get(this.#nodeId);
     if (node?.witness === true) throw witnessError(node);
     const row = findPoolByName(this.#store.view(), name);
+    const problem = this.#waiting.get(row?.id ?? "");
+    if (problem !== undefined) throw unavailable("pool-unavailable", `pool ${name} is unavailable: ${problem}`);
     throw row && node && !isPoolAllowedOn(row, node.id) ? notAllowedError(row, node) : notFound("pool", name);
   }
 
@@ -162,7 +198,9 @@ export class PoolManager {
 
   /** The state of each pool, for the node's report. */
   async statuses(): Promise<PoolStatus[]> {
-    return await Promise.all((await this.listOpen()).map((pool) => this.#status(pool)));
+    const open = await this.listOpen();
+    const waiting = [...this.#waiting].map(([poolId, problem]) => ({ poolId, available: false, problem, totalBytes: 0, freeBytes: 0 }));
+    return [...(await Promise.all(open.map((pool) => this.#status(pool)))), ...waiting];
   }
 
   /** Summing provisioned space reads every volume, so only one node does it for a shared pool, and rarely. */
@@ -203,7 +241,12 @@ export class PoolManager {
   /** When to check the pools again, because one may become available or needs polling; null for never. */
   async retryDelayMs(): Promise<number | null> {
     await this.refresh();
-    let soonMs = [...this.#released.values()].includes("running") ? RETRY_MS.old : null;
+    const dueTimes = [...this.#releases.values()].flatMap(({ state, dueAtMs }) => (state === "ended" ? [] : dueAtMs));
+    let soonMs = dueTimes.length === 0 ? null : Math.max(RETRY_MS.old, Math.min(...dueTimes) - this.#clock.monotonicMs());
+    for (const id of this.#waiting.keys()) {
+      if (this.#clock.wallMs() - (this.#store.view().pools.get(id)?.createdAtMs ?? 0) < NEW_POOL_MS) return RETRY_MS.young;
+      soonMs = RETRY_MS.old;
+    }
     for (const { pool } of this.#opened.values()) {
       const row = this.#store.view().pools.get(pool.pool.id);
       if (pool.needsPolling === true) soonMs = RETRY_MS.old;
@@ -220,10 +263,19 @@ export class PoolManager {
     const node = view.nodes.get(this.#nodeId);
     if (node === undefined || node.witness === true) return;
     const wanted = [...view.pools.values()].filter((pool) => isPoolAllowedOn(pool, this.#nodeId));
+    // First, so that a new pool on the same storage finds the release that it must wait for.
+    for (const id of new Set([...this.#opened.keys(), ...this.#known.listIds(), ...this.#releases.keys()]))
+      if (!wanted.some((pool) => pool.id === id)) await this.#letGo(id, wanted);
+    for (const id of this.#waiting.keys()) if (!wanted.some((pool) => pool.id === id)) this.#waiting.delete(id);
     for (const pool of wanted) {
-      if (this.#released.get(pool.id) === "running") continue;
-      this.#released.delete(pool.id);
       const opened = this.#opened.get(pool.id);
+      const obstacle = opened === undefined ? this.#checkReleases(pool) : null;
+      if (obstacle !== null) {
+        this.#waiting.set(pool.id, obstacle);
+        continue;
+      }
+      this.#waiting.delete(pool.id);
+      this.#releases.delete(pool.id);
       const isOpen = opened?.revision === pool.revision;
       const marking = this.#markerPolicy(pool);
       if (isOpen && marking === "never") continue;
@@ -234,37 +286,53 @@ export class PoolManager {
       const done = pool.takeOver?.nodeId === this.#nodeId ? pool.takeOver.index : 0;
       await this.#known.add(pool, Math.max(done, this.#known.takenOverAt(pool.id) ?? 0));
     }
-    for (const id of new Set([...this.#opened.keys(), ...this.#known.listIds()]))
-      if (!wanted.some((pool) => pool.id === id) && !this.#released.has(id)) this.#release(id, wanted);
-    for (const name of this.byName.keys()) if (!wanted.some((pool) => pool.name === name)) this.byName.delete(name);
   }
 
-  /** Undoes what a pool has done to this host. If that fails, the agent tries again at its next start. */
-  #release(id: string, wanted: readonly Pool[]): void {
-    const opened = this.#opened.get(id)?.pool;
+  /** A release would take the mount, or the key on a LUN, from a pool that has been opened on the same storage meanwhile. */
+  #checkReleases(pool: Pool): string | null {
+    for (const [id, { state, pool: earlier }] of this.#releases)
+      if (state === "running" && (id === pool.id || (earlier !== undefined && hasSameStorage(pool, earlier))))
+        return `this node is still cleaning up after pool ${earlier?.name ?? pool.name}, which had the same storage; if this lasts, restart its agent`;
+    return null;
+  }
+
+  /** Starts the pool's release, or repeats one that has failed. */
+  async #letGo(id: string, wanted: readonly Pool[]): Promise<void> {
+    const { cluster, pools } = this.#store.view();
+    const opened = this.#opened.get(id);
+    // A restored state may leave a node out only because it is older than the node's data.
+    if (opened !== undefined && pools.has(id) && opened.clusterGeneration === cluster?.generation)
+      await this.#known.markVacated(id).catch(logFailure(this.#log, "failed to record that this node has left a pool"));
     this.#opened.delete(id);
-    const release = async (): Promise<void> => {
-      const earlier = this.#known.find(id);
-      if (opened !== undefined) await opened.forget();
-      // A newer pool on the same storage has the same mount, or the same key on a LUN.
-      else if (earlier !== undefined && !wanted.some((pool) => hasSameStorage(pool, earlier)))
-        await (await this.#openStorage(earlier, "never")).forget();
+    const pool = opened?.pool.pool ?? this.#releases.get(id)?.pool ?? this.#known.find(id);
+    for (const [name, storage] of this.byName) if (storage.pool.id === id) this.byName.delete(name);
+    const release = this.#releases.get(id) ?? { pool, storage: opened?.pool, state: "due", dueAtMs: -Infinity, failures: 0 };
+    this.#releases.set(id, release);
+    if (release.state !== "due" || this.#clock.monotonicMs() < release.dueAtMs) return;
+    // A newer pool on the same storage waits only for the first attempt, and then inherits what is left.
+    const isInherited = opened === undefined && pool !== undefined && wanted.some((other) => hasSameStorage(other, pool));
+    const attempt = async (): Promise<void> => {
+      if (pool !== undefined && !isInherited) await (release.storage ??= await this.#openStorage(pool, "never")).forget();
       // A node that is allowed to use the pool again must still not mistake an empty mount point for it.
       if (!this.#store.view().pools.has(id)) await this.#known.remove(id);
+      release.storage = undefined;
+      release.state = "ended";
     };
-    this.#released.set(id, "running");
-    const ended = release()
-      .catch(logFailure(this.#log, "failed to clean up after a pool", { pool: opened?.pool.name ?? this.#known.find(id)?.name ?? id }))
-      .then(() => void this.#released.set(id, "ended"));
+    const retryLater = (error: unknown): void => {
+      release.state = "due";
+      release.dueAtMs = this.#clock.monotonicMs() + Math.min(RETRY_MS.old * 2 ** release.failures++, MAX_RELEASE_RETRY_MS);
+      logFailure(this.#log, "failed to clean up after a pool", { pool: pool?.name ?? id })(error);
+    };
+    release.state = "running";
     // Not awaited, because the storage may be unreachable.
-    runInBackground("releasing a pool", ended);
+    runInBackground("releasing a pool", attempt().catch(retryLater));
   }
 
   async #open(pool: Pool, marking: MarkerPolicy): Promise<void> {
     const opened = await this.#openStorage(pool, marking);
     const storage = hasFiles(pool) ? opened : withStaging(opened, await this.#openStaging());
     storage.openPrivate = () => this.#openStaging();
-    this.#opened.set(pool.id, { revision: pool.revision, pool: storage });
+    this.#opened.set(pool.id, { revision: pool.revision, clusterGeneration: this.#store.view().cluster?.generation, pool: storage });
     this.byName.set(pool.name, storage);
   }
 

@@ -8,7 +8,7 @@ import type { Logger } from "../../base/log.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
-import { isPoolAllowedOn } from "../../model/pool/pool.ts";
+import { isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
@@ -27,13 +27,28 @@ interface Deps {
   nodeId: string;
   store: Pick<Store, "view" | "propose">;
   pools: () => Promise<Pools>;
-  hasHadPool: (poolId: string) => boolean;
+  /** See `PoolManager`. */
+  mayHaveData: (poolId: string) => boolean;
+  borrow: (pool: Pool, work: (storage: StoragePool) => Promise<PoolSurvey>) => Promise<PoolSurvey>;
   clock: Clock;
   log: Logger;
 }
 
-export function createPoolSurveyor({ nodeId, store, pools, hasHadPool, clock, log }: Deps): Controller<number> {
+/** A start searches such a pool itself, on whichever node it is. */
+function isSeenByAll({ shared, nodeIds }: Pool): boolean {
+  return shared && nodeIds === undefined;
+}
+
+export function createPoolSurveyor({ nodeId, store, pools, mayHaveData, borrow, clock, log }: Deps): Controller<number> {
   let startedAtMs: number | undefined;
+  /** By generation, pool and revision, for those that leave this node out. Nothing writes to them, so each is opened only once. */
+  const leftOut = new Map<string, PoolSurvey>();
+  const search = async (pool: Pool, open: Pools): Promise<PoolSurvey | undefined> => {
+    if (isPoolAllowedOn(pool, nodeId)) return open.has(pool.name) ? await surveyPool(store, nodeId, open.get(pool.name)!) : undefined;
+    const key = `${store.view().cluster?.generation} ${pool.id} ${pool.revision}`;
+    if (!leftOut.has(key)) leftOut.set(key, await borrow(pool, (storage) => surveyPool(store, nodeId, storage)));
+    return leftOut.get(key);
+  };
   return {
     name: "pool-surveyor",
     isActive: () => store.view().cluster?.recoveredAtMs !== undefined,
@@ -41,17 +56,18 @@ export function createPoolSurveyor({ nodeId, store, pools, hasHadPool, clock, lo
     select: () => [["pools", store.view().cluster?.generation ?? 0]],
     async reconcile(_run, generation) {
       const { cluster, pools: rows } = store.view();
-      // A start searches the other shared pools itself.
+      // The node may have been added to a local pool after the time of the restored state.
+      const isHere = (pool: Pool): boolean => isPoolAllowedOn(pool, nodeId) || (!pool.shared && mayHaveData(pool.id));
       const wanted = [...rows.values()].filter(
-        (pool) => (!pool.shared || pool.managed === true) && isPoolAllowedOn(pool, nodeId) && predatesRecovery(cluster, pool.createdAtMs),
+        (pool) => (!isSeenByAll(pool) || pool.managed === true) && isHere(pool) && predatesRecovery(cluster, pool.createdAtMs),
       );
       const open = await pools();
       const skip = logFailure(log, "failed to search a pool for files that are newer than the restored state", { level: "debug" });
-      const results = await Promise.all(
-        wanted.map(async ({ name }) => (open.has(name) ? await surveyPool(store, nodeId, open.get(name)!).catch(skip) : undefined)),
-      );
+      const results = await Promise.all(wanted.map((pool) => search(pool, open).catch(skip)));
       const before = findSurvey(store.view(), nodeId);
-      const unlisted = wanted.filter(({ id, shared }, i) => !shared && results[i] === undefined && hasHadPool(id)).map(({ id }) => id);
+      const unlisted = wanted
+        .filter((pool, i) => !isSeenByAll(pool) && results[i] === undefined && mayHaveData(pool.id))
+        .map(({ id }) => id);
       // What was found in a pool is still there while it fails.
       const kept = before?.pools.filter(({ poolId }) => unlisted.includes(poolId)) ?? [];
       const poolIds = unlisted.filter((id) => !kept.some(({ poolId }) => poolId === id));
@@ -77,7 +93,9 @@ export async function surveyPool(store: Pick<Store, "view">, nodeId: string, sto
   const known = locateKnownFiles(view);
   const unknown = files.filter((file) => known.get(`${poolName}/${file}`)?.some((home) => shared || (home ?? nodeId) === nodeId) !== true);
   const newerFiles: string[] = [];
-  for (const file of shared ? [] : unknown) if (await mayHaveNewerData(view, storage, file)) newerFiles.push(file);
+  // An open pool may have an older row.
+  const candidates = isSeenByAll(view.pools.get(poolId) ?? storage.pool) ? [] : unknown;
+  for (const file of candidates) if (await mayHaveNewerData(view, storage, file)) newerFiles.push(file);
   return { poolId, unknownCount: unknown.length, newerFiles: newerFiles.slice(0, MAX_NEWER_FILES) };
 }
 

@@ -2,10 +2,8 @@
 import { listVmDataPools } from "../../model/ceph/failures.ts";
 import { findLocalPool, listRequiredPools } from "../../model/placement/constraints.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
-import { isSameLun, type Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
-import { findInPlaceFile } from "../../model/volume/own-disk.ts";
 import { forecastFailure } from "./forecast.ts";
 
 /** When the storage itself fails or returns, the nodes notice that one after the other. Meanwhile it looks as if only some had lost it. */
@@ -32,24 +30,17 @@ export class StrandedVms {
 
   /** Such a guest writes to somebody else's volume, and has that volume's data in its caches. So it must end, even if it cannot restart. */
   #listOnWrongLun(view: View): Vm[] {
-    const replaced = (view.nodes.get(this.#nodeId)?.info?.pools ?? []).flatMap(({ poolId, available, lunId }) => {
-      const pool = view.pools.get(poolId);
-      return pool === undefined || available || lunId === undefined || isSameLun(pool.lunId, lunId) ? [] : pool.name;
-    });
+    const statuses = view.nodes.get(this.#nodeId)?.info?.pools ?? [];
+    const replaced = statuses.flatMap(({ poolId, isLunReplaced }) => (isLunReplaced === true ? (view.pools.get(poolId)?.name ?? []) : []));
     return replaced.flatMap((name) => listClaimedVms(view, this.#nodeId).filter((vm) => listRequiredPools(vm.definition).includes(name)));
   }
 
   /** A mounted pool does not count, because a release must wait for its pending writes (docs/explanation/never-twice.md, rule 21). */
-  #hasLostPool({ nodes, pools }: View, { state, diskTrouble, definition }: Vm): boolean {
-    // QEMU cannot pause for an NVMe disk, and passes a failed device's errors to the guest.
-    const nvmeDisks = state === "running" ? definition.disks.filter(({ bus }) => bus === "nvme") : [];
-    if (diskTrouble?.cause !== "io-error" && nvmeDisks.length === 0) return false;
-    const isAffectedBy = (pool: Pool): boolean =>
-      diskTrouble?.cause === "io-error"
-        ? listRequiredPools(definition).includes(pool.name)
-        : getPoolDriver(pool).hasNetworkDisks !== true && nvmeDisks.some((disk) => (findInPlaceFile(disk) ?? disk).pool === pool.name);
+  #hasLostPool({ nodes, pools }: View, { diskTrouble, definition }: Vm): boolean {
+    // A pool is also unavailable while it is being opened, or when a tool fails. Only a failed request shows that the guest is affected.
+    if (diskTrouble?.cause !== "io-error") return false;
     const lost = nodes.get(this.#nodeId)?.info?.pools.flatMap(({ poolId, available }) => (available ? [] : (pools.get(poolId) ?? [])));
-    return lost?.some((pool) => getPoolDriver(pool).isRemote && isAffectedBy(pool)) === true;
+    return lost?.some((pool) => getPoolDriver(pool).isRemote && listRequiredPools(definition).includes(pool.name)) === true;
   }
 
   #filterRecoverable(view: View, vms: readonly Vm[]): Vm[] {

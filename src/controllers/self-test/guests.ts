@@ -1,4 +1,4 @@
-/** The checks of a self-test that use canaries: one for each node and pool. */
+/** The checks of a self-test that use canaries: one for each pool of each node. */
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
 import { markHandled } from "../../base/failures.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
@@ -11,7 +11,7 @@ import { hasPool } from "../../model/node/choose.ts";
 import { EMULATION_HINT, EMULATION_PROBLEM, formatNodeState, type Node } from "../../model/node/node.ts";
 import { acceptsCanaries, getSettings } from "../../model/placement/constraints.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
-import type { Pool } from "../../model/pool/pool.ts";
+import { isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { Canary, importGuest } from "./canary.ts";
 import { type Endpoint, KVM_SIGNATURE } from "./guest.ts";
@@ -54,6 +54,7 @@ export async function checkGuests(run: TestRun, nodes: readonly Node[]): Promise
     if (obstacle !== null) return await run.check({ check: "boot", node }, () => (usable.length === 0 ? fail(obstacle) : skip(obstacle)));
     let isFirst = true;
     for (const [number, pool] of pools.entries()) {
+      if (!isPoolAllowedOn(pool, node.id)) continue;
       const canary = new Canary(run, node, pool.name, number);
       let signature = 0;
       const hasBooted = await run.check({ check: "boot", node, pool: pool.name }, async () => {

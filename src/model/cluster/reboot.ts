@@ -8,6 +8,7 @@ import { checkStorageDrained, isDiskUp } from "../ceph/safety.ts";
 import type { Finding } from "../health/finding.ts";
 import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
+import { isPoolAllowedOn } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import type { VmState } from "../vm/vm.ts";
 import type { RebootStep, RollingReboot } from "./cluster.ts";
@@ -116,7 +117,8 @@ function findDrainObstacle(view: View, { id, name, drain }: Node): Obstacle | nu
 
 function checkRecovered(view: View, { poolIds }: RollingReboot, node: Node): string | null {
   const isAvailable = (id: string): boolean => node.info?.pools.some(({ poolId, available }) => poolId === id && available) === true;
-  const missing = poolIds.flatMap((id) => (isAvailable(id) ? [] : (view.pools.get(id)?.name ?? [])));
+  const pools = poolIds.flatMap((id) => view.pools.get(id) ?? []);
+  const missing = pools.filter((pool) => isPoolAllowedOn(pool, node.id) && !isAvailable(pool.id)).map(({ name }) => name);
   return checkUp(node) ?? (missing.length === 0 ? null : `${node.name} cannot use pool ${formatList(missing)}`);
 }
 

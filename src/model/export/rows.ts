@@ -89,7 +89,7 @@ const NODE_INFO: Exported<NodeInfo> = {
   plugins: NODE_PLUGIN,
   pools: {
     ...keep("poolId", "lunId"),
-    foreign: keep("use", "evidence"),
+    foreign: keep("use", "evidence", "originalPoolId"),
     problem: SENTENCE,
     mount: { ...keep("type", "source", "at"), options: DROP },
     warnings: sentences("what", "do"),

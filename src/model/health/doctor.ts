@@ -9,7 +9,7 @@ import { resumeAtMs } from "../volume/io-errors.ts";
 import { poolMountFindings } from "../pool/mount.ts";
 import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, hasInheritedVolumes, type Pool } from "../pool/pool.ts";
-import { recoveredVolumeName } from "../volume/newer-data.ts";
+import { isCopySinceRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
 import { findAttachedVolume, locateDisk, mustExist, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
 import { taskFindings } from "./tasks.ts";
@@ -365,6 +365,7 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
       if (!isGeneratedFileName(name) || known.get(`${pool}/${name}`)?.some((home) => shared || (home ?? nodeId) === nodeId) === true)
         continue;
       const where = describePool(view, poolId, nodeId);
+      const mayBeNewer = view.cluster?.recoveredAtMs !== undefined && !isCopySinceRecovery(view.cluster, view.pools.get(poolId));
       const finding: Finding = {
         code: "orphan-volume",
         severity: "error",
@@ -374,7 +375,7 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         what: `the file is in ${where}, but does not belong to any VM`,
         do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
         ...(hasInheritedVolumes(view.pools.get(poolId)) && describeInheritedFile(name, where)),
-        ...(view.cluster?.recoveredAtMs !== undefined && describeNewerFile(view, name, where)),
+        ...(mayBeNewer && describeNewerFile(view, name, where)),
       };
       found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
     }

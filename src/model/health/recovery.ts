@@ -3,6 +3,7 @@ import { formatList } from "../../base/text/words.ts";
 import type { Finding } from "./finding.ts";
 import {
   describeAwaitedSurvey,
+  describeReadmission,
   describeSwitch,
   findContinuedDisk,
   findSurvey,
@@ -37,16 +38,16 @@ export function describeNewerFile(view: View, file: string, where: string): Pick
 
 export function unsearchedPoolFindings(view: View): Finding[] {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed");
-  return nodes.flatMap(({ id, name }) =>
-    (findSurvey(view, id)?.failed?.poolIds ?? [])
+  return nodes.flatMap((node) =>
+    (findSurvey(view, node.id)?.failed?.poolIds ?? [])
       .flatMap((poolId) => view.pools.get(poolId) ?? [])
       .map((pool): Finding => ({
         code: "newer-data",
         severity: "warning",
-        where: name,
+        where: node.name,
         subject: `pool ${pool.name}`,
         what: "the pool could not be searched for files that are newer than the restored state, so a VM that was moved there may start from its older data",
-        do: "make the pool available on this node (see `roost pool list`), then run `roost doctor` again",
+        do: `${describeReadmission(pool, node)}make the pool available on this node (see \`roost pool list\`), then run \`roost doctor\` again`,
         scope: { vmIds: [] },
       })),
   );

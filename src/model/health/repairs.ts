@@ -24,7 +24,7 @@ export function listRepairs(view: View, inspections: readonly Inspection[]): Rep
   const keep = formatDuration(getSettings(view)["trash.keepMs"]);
   const isInherited = ({ pool }: { pool: string }): boolean => hasInheritedVolumes(findPoolByName(view, pool));
   const adoptions = findOrphanedFiles(view, inspections)
-    .filter((file) => view.cluster?.recoveredAtMs !== undefined || isInherited(file) || isAdoptable(view, file.pool, file.name))
+    .filter((file) => canAdoptExpectedFile(view, file.pool) || isAdoptable(view, file.pool, file.name))
     .map((file): Repair => {
       const description =
         file.finding.code === "newer-data" || isInherited(file)
@@ -33,6 +33,15 @@ export function listRepairs(view: View, inspections: readonly Inspection[]): Rep
       return { kind: "adopt", file, finding: file.finding, description };
     });
   return [...listNodeRepairs(view, inspections), ...adoptions];
+}
+
+/**
+ * Whether an orphan may become a volume although a VM expects a file with its name elsewhere. Without a recovery, such a file in a local pool
+ * may be part of a migration.
+ */
+export function canAdoptExpectedFile(view: Pick<View, "cluster" | "pools" | "poolIdByName">, poolName: string): boolean {
+  const pool = findPoolByName(view, poolName);
+  return view.cluster?.recoveredAtMs !== undefined || (pool?.shared === true && hasInheritedVolumes(pool));
 }
 
 /** False if a VM or a volume expects a file with this name, perhaps on another node. It may then be the only copy of data that is still wanted. */

@@ -264,6 +264,8 @@ const foreignStorageSchema = object({
   use: oneOf("none", "active", "unknown"),
   /** With `unknown`: a digest of what the node has seen. Consent holds only for that. */
   evidence: optional(text),
+  /** For a copy of a LUN: the pool that was on the original. */
+  originalPoolId: optional(text),
 });
 
 /** A pool as one node sees it. */
@@ -285,6 +287,8 @@ const poolStatusSchema = object({
   reflink: optional(flag),
   /** The identifiers of a SAN's LUN, as in `Pool.lunId`. */
   lunId: optional(text),
+  /** That LUN is neither the pool's, nor the one that this node's guests were given. */
+  isLunReplaced: optional(flag),
   /** Set if it is unavailable because of whose its storage is. */
   foreign: optional(foreignStorageSchema),
   /** The file system of a shared pool, if detected. */

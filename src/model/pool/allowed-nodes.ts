@@ -4,6 +4,7 @@ import { formatList } from "../../base/text/words.ts";
 import { listClaims } from "../ha/claim.ts";
 import { listNodes } from "../node/choose.ts";
 import { listRequiredPools } from "../placement/constraints.ts";
+import { FINISHED_STATES, isDispatched, type Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { listVmsWithTrashed, volumeName, volumeNodeId } from "../volume/volume.ts";
@@ -12,14 +13,18 @@ import { isPoolAllowedOn, type Pool } from "./pool.ts";
 
 const MAX_LISTED = 5;
 
-/** @throws RoostError `precondition` if a node that would lose the pool has data or a running VM in it */
+/** @throws RoostError `precondition` if a node that would lose the pool has data, a running VM or a task in it */
 export function requireDroppedNodesIdle(view: View, before: Pool, after: Pick<Pool, "nodeIds">): void {
   for (const node of listNodes(view.nodes.values(), { state: "member" })) {
     if (!isPoolAllowedOn(before, node.id) || isPoolAllowedOn(after, node.id)) continue;
     const users = listUsers(view, before, node.id);
     if (users.length === 0) continue;
     const reason = `node ${node.name} still uses pool ${before.name} for ${formatList(users, MAX_LISTED)}`;
-    throw precondition("pool-used-on-node", reason, "move or delete them first, also from the trash, or keep the node in `--nodes`");
+    throw precondition(
+      "pool-used-on-node",
+      reason,
+      "move or delete them first, also from the trash, and wait for tasks to end; or keep the node in `--nodes`",
+    );
   }
 }
 
@@ -32,9 +37,23 @@ function listUsers(view: View, { name, shared }: Pool, nodeId: string): string[]
   );
   const isServedHere = (pool: Pool): boolean => (shared ? isPoolAllowedOn(pool, nodeId) : findStorageNode(view, pool)?.id === nodeId);
   const served = [...view.pools.values()].filter((pool) => getBackingName(pool) === name && isServedHere(pool));
+  const isInPool = (id: string): boolean => view.volumes.get(id)?.pool === name || (view.vms.has(id) && usesPool(view.vms.get(id)!));
+  const tasks = [...view.tasks.values()].filter(
+    (task) => isWorkingOn(task, nodeId) && (task.targetPool === name || listTouchedIds(task).some(isInPool)),
+  );
   return [
+    ...tasks.map(({ id }) => `task ${id}`),
     ...served.map((pool) => `pool ${pool.name}`),
     ...vms.map(({ definition }) => `VM ${definition.name}`),
     ...volumes.map((volume) => `volume ${volumeName(volume)}`),
   ].toSorted();
+}
+
+function isWorkingOn({ state, targetNodeId, jobs }: Task, nodeId: string): boolean {
+  return !FINISHED_STATES.has(state) && (targetNodeId === nodeId || jobs.some((job) => isDispatched(job) && job.nodeId === nodeId));
+}
+
+/** Includes the VMs and volumes that it reads or writes. */
+function listTouchedIds({ object, uses = [], copy }: Task): string[] {
+  return [object.id, ...uses.map(({ id }) => id), ...(copy?.disks.flatMap(({ volumeId, from }) => [volumeId, from]) ?? [])];
 }

@@ -30,7 +30,13 @@ export interface Pool {
   /** Two nodes have seen this shared pool at once. From then on a directory without its marker is a missing mount, never marked again. */
   proven?: true;
   /** At this Raft index, an operator told this node to use the storage with its current contents. See `ForeignStorage` for `evidence`. */
-  takeOver?: { nodeId: string; index: number; evidence?: string };
+  takeOver?: {
+    nodeId: string;
+    index: number;
+    evidence?: string;
+    /** The cluster's generation, if the storage was a copy of the LUN of another pool that was available. */
+    copiedInGeneration?: number;
+  };
   /** The pool of the cluster storage (ceph.ts). The cluster maintains its settings, and users cannot change or delete it. */
   managed?: true;
   createdAtMs: number;
@@ -66,9 +72,9 @@ export function notAllowedError(pool: Pool, node: { name: string }): Error {
   return precondition("pool-not-on-node", `pool ${pool.name} is limited to other nodes than ${node.name}`, hint);
 }
 
-/** A shared pool that was taken over may hold the only copies of another cluster's disks. So its unknown volumes must not expire in the trash. */
+/** A pool that was taken over may hold the only copies of another cluster's disks. So its unknown volumes must not expire in the trash. */
 export function hasInheritedVolumes(pool: Pool | undefined): boolean {
-  return pool?.shared === true && pool.takeOver !== undefined;
+  return pool?.takeOver !== undefined;
 }
 
 export function hasFiles(pool: Pick<Pool, "kind"> | undefined): boolean {
@@ -172,7 +178,7 @@ export const newPoolSchema = objectSchema<
   shared: flag,
   nodeIds: optional(list(text)),
   proven: optional(oneOf(true)),
-  takeOver: optional(object({ nodeId: text, index: wholeNumber, evidence: optional(text) })),
+  takeOver: optional(object({ nodeId: text, index: wholeNumber, evidence: optional(text), copiedInGeneration: optional(wholeNumber) })),
 });
 
 // Space thresholds. New volumes are refused well before a pool is full, because existing disks need space to grow. Pure.

@@ -8,7 +8,7 @@ export type PoolSurvey = Infer<typeof poolSurveySchema>;
 const poolSurveySchema = object({
   poolId: text,
   unknownCount: wholeNumber,
-  /** In a local pool: those of the files that may continue a VM's disk. */
+  /** In a pool that not all nodes can search: those of the files that may continue a VM's disk. */
   newerFiles: list(text),
 });
 
@@ -16,7 +16,7 @@ export type NodeSurvey = Infer<typeof nodeSurveySchema>;
 export const nodeSurveyFields = {
   generation: wholeNumber,
   pools: list(poolSurveySchema),
-  /** The local pools that it could not list. While `isAwaited`, no VM starts. */
+  /** The pools that it could not list, and that not all nodes can search. While `isAwaited`, no VM starts. */
   failed: optional(object({ poolIds: list(text), isAwaited: flag })),
 };
 const nodeSurveySchema = object(nodeSurveyFields);

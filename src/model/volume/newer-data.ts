@@ -2,6 +2,7 @@
  * A restored or recovered state is older than the pools. Whatever it does not know, or takes for deleted, may have been in use since. So such
  * data is offered back, and only an operator deletes it. Pure.
  */
+import { isPoolAllowedOn, type Pool } from "../pool/pool.ts";
 import type { NodeSurvey } from "../pool/survey.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import { isResponsive, type Node } from "../node/node.ts";
@@ -21,6 +22,15 @@ export function findSurvey({ cluster, nodes }: Pick<View, "cluster" | "nodes">, 
 /** True if the cluster was recovered after this time, so that the state may not know what happened next. */
 export function predatesRecovery(cluster: Cluster | null | undefined, atMs: number): boolean {
   return atMs <= (cluster?.recoveredAtMs ?? -Infinity);
+}
+
+/**
+ * True for a copy of another pool's LUN that was taken over since the last recovery. No VM can have been moved to it before that, and any newer
+ * data is in the original too. Every other pool that is taken over may be one that the state has forgotten.
+ */
+export function isCopySinceRecovery(cluster: Cluster | null | undefined, pool: Pool | undefined): boolean {
+  const generation = pool?.takeOver?.copiedInGeneration;
+  return generation !== undefined && generation === cluster?.generation;
 }
 
 /** The disk whose data the file may continue, after a rollback, restore, move or failover that the state has missed. */
@@ -50,6 +60,11 @@ export function listAwaitedNodes(view: Pick<View, "cluster" | "nodes">): Node[] 
     const survey = findSurvey(view, node.id);
     return isResponsive(node) && node.witness !== true && (survey === undefined || survey.failed?.isAwaited === true);
   });
+}
+
+/** The step that comes first if the restored state leaves the node out of the pool; otherwise "". */
+export function describeReadmission(pool: Pool, node: Node): string {
+  return isPoolAllowedOn(pool, node.id) ? "" : `add node ${node.name} with \`roost pool set ${pool.name} --nodes NODES\`, and `;
 }
 
 export function describeAwaitedSurvey(nodeName: string): string {

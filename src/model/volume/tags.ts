@@ -37,8 +37,14 @@ export function listVolumeTags(view: View, pool: Pool, nodeId: string): Map<stri
         disk: disk.target,
       }));
   for (const volume of view.volumes.values())
-    if (volume.state === "ready") add(volume.pool, volume.file, volumeNodeId(view, volume), () => describeVolume(view, volume));
+    if (volume.state === "ready" && !keepsOldTags(volume))
+      add(volume.pool, volume.file, volumeNodeId(view, volume), () => describeVolume(view, volume));
   return all;
+}
+
+/** The operator needs them to tell which VM to attach it to. */
+function keepsOldTags({ wasOrphan, vmId, lastVmId }: Volume): boolean {
+  return wasOrphan === true && vmId === null && lastVmId === undefined;
 }
 
 function describeVolume(view: View, volume: Volume): Record<keyof VolumeTags, string | undefined> {

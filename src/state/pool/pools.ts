@@ -1,5 +1,6 @@
 /** Appliers for storage pools. */
 import { notFound, precondition } from "../../base/errors.ts";
+import { hasPool } from "../../model/node/choose.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { describeLocation, isLunId, isPoolAllowedOn, notAllowedError, type Pool, witnessError } from "../../model/pool/pool.ts";
@@ -62,8 +63,14 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   if (status?.available === true) throw precondition("pool-already-used", `node ${node.name} is already using pool ${name}`);
   if (status?.foreign?.use === "active")
     throw precondition("pool-storage-in-use", `node ${node.name} cannot take over pool ${name}: ${status.problem}`);
-  const evidence = status?.foreign?.evidence;
-  tx.put("pools", pool.id, { ...pool, takeOver: { nodeId, index: tx.index, ...(evidence !== undefined && { evidence }) } });
+  const { evidence, originalPoolId = "" } = status?.foreign ?? {};
+  const request = {
+    nodeId,
+    index: tx.index,
+    ...(evidence !== undefined && { evidence }),
+    ...(hasPool(node, originalPoolId) && { copiedInGeneration: tx.requireCluster().generation }),
+  };
+  tx.put("pools", pool.id, { ...pool, takeOver: request });
   tx.emit("pool.taken-over", pool.id, name, msg("pool-taken-over", { node: node.name, location: describeLocation(pool) }), nodeId);
   return { ids: [pool.id] };
 }

@@ -36,7 +36,7 @@ export const VOLUME_COMMANDS = {
   "volume.detach": command({ volumeId: text }),
   "volume.trash": command({ volumeId: text }),
   "volume.undelete": command({ volumeId: text, name: optional(text) }),
-  /** Puts a disk file that nothing refers to in the trash, or after a recovery, makes it a volume. `nodeId` found it. `sizeBytes` is 0 if unknown. */
+  /** Puts a disk file that nothing refers to in the trash, or after a recovery or take-over, makes it a volume. `nodeId` found it. `sizeBytes` is 0 if unknown. */
   "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),

@@ -1,6 +1,6 @@
 /** Gives an orphaned file a row in the trash, so that it can still be restored before it is deleted. After a recovery, it becomes a volume. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { isAdoptable } from "../../model/health/repairs.ts";
+import { canAdoptExpectedFile, isAdoptable } from "../../model/health/repairs.ts";
 import { deriveVolumeId, isGeneratedFileName } from "../../model/volume/names.ts";
 import type { Volume } from "../../model/volume/volume.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
@@ -20,9 +20,9 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
   if (!isGeneratedFileName(file)) throw invalid("file", `${JSON.stringify(file)} is not the name of a disk file`);
   const { shared } = getVolumePool(tx, { pool });
   const isKept = tx.requireCluster().recoveredAtMs !== undefined || hasInheritedVolumes(getVolumePool(tx, { pool }));
-  // A volume never expires, so it may also be a file that a VM expects elsewhere.
   const homes = locateKnownFiles(tx.state).get(`${pool}/${file}`) ?? [];
-  if (isKept ? homes.some((home) => shared || (home ?? nodeId) === nodeId) : !isAdoptable(tx.state, pool, file))
+  const isExpectedHere = homes.some((home) => shared || (home ?? nodeId) === nodeId);
+  if (canAdoptExpectedFile(tx.state, pool) ? isExpectedHere : !isAdoptable(tx.state, pool, file))
     throw precondition("not-an-orphan", `${pool}/${file} belongs to a VM or a volume`);
   const wanted = recoveredVolumeName(file);
   const name = isNameTaken(tx, DEFAULT_VDC, wanted) ? `${wanted}-${tx.index % 10_000}` : wanted;
@@ -36,6 +36,7 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
     vdc: DEFAULT_VDC,
     vmId: null,
     role: { kind: "standalone" },
+    wasOrphan: true,
     ...(isKept ? { name } : { removed: { vm: "", atMs: tx.atMs } }),
     state: "ready",
     source: "",

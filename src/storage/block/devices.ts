@@ -66,6 +66,7 @@ export class Devices {
   readonly #removals = new Removals(this);
   #file: CatalogFile | undefined;
   #isOpen = false;
+  #hasTriedToClose = false;
   /** The sizes of the mappings that this process has connected. */
   readonly #connected = new Map<string, number>();
   /** When each mapping was last asked for, and the work on this node that may have done so. */
@@ -288,8 +289,11 @@ export class Devices {
   /** Fails while a device is open on this node. */
   async close(): Promise<void> {
     const isOwn = async (): Promise<boolean> => this.#isOpen || (await this.ownership.isOwn(this.options));
+    // Another pool may have taken the store over since an attempt that failed.
+    const isInDoubt = this.#file === undefined || this.#hasTriedToClose;
+    this.#hasTriedToClose = true;
     // What is active of another pool's local store is that pool's. Of a shared one, a node has only its own key and settings.
-    if (!this.#pool.shared && this.#file === undefined && !(await isOwn())) return;
+    if (!this.#pool.shared && isInDoubt && !(await this.ownership.isOwn(this.options))) return;
     await this.#removals.stop();
     await this.#enqueue(async () => {
       for (const device of (await this.#listMappings()).keys()) await this.unmap(createCatalog(""), device);
@@ -297,9 +301,10 @@ export class Devices {
     // The host must lose its settings even if the storage is gone.
     if (this.#pool.shared && (await settled(isOwn())) === true) await settled(this.#leave());
     await this.#enqueue(async () => {
+      // First, so that a store that is left half closed is opened again before its next use.
+      this.#isOpen = false;
       await this.store.close();
       this.#file = undefined;
-      this.#isOpen = false;
     });
   }
 

@@ -256,8 +256,10 @@ class BlockPool implements StoragePool {
   tag: NonNullable<StoragePool["tag"]> = (tags) => tagDevices(this.devices, tags);
 
   async forget(): Promise<void> {
-    opened.delete(`${this.devices.options.nodeId} ${this.pool.id}`);
+    // After a failure it may still have its lock, of which a node must not have two.
     await this.devices.close();
+    const key = `${this.devices.options.nodeId} ${this.pool.id}`;
+    if (opened.get(key) === this) opened.delete(key);
   }
 
   async file(name: string): Promise<string> {

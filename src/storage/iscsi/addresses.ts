@@ -1,9 +1,10 @@
 /** The names and credentials with which QEMU reaches a LUN. */
 import { createHash, randomUUID } from "node:crypto";
-import { mkdir, rename, rm, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { invalid, notFound, unavailable } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import type { NetworkAddress } from "../../model/volume/disk.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { IQN_PREFIX } from "../../model/pool/drivers/iscsi.ts";
@@ -39,10 +40,7 @@ export async function storeChapSecret(
   { user, password }: { user: string; password: string },
 ): Promise<NonNullable<NetworkAddress["auth"]>> {
   const secretPath = toSecretPath(options, poolId);
-  const temp = `${secretPath}.${randomUUID()}`;
-  await mkdir(dirname(secretPath), { recursive: true });
-  await writeFile(temp, password, { mode: 0o600, flag: "wx" });
-  await rename(temp, secretPath);
+  await replaceFile(secretPath, password);
   return { user, secretId: deriveVolumeId(`chap/${poolId}/${options.nodeId}`), secretPath };
 }
 
@@ -52,6 +50,31 @@ export function removeChapSecret(options: OpenOptions, poolId: string): Promise<
 
 function toSecretPath({ runDir = tmpdir(), nodeId }: OpenOptions, poolId: string): string {
   return join(runDir, `${poolId}.${nodeId}.chap`);
+}
+
+/** Records which of a SAN's LUNs this node has given to a guest. Like the guest, the record outlives the agent and a state restore. */
+export function storeAttachedLunId(options: OpenOptions, poolId: string, lunId: string): Promise<void> {
+  return replaceFile(toLunIdPath(options, poolId), lunId);
+}
+
+/** Undefined if none has been attached since the host booted. */
+export function readAttachedLunId(options: OpenOptions, poolId: string): Promise<string | undefined> {
+  return readFile(toLunIdPath(options, poolId), "utf8").catch(ignore("ENOENT"));
+}
+
+export function removeAttachedLunId(options: OpenOptions, poolId: string): Promise<void> {
+  return rm(toLunIdPath(options, poolId), { force: true });
+}
+
+function toLunIdPath({ runDir = tmpdir(), nodeId }: OpenOptions, poolId: string): string {
+  return join(runDir, `${poolId}.${nodeId}.lun-id`);
+}
+
+async function replaceFile(path: string, content: string): Promise<void> {
+  const temp = `${path}.${randomUUID()}`;
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(temp, content, { mode: 0o600, flag: "wx" });
+  await rename(temp, path);
 }
 
 export async function toLunLocation(

@@ -9,7 +9,7 @@ import { IQN_PREFIX } from "../../model/pool/drivers/iscsi.ts";
 import { isSameLun, type Pool } from "../../model/pool/pool.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import { type ResolvedOpenOptions, type StoragePool, unsupportedError, type VolumeInfo, type VolumeLocation } from "../pool.ts";
-import { refuseFile, removeChapSecret, storeChapSecret } from "./addresses.ts";
+import { readAttachedLunId, refuseFile, removeAttachedLunId, removeChapSecret, storeAttachedLunId, storeChapSecret } from "./addresses.ts";
 import { readLunIds } from "./inquiry.ts";
 import { runTool } from "../confine.ts";
 
@@ -76,6 +76,8 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
       return info;
     });
   };
+  const isReplaced = async (seen: string): Promise<boolean> =>
+    !isSameLun(pool.lunId, seen) && !isSameLun(await readAttachedLunId(options, pool.id), seen);
   const refuse = (operation: string) => (): Promise<never> => Promise.reject<never>(unsupportedError(pool, operation));
 
   const self: StoragePool = {
@@ -95,7 +97,8 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
         () => "",
         (error: unknown) => asRoostError(error).message,
       );
-      return { poolId: pool.id, available: problem === "", problem, totalBytes: 0, freeBytes: 0, ...(lunId !== undefined && { lunId }) };
+      const status = { poolId: pool.id, available: problem === "", problem, totalBytes: 0, freeBytes: 0 };
+      return lunId === undefined ? status : { ...status, lunId, ...((await isReplaced(lunId)) && { isLunReplaced: true }) };
     },
     list: async () => [await inspect()],
     stat: async (name) => (name === SAN_VOLUME ? await inspect() : null),
@@ -110,10 +113,14 @@ export async function openSanPool(pool: Pool, options: ResolvedOpenOptions): Pro
       // The last probe may be older than a change on the SAN.
       probe = null;
       await inspect();
+      await storeAttachedLunId(options, pool.id, pool.lunId);
       return await locate();
     },
     detach: async () => {},
-    forget: () => removeChapSecret(options, pool.id),
+    async forget() {
+      await removeChapSecret(options, pool.id);
+      await removeAttachedLunId(options, pool.id);
+    },
     file: (name) => refuseFile(self, name),
   };
   return self;

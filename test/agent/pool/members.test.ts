@@ -3,7 +3,7 @@ import t from "tap";
 import { describeMembers } from "../../../src/agent/pool/members.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { testCluster } from "../../support/api/cluster.ts";
-import { testVm } from "../../support/cluster/builders.ts";
+import { testPool, testVm } from "../../support/cluster/builders.ts";
 import type { View } from "../../../src/model/view.ts";
 
 const { store, nodeIds } = await testCluster(1);
@@ -34,4 +34,14 @@ t.test("a volume counts as deleted only if the current state lacks it, and was n
   t.same(await listDeleted(async () => store.view()), ["a"]);
   t.same(await listDeleted(() => Promise.reject(unavailable("no-leader", "no leader"))), []);
   t.same(await listDeleted(async () => ({ cluster: { ...cluster, generation: 2 }, pools, volumes }) as View), []);
+});
+
+t.test("a node that the pool leaves out can be cut off from it", async (t) => {
+  const pool = testPool("san", true);
+  const listFailed = (nodeIds: string[]): string[] => {
+    store.state.write({ table: "pools", key: pool.id, row: { ...pool, nodeIds } });
+    return describeMembers(store, "other", pool.id).listFailed();
+  };
+  t.notOk(listFailed([nodeId]).includes(nodeId));
+  t.ok(listFailed(["other"]).includes(nodeId));
 });

@@ -1,8 +1,10 @@
 import { execFileSync } from "node:child_process";
 import { mkdir, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import t from "tap";
+import { setImmediate } from "node:timers/promises";
+import t, { type Test } from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
+import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { KnownPools } from "../../../src/agent/pool/known-pools.ts";
 import { PoolManager } from "../../../src/agent/pool/pools.ts";
@@ -238,6 +240,71 @@ t.test("a node lets go of a pool that leaves it out, or that was deleted while i
   store.state.write({ table: "pools", key: row.id, row: null });
   await (await start(second)).refresh();
   t.equal(await forgotten.promise, "vms");
+});
+
+/** The node has the local pool `old` open. Each of its releases lasts until the test ends it. */
+async function openOldPool(t: Test) {
+  const { store, nodeIds } = await testCluster(1);
+  const root = t.testdir({ disk: {} });
+  const releases: PromiseWithResolvers<void>[] = [];
+  t.capture(DirPool.prototype, "forget", () => {
+    releases.push(Promise.withResolvers());
+    return releases.at(-1)!.promise;
+  });
+  const time = { nowMs: 0 };
+  const clock = { ...systemClock, wallMs: () => Date.now(), monotonicMs: () => time.nowMs };
+  const pools = new PoolManager(nodeIds[0]!, store, { ...(await effects(join(root, "data"))), clock });
+  const row = { ...testPool("old", false), path: join(root, "disk") };
+  store.state.write({ table: "pools", key: row.id, row });
+  await pools.refresh();
+  const endRelease = async (outcome: "done" | "failed"): Promise<void> => {
+    if (outcome === "done") releases.at(-1)!.resolve();
+    else releases.at(-1)!.reject(unavailable("pool-unavailable", "a device is open"));
+    await setImmediate();
+  };
+  const leaveOut = (): void => store.state.write({ table: "pools", key: row.id, row: { ...row, nodeIds: ["another"], revision: 9 } });
+  return { store, pools, row, releases, time, endRelease, leaveOut };
+}
+
+t.test("a pool waits for the release of an earlier one on its storage, which is not repeated", async (t) => {
+  const { store, pools, row, releases, time, endRelease } = await openOldPool(t);
+  store.state.write({ table: "pools", key: row.id, row: null });
+  store.state.write({ table: "pools", key: "new", row: { ...row, id: "new" } });
+  t.match(await pools.statuses(), [{ poolId: "new", available: false, problem: /still cleaning up after pool old/ }]);
+  t.equal(pools.byName.size, 0);
+  await t.rejects(pools.require("old"), /still cleaning up/);
+  await endRelease("failed");
+  t.equal((await pools.require("old")).pool.id, "new");
+  time.nowMs += 600_000;
+  await pools.refresh();
+  t.equal(releases.length, 1);
+});
+
+t.test("a release that fails is repeated", async (t) => {
+  const { pools, row, releases, time, endRelease, leaveOut } = await openOldPool(t);
+  leaveOut();
+  await pools.refresh();
+  await endRelease("failed");
+  t.same([await pools.retryDelayMs(), releases.length], [5_000, 1]);
+  time.nowMs += 5_000;
+  await pools.refresh();
+  t.equal(releases.length, 2);
+  await endRelease("done");
+  t.equal(await pools.retryDelayMs(), null);
+  t.notOk(pools.mayHaveData(row.id), "an operator can only leave out a node that has no data");
+});
+
+t.test("a node that a restored state leaves out lets go of the pool, but can still search it", async (t) => {
+  const { store, pools, row, releases, endRelease, leaveOut } = await openOldPool(t);
+  await writeFile(join(row.path, "newer.raw"), Buffer.alloc(512));
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, generation: 2 } });
+  leaveOut();
+  const list = () => pools.borrow(row, (storage) => storage.list());
+  await t.rejects(list(), /busy/);
+  await endRelease("done");
+  t.ok(pools.mayHaveData(row.id));
+  t.match(await list(), [{ name: "newer.raw" }]);
+  t.equal(releases.length, 2);
 });
 
 t.test("each volume is tagged with its VM and role, also after a rename", async (t) => {

@@ -3,6 +3,7 @@ import t from "tap";
 import { listRepairs } from "../../../src/model/health/repairs.ts";
 import type { ForeignStorage, PoolStatus } from "../../../src/model/node/node.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
+import { listVolumeTags } from "../../../src/model/volume/tags.ts";
 import { diskIn } from "../../state/log.ts";
 import { cliHost } from "../../support/api/cli.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
@@ -59,6 +60,23 @@ await t.test("the disks in a pool that was taken over become volumes, and not tr
   t.match([...store.view().volumes.values()], [{ name: "recovered-11111111", removed: undefined }]);
 });
 
+await t.test("they keep their tags until they are attached", async (t) => {
+  const [volume] = store.view().volumes.values();
+  const isTagged = (changes: object): boolean => {
+    store.state.write({ table: "volumes", key: volume!.id, row: { ...volume!, ...changes } });
+    return listVolumeTags(store.view(), getPool("san"), n1).has(volume!.file);
+  };
+  t.same([isTagged({ vmId: "web" }), isTagged({ lastVmId: "web" }), isTagged({})], [true, true, false]);
+});
+
+await t.test("a node with a task in a shared pool cannot be left out of it", async (t) => {
+  await report({ poolId: "san" });
+  const [volume] = store.view().volumes.values();
+  const { taskIds } = await store.propose({ type: "volume.resize", volumeId: volume!.id, sizeBytes: 2 ** 20 }, { actor: "test" });
+  t.match(await run("pool set san --nodes n2"), { code: 4, err: `node n1 still uses pool san for task ${taskIds![0]}` });
+  t.match(await run("pool set san --nodes n1"), { code: 0 });
+});
+
 await t.test("a pool can be limited to some nodes, but not taken from one that uses it", async (t) => {
   await report({ poolId: "fast" });
   t.match(await run("pool set fast --nodes n1,n9"), { err: /n9/ });
@@ -82,4 +100,16 @@ await t.test("a pool can be limited to some nodes, but not taken from one that u
   t.same(getPool("fast").nodeIds, [n2, n1], "a removed node can stay listed");
   await run("pool set fast --nodes none");
   t.equal(getPool("fast").nodeIds, undefined);
+});
+
+await t.test("the disks in a local pool that was taken over do not become trash either", async (t) => {
+  await report({ poolId: "fast", available: false });
+  await store.propose({ type: "pool.take-over", name: "fast", nodeId: n1 }, { actor: "test" });
+  const adopt = (file: string) =>
+    store.propose({ type: "volume.adopt-orphan", pool: "fast", file, nodeId: n1, sizeBytes: 512 }, { actor: "test" });
+  const { ids } = await adopt(`vol-${"2".repeat(36)}.qcow2`);
+  t.match(store.view().volumes.get(ids![0]!), { name: "recovered-22222222", removed: undefined });
+  const vm = testVm("db", { disks: [diskIn("fast")] }, { home: n2, state: "stopped" });
+  store.state.write({ table: "vms", key: vm.id, row: vm });
+  await t.rejects(adopt(`vm-${vm.id}-nvram.raw`), /belongs to a VM/, "it may be migrating here");
 });

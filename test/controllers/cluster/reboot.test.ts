@@ -96,7 +96,10 @@ t.test("each step waits for its proof, whoever leads", async (t) => {
   const { pools } = getNode("n2").info!;
   await hello("n2", { bootId: "new", pools: pools.map((one) => ({ ...one, available: false })) });
   t.equal(await run(2 * SETTLE_MS), "n2 recover", "its pools are missing");
-  await hello("n2", { pools });
+  // It will never have this one again.
+  const nas = log.state.pools.get("p-nas")!;
+  log.state.write({ table: "pools", key: nas.id, row: { ...nas, nodeIds: ["n1", "n3"] } });
+  await hello("n2", { pools: pools.filter(({ poolId }) => poolId !== nas.id) });
   t.equal(await run(SETTLE_MS - 1), "n2 recover");
   t.equal(await run(1), "n2 return");
   electLeader();

@@ -144,21 +144,17 @@ t.test("a VM that has lost its SAN is released only after another node has had t
   t.same(listAt(330, /n1/), [log.vm("web").id]);
 });
 
-t.test("a guest with an NVMe disk is released when it has lost its SAN, although it never pauses", async (t) => {
+t.test("a guest that has had no I/O error keeps running when the check of its pool fails", async (t) => {
   const { log, state } = cluster();
   log.running("nvme", "n1", { disks: [{ ...diskIn("nfs"), bus: "nvme" }] });
   log.running("idle", "n1", { disks: [diskIn("nfs")] });
   const node = state.nodes.get("n1")!;
   const pools = node.info!.pools.map((status) => ({ ...status, available: false }));
   state.write({ table: "nodes", key: "n1", row: { ...node, info: { ...node.info!, pools } } });
-  const listAfterWait = (kind: string): string[] => {
-    state.write({ table: "pools", key: "nfs", row: { ...state.pools.get("nfs")!, kind } });
-    const stranded = new StrandedVms("n1");
-    stranded.list(state, 0, false);
-    return [...stranded.list(state, 30_000, false)];
-  };
-  t.same(listAfterWait("lvm"), ["nvme"]);
-  t.same(listAfterWait("iscsi"), [], "QEMU's own initiator waits instead of failing");
+  state.write({ table: "pools", key: "nfs", row: { ...state.pools.get("nfs")!, kind: "lvm" } });
+  const stranded = new StrandedVms("n1");
+  stranded.list(state, 0, false);
+  t.same([...stranded.list(state, 30_000, false)], []);
 });
 
 t.test("a guest whose LUN has become another volume is stopped at once, although it can restart nowhere", async (t) => {
@@ -166,14 +162,15 @@ t.test("a guest whose LUN has become another volume is stopped at once, although
   log.running("erp", "n1", { disks: [diskIn("nfs")], ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
   log.running("other", "n1", inCluster());
   state.write({ table: "pools", key: "nfs", row: { ...state.pools.get("nfs")!, kind: "iscsi-san", lunId: "naa.6001" } });
-  const listWith = (seen: { lunId?: string }): string[] => {
+  const listWith = (seen: { lunId?: string; isLunReplaced?: boolean }): string[] => {
     const node = state.nodes.get("n1")!;
     const pools = [{ poolId: "nfs", available: false, problem: "", freeBytes: 0, totalBytes: 0, ...seen }];
     state.write({ table: "nodes", key: "n1", row: { ...node, info: { ...node.info!, pools } } });
     return [...new StrandedVms("n1").list(state, 0, false)];
   };
   t.same([listWith({}), listWith({ lunId: "naa.6001,t10.new" })], [[], []], "the SAN is only unreachable");
-  t.same(listWith({ lunId: "naa.6002" }), ["erp"]);
+  t.same(listWith({ lunId: "naa.6002" }), [], "a restored state has an older identifier than the guest's");
+  t.same(listWith({ lunId: "naa.6002", isLunReplaced: true }), ["erp"]);
 });
 
 t.test("admission looks at the layout, not at a temporary degradation", async (t) => {

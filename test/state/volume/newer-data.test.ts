@@ -11,13 +11,14 @@ import { awaitedSurveyFindings, unsearchedPoolFindings } from "../../../src/mode
 import { listRepairs } from "../../../src/model/health/repairs.ts";
 import { recoveredVolumeName } from "../../../src/model/volume/newer-data.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
+import { checkOwner } from "../../../src/storage/ownership.ts";
 import { diskFileName, type Volume } from "../../../src/model/volume/volume.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
-import { createVdc } from "../../support/cluster/commands.ts";
+import { createPool, createVdc } from "../../support/cluster/commands.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 
 const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
@@ -213,7 +214,7 @@ t.test("a VM waits a while for a local pool that could not be searched, and then
     nodeId: "n3",
     store: { view: () => log.state, propose: async (command: Command) => log.ok(command, { origin: "n3" }) },
     pools: async () => new Map([...log.state.pools.values()].map((row) => [row.name, { pool: row, list }])),
-    hasHadPool: (id: string) => id === log.state.poolIdByName.get("local"),
+    mayHaveData: (id: string) => id === log.state.poolIdByName.get("local"),
     clock: { monotonicMs: () => host.nowMs },
     log: { debug() {} },
   } as never);
@@ -231,4 +232,67 @@ t.test("a VM waits a while for a local pool that could not be searched, and then
   t.same(listWarnings(), []);
   host.isBroken = true;
   t.same([await surveyAndCheck(), listWarnings()], [null, []], "a pool that was searched once stays so");
+});
+
+/** Runs the surveyor of n3, which has the file in this pool, and limits the pool to `nodeIds`. Returns how often it borrowed the pool. */
+async function surveyLimitedPool(log: CommandLog, { pool: name, file }: Volume, nodeIds: string[]): Promise<number> {
+  const row = { ...log.state.pools.get(`p-${name}`)!, nodeIds };
+  log.state.write({ table: "pools", key: row.id, row });
+  const storage = { pool: row, list: async () => [{ name: file }] };
+  let borrowed = 0;
+  const surveyor = createPoolSurveyor({
+    nodeId: "n3",
+    store: { view: () => log.state, propose: async (command: Command) => log.ok(command, { origin: "n3" }) },
+    pools: async () => new Map(nodeIds.includes("n3") ? [[name, storage]] : []),
+    mayHaveData: (id: string) => id === row.id,
+    borrow(_: unknown, work: (storage: unknown) => unknown) {
+      borrowed++;
+      return work(storage);
+    },
+    clock: { monotonicMs: () => 0 },
+    log: { debug() {} },
+  } as never);
+  await surveyor.reconcile(null as never, 2);
+  await surveyor.reconcile(null as never, 2);
+  return borrowed;
+}
+
+t.test("a node searches a local pool that it has had, although the restored state leaves it out", async (t) => {
+  const future = cluster("local");
+  CHANGES["migration"]!(future);
+  const log = restore(stop(cluster("local")), ["n1", "n2"]);
+  t.equal(await surveyLimitedPool(log, future.volume("v"), ["n1", "n2"]), 1);
+  t.match(await checkNewerFiles(log.state, log.vm("v"), []), {
+    reason: /on n3 replaced it/,
+    hint: /^add node n3 with `roost pool set local/,
+  });
+});
+
+t.test("a shared pool that leaves the VM's node out is searched by the others", async (t) => {
+  const future = cluster("local");
+  CHANGES["move"]!(future);
+  const log = restore(stop(cluster("local")), ["n1", "n2"]);
+  await surveyLimitedPool(log, future.volume("v"), ["n3"]);
+  t.match(await checkNewerFiles(log.state, log.vm("v"), []), { reason: /on n3 replaced it/, hint: /^register the file/ });
+});
+
+t.test("a pool that is taken over after a restore may have newer data, unless it is a copy of an available one", async (t) => {
+  const takeOverCopy = async (originalPoolId: string, isRestoredAfter = false): Promise<unknown[]> => {
+    const log = stop(cluster("shared"));
+    if (!isRestoredAfter) restore(log);
+    log.ok(createPool({ id: "p-copy", name: "copy", kind: "lvm", shared: true, settings: { device: "3600a098038303099" } }));
+    const row = log.state.pools.get("p-copy")!;
+    const { text: problem, ...foreign } = checkOwner(row, { poolId: originalPoolId, wwid: "3600a098038303053" }, { nodeId: "n1" }, "it")!;
+    const status = { ...POOLS[0]!, poolId: row.id, available: false, problem, foreign };
+    log.ok({ type: "node.info", nodeId: "n1", info: { ...INFO, ...NODE, pools: [...POOLS, status] } }, { origin: "n1" });
+    log.ok({ type: "pool.take-over", name: "copy", nodeId: "n1" });
+    if (isRestoredAfter) restore(log);
+    const { file } = log.volume("v");
+    const storage = { pool: row, list: async () => [{ name: file }], stat: async () => ({}) };
+    const objection = await checkNewerFiles(log.state, log.vm("v"), [storage as unknown as StoragePool]);
+    return [objection !== null, listRepairs(log.state, inspect("n1", [{ pool: "copy", file }]))[0]?.finding.code];
+  };
+  t.same(await takeOverCopy("p-shared"), [false, "orphan-volume"]);
+  t.same(await takeOverCopy("p-forgotten"), [true, "newer-data"]);
+  t.same(await takeOverCopy("p-shared", true), [true, "newer-data"], "the VM may have been moved to it since");
 });

@@ -122,6 +122,11 @@ await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 },
   const san = await openSan(password, lunId.split(",")[0]);
   t.match(await san.list(), [{ name: "lun", sizeBytes: 4 * MIB }]);
   await QEMU_BYTES.write(await san.attach("lun", forVm(1)), 0, "SAN");
+  t.notOk((await reused.status()).isLunReplaced, "after a state restore, the guest still has the LUN that it was given");
+  writeFileSync(join(dir, "p-san.b.lun-id"), `${lunId}0`);
+  t.ok((await reused.status()).isLunReplaced, "the guest was given another one");
+  await san.attach("lun", forVm(1));
+  t.notOk((await reused.status()).isLunReplaced);
   for (const refused of [() => san.delete("lun"), () => san.create("lun", RAW, { confirm: null }), () => san.resize("lun", 8 * MIB)])
     t.match(await faultOf(refused()), { kind: "unsupported" });
   t.equal(readFileSync(file).toString("latin1", 0, 3), "SAN");

@@ -1,16 +1,18 @@
 /** Finds a file that replaced one of a VM's disks after the time of a restored state. Starting from the old file would fork the guest's data. */
 import {
   describeAwaitedSurvey,
+  describeReadmission,
   describeSwitch,
   findContinuedDisk,
   findSurvey,
+  isCopySinceRecovery,
   listAwaitedNodes,
   predatesRecovery,
 } from "../../../model/volume/newer-data.ts";
 import { unavailable } from "../../../base/errors.ts";
 import { isResponsive } from "../../../model/node/node.ts";
 import { PoolStalledError } from "../../../storage/errors.ts";
-import { formatVolumeLocation, type Pool } from "../../../model/pool/pool.ts";
+import { formatVolumeLocation, isPoolAllowedOn, type Pool } from "../../../model/pool/pool.ts";
 import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import type { StoragePool } from "../../../storage/pool.ts";
@@ -23,7 +25,7 @@ type Objection = { reason: string; hint: string };
 
 /**
  * Returns why the VM must not start, and what to do; null if nothing is known against it. It searches this node's pools, and relies on the other
- * nodes to search their local ones (agent/pool/survey.ts).
+ * nodes to search those that it does not have (agent/pool/survey.ts).
  * @throws PoolStalledError while a node that responds has not done so yet
  */
 export async function checkNewerFiles(view: Rows, vm: Vm, pools: Iterable<StoragePool>): Promise<Objection | null> {
@@ -31,6 +33,8 @@ export async function checkNewerFiles(view: Rows, vm: Vm, pools: Iterable<Storag
   const hasRunSince = vm.history.some(({ state, atMs }) => state === "running" && !predatesRecovery(cluster, atMs));
   if (cluster?.recoveredAtMs === undefined || !predatesRecovery(cluster, vm.createdAtMs) || hasRunSince) return null;
   for (const pool of pools) {
+    // An open pool may have an older row.
+    if (isCopySinceRecovery(cluster, view.pools?.get(pool.pool.id))) continue;
     const isOwn = vm.definition.disks.some((disk) => disk.pool === pool.pool.name);
     // Another pool that is broken must not keep the VM down after a disaster. Its files are not touched, and `roost doctor` offers them later.
     const files = await listFiles(pool, cluster.recoveredAtMs).catch((error: unknown) => (isOwn ? Promise.reject(error) : []));
@@ -49,8 +53,10 @@ function checkOtherNodes(view: Rows, vm: Vm): Objection | null {
   for (const node of members.filter(({ id }) => id !== vm.claim?.nodeId))
     for (const { poolId, newerFiles } of findSurvey({ cluster, nodes }, node.id)?.pools ?? []) {
       const pool = pools?.get(poolId);
-      const [objection] = pool === undefined ? [] : newerFiles.flatMap((file) => checkFile(view, vm, pool, file, ` on ${node.name}`) ?? []);
-      if (objection === undefined) continue;
+      if (pool === undefined || (pool.shared && isPoolAllowedOn(pool, vm.claim?.nodeId ?? ""))) continue;
+      const [found] = newerFiles.flatMap((file) => checkFile(view, vm, pool, file, ` on ${node.name}`) ?? []);
+      if (found === undefined) continue;
+      const objection = { ...found, hint: describeReadmission(pool, node) + found.hint };
       if (isResponsive(node)) return objection;
       const giveUp = `If the node is gone for good, give up its files with \`roost node delete ${node.name} --dead\`, and start the VM from its older data`;
       return { ...objection, hint: `bring node ${node.name} back, and ${objection.hint}. ${giveUp}` };
