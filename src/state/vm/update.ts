@@ -80,7 +80,7 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
   const vm = tx.requireVm(command.vmId);
   const { name, protected: before = false } = vm.definition;
   if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
-  if (command.protected && (vm.restoreTest ?? vm.isCanary) !== undefined)
+  if (command.protected && vm.restoreTest !== undefined)
     throw precondition(
       "vm-temporary",
       `VM ${name} cannot be protected, because it is deleted when its test ends`,

@@ -6,7 +6,7 @@ import { hash, randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
-import { conflict, notFound, RoostError, unavailable } from "../../base/errors.ts";
+import { conflict, notFound, RoostError } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
@@ -91,7 +91,7 @@ export class Devices {
     } catch (cause) {
       // A volume manager's error does not say which pool it is about.
       if (!(cause instanceof RoostError) || cause.fault.kind !== "unavailable" || cause instanceof PoolStalledError) throw cause;
-      throw unavailable(cause.fault.code, `pool ${this.#pool.name} is unavailable: ${cause.message}`, cause.hint, { cause });
+      throw new RoostError({ ...cause.fault, reason: `pool ${this.#pool.name} is unavailable: ${cause.message}` }, cause.hint, { cause });
     }
   }
 

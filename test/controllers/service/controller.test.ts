@@ -476,7 +476,7 @@ tap.test("a member does not leave if the one that was to stay has been stopped s
   const service = [...store.state.services.values()][0]!;
   const step = planService(store.state, service, store.nowMs).find(({ kind }) => kind === "leave")!;
   await roost("vm stop shop-web-1");
-  const command = { type: "service.step", serviceId: service.id, revision: service.revision, step } as const;
+  const command = { type: "service.step", serviceId: service.id, revision: service.revision!, step } as const;
   await t.rejects(store.propose(command, { actor: "service:shop", term: store.term }), /no ready member left/);
 });
 
