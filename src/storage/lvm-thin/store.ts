@@ -169,7 +169,10 @@ class ThinPool implements BlockStore, ThinDevices {
   async close(): Promise<void> {
     await this.deactivate(this.#catalog);
     // Another host may take it over next. A thin pool that roost did not create may have other users here.
-    if (this.#name === OWN_THIN_POOL) await this.#group.run("lvchange", "--activate=n", this.#fullName);
+    if (this.#name !== OWN_THIN_POOL || !existsSync(`${this.#group.toPath(this.#name)}-tpool`)) return;
+    // LVM takes a thin pool that was activated only for its volumes for inactive, and would leave it running.
+    await this.activate(this.#name);
+    await this.#group.run("lvchange", "--activate=n", this.#fullName);
   }
 
   #toOwnerTag({ poolId, nodeId = "" }: StorageOwner): string {
