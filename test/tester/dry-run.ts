@@ -11,8 +11,6 @@ import { type CommandResult, NODES, type Testbed } from "./testbed.ts";
 interface InventoryItem {
   what: string;
   names: string[];
-  /** It belongs to a member of a service that has failed, or fits on no node. */
-  isOfBrokenMember?: true;
 }
 
 /** By a key that changes when the thing is stopped or removed. */
@@ -33,11 +31,6 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
         add(`${id} ${target}`, `disk ${target} of VM ${name} was removed`, target, service, `${name} would be deleted`);
       else add(`${id} ${volumeId}`, `disk ${target} of VM ${name} was detached`, "detach", `[${target}]: removed`, service);
   }
-  for (const [key, item] of inventory) {
-    const vm = view.vms.get(key.split(" ")[0]!)!;
-    const isBroken = vm.state === "failed" || (vm.claim === null && vm.pendingReasons.length > 0);
-    if (vm.member !== undefined && isBroken) item.isOfBrokenMember = true;
-  }
   for (const volume of view.volumes.values())
     if (volume.role.kind === "standalone" && !isInternalVolume(volume) && volume.state === "ready")
       add(`${volume.id} ${volume.removed === undefined}`, `volume ${volume.name} was removed`, volume.name ?? volume.file, volume.image);
@@ -57,14 +50,20 @@ export function compareRefusals(dry: CommandResult, real: CommandResult): string
   return isRefused(dry) ? `only the dry run was refused: ${dry.err}` : `the dry run passed, but the command was refused: ${real.err}`;
 }
 
-export function findUnnamedLoss({ out, err }: CommandResult, before: Inventory, after: Inventory): string | null {
-  for (const [key, { what, names, isOfBrokenMember = false }] of before) {
+/** @param replacedIds the VMs that a service which the command did not concern has stopped or deleted meanwhile */
+export function findUnnamedLoss(
+  { out, err }: CommandResult,
+  before: Inventory,
+  after: Inventory,
+  replacedIds: readonly string[],
+): string | null {
+  for (const [key, { what, names }] of before) {
     // A VM takes its disks with it.
     const isImplied = key.includes(" ") && what.startsWith("disk") && !after.has(key.split(" ")[0]!);
     const isUndeleted = key.endsWith(" false") && after.has(key.replace(/false$/, "true"));
     const isUnknown = what.endsWith("stopped") && (key.endsWith(" ") || after.has(key.replace(/\S+$/, "")));
     if (after.has(key) || isImplied || isUndeleted || names.some((name) => (out + err).includes(name))) continue;
-    if (isExcused("broken member that is replaced", isOfBrokenMember)) continue;
+    if (isExcused("member that its service removes", replacedIds.includes(key.split(" ")[0]!))) continue;
     if (!isExcused("guest without a boot ID", isUnknown)) return `${what}, but the dry run said only: ${out}`;
   }
   return null;

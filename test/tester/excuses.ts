@@ -27,8 +27,8 @@ export const EXCUSES = {
 
   // Dry runs.
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
-  "broken member that is replaced":
-    "A service replaces a member that has failed or has not become ready in time, whatever command is running then.",
+  "member that its service removes":
+    "A service replaces a broken member, or goes on with an update or a deletion, whatever command is running then.",
   "answer of a guest agent":
     "A dry run says whether roost would refuse a command. It sends nothing into a guest, so it cannot know the guest's answer.",
   "guest without a boot ID": "A real guest that has only just started or arrived has not told the tester whether it was restarted.",

@@ -140,6 +140,8 @@ export class Run {
   #taskSteps = 0;
   #automaticCommands = 0;
   #userCommands = 0;
+  /** Each time that a service has acted on a member, oldest first. */
+  readonly #memberSteps: { service: string; vmId: string }[] = [];
 
   /** The caller closes the testbed. */
   static async start(seed: number, openTestbed: OpenTestbed): Promise<Run> {
@@ -172,6 +174,8 @@ export class Run {
       if (changes.some(({ table }) => table === "tasks" || table === "diskReplicas")) this.#taskSteps++;
       const isCalledLost = changes.some(({ table, row }) => table === "diskReplicas" && row?.sourceLost !== undefined);
       if (isCalledLost && !this.testbed.hasLostFiles) fail(`false alarm: ${command.type} calls disks lost that no fault has touched`);
+      if (command.type === "service.step" && "vmIds" in command.step)
+        for (const vmId of command.step.vmIds) this.#memberSteps.push({ service: actor.slice("service:".length), vmId });
       if (actor.startsWith("user:")) this.#userCommands++;
       else if (AUTOMATIC.test(command.type)) this.#automaticCommands++;
       for (const { kind, subjectName, message } of events) this.#log(`    ${kind} ${subjectName}: ${formatText(message)}`);
@@ -388,6 +392,7 @@ export class Run {
     // A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.
     if ([...this.view.selfTests.values()].some(({ phase }) => phase !== "done")) return void (await this.#finish(this.#start(command)));
     const before = takeInventory(this.view, this.testbed);
+    const earlierSteps = this.#memberSteps.length;
     const dry = await this.#finish(this.#start({ ...command, words: [...command.words, "--dry-run"] }));
     if (this.#userCommands !== userCommands) this.fail(`dry run: roost ${command.words.join(" ")} changed the state`);
     const oldTasks = new Set(this.view.tasks.keys());
@@ -404,10 +409,12 @@ export class Run {
     const events = asState(this.view)
       .events.since(index + 1, Infinity)
       .filter(({ actor }) => actor.startsWith("user:"));
+    const namedServices = command.words[0] === "service" ? command.words.flatMap((word) => word.split(/\W/)) : [];
+    const replacedIds = this.#memberSteps.slice(earlierSteps).flatMap(({ service, vmId }) => (namedServices.includes(service) ? [] : vmId));
     const mismatch =
       compareRefusals(dry, real) ??
       checkSentences(command.words, dry, events) ??
-      (hasEnded ? findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed)) : null);
+      (hasEnded ? findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed), replacedIds) : null);
     if (mismatch !== null) this.fail(`dry run: roost ${command.words.join(" ")}: ${mismatch}`);
   }
 
