@@ -93,14 +93,14 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
     await site.apply();
   });
 
-  await t.test("the instances follow it to another node, and it corrects their neighbors' caches", async () => {
+  await t.test("the instances follow it to another node, and it corrects their neighbors' caches", async (t) => {
     await edge.stop();
     await hosts.ip("web", `neighbor replace ${a.ip} dev eth0 lladdr 02:00:00:00:00:01 nud stale`);
     edge = await start(2);
     await waitForPeers(edge, ["a", "b"]);
     const { mac } = log.state.edges.get(toGatewayId("inner"))!.ports[0]!;
     await waitFor("the announcement", async () => (await site.sh("web", `ip neighbor show ${a.ip}`)).includes(mac), 10_000);
-    for (const from of ["web", "b", "h1"]) await site.reach(from, a.ip);
+    for (const from of ["web", "b", "h1"]) await t.resolves(site.reach(from, a.ip), from);
   });
 
   await t.test("a terminated instance is cut off, also by a new agent that cannot reach a voter", async (t) => {

@@ -77,8 +77,8 @@ t.test("vdcs", async (t) => {
   const lookUp = async (from: Guest, query: string, server = gateways(from)[0]): Promise<string> =>
     (await site.sh(from, `busybox nslookup ${query} ${server} 2>&1`)).replace(/^Server:.*\nAddress:.*\n/, "");
 
-  await t.test("networks are routed within a vdc, and not between vdcs", async () => {
-    await reach("web", "db");
+  await t.test("networks are routed within a vdc, and not between vdcs", async (t) => {
+    await t.resolves(reach("web", "db"));
     await reach("vault", "teller");
     for (const [from, to] of [
       ["web", "teller"],
@@ -90,8 +90,8 @@ t.test("vdcs", async (t) => {
     await site.reach("web", NetnsHosts.outside);
   });
 
-  await t.test("a shared network connects its own guests, and leads into no private network", async () => {
-    await reach("kiosk", "atm");
+  await t.test("a shared network connects its own guests, and leads into no private network", async (t) => {
+    await t.resolves(reach("kiosk", "atm"));
     for (const [from, to] of [
       ["atm", "web"],
       ["kiosk", "web"],
