@@ -41,8 +41,9 @@ function watchTenants(view: State, fail: Fail): Watcher {
   const measure = (vdc: string): Record<string, number> => {
     const vms = [...view.vms.values()].filter((vm) => findVdc(vm) === vdc && !vm.desired.deleted && vm.restoreTest === undefined);
     const networks = [...view.networks.values()].filter((network) => findVdc(network) === vdc);
+    // The cluster, and not the tenant, decides how many copies of an image there are.
     const volumes = [...view.volumes.values()].filter(
-      (volume) => volume.vdc === vdc && volume.state !== "deleting" && !isInternalVolume(volume),
+      (volume) => volume.vdc === vdc && volume.state !== "deleting" && !isInternalVolume(volume) && volume.copy !== true,
     );
     return {
       vms: vms.length,

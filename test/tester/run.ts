@@ -246,8 +246,9 @@ export class Run {
     const waiting = [...vms.values()].flatMap(({ id, claim, pendingReasons, member, stopRefusedAtMs, state, definition }) => {
       if (claim === null && pendingReasons.length > 0) return [id, member?.serviceId];
       const isHeld = stopRefusedAtMs !== undefined || state === "paused" || state === "suspended" || definition.protected === true;
-      return isHeld || services.get(member?.serviceId ?? "")?.refusal !== undefined ? [member?.serviceId] : [];
+      return isHeld ? [member?.serviceId] : [];
     });
+    for (const { id, refusal } of services.values()) if (refusal !== undefined) waiting.push(id);
     return [...tasks.values()].filter(
       ({ endedAtMs, object }) => endedAtMs === null && !isExcused("task that waits for a user", waiting.includes(object.id)),
     );
@@ -424,7 +425,8 @@ export class Run {
     return (
       isExcused(
         "failure over a lost file",
-        this.testbed.hasLostFiles && /is missing|no longer exists|was deleted or replaced|^file "\S+" not found/.test(message),
+        this.testbed.hasLostFiles &&
+          (task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
