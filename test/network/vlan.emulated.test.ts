@@ -14,6 +14,7 @@ const DRIVERS = [
   ..."nf_tables nft_meta_bridge nft_ct nft_masq nft_nat nft_redir nft_chain_nat nft_limit".split(" "),
   ...["ipv4", "ipv6", "inet"].flatMap((family) => [`nft_reject_${family}`, `nft_fib_${family}`]),
 ];
+const JAIL_PROGRAMS = ["perl", "prlimit", "setpriv", "unshare"];
 
 t.setTimeout(1_800_000);
 t.test("VLANs, and the kernel's WireGuard", async (t) => {
@@ -29,7 +30,7 @@ t.test("VLANs, and the kernel's WireGuard", async (t) => {
     outfile,
   });
   const programs: [string, string][] = [["bin/node", process.execPath]];
-  for (const name of ["sh", "ip", "bridge", "nft", "dnsmasq", "wg"])
+  for (const name of ["sh", "ip", "bridge", "nft", "dnsmasq", "wg", ...JAIL_PROGRAMS])
     programs.push([`bin/${name}`, (await run(["sh", "-c", `command -v ${name}`])).trim()]);
   const tree = await unpackKernel(work);
   // The shell of busybox would run its own `ip`.
@@ -38,6 +39,6 @@ t.test("VLANs, and the kernel's WireGuard", async (t) => {
   await writeFile(initrdPath, cpioArchive([...system, await fileEntry("scene.mjs", outfile), ...(await withLibraries(programs, tree))]));
   const machine = await Machine.boot({ name: "host", kernelPath: await findKernel(tree), initrdPath, cmdline: "", memoryMib: 1_024 });
   t.teardown(() => machine.reset());
-  await machine.run("mkdir -p /var/run; ln -s /proc/self/fd/0 /dev/stdin; echo nobody:x:65534:65534::/: > /etc/passwd");
+  await machine.run("mkdir -p /var/run /usr/local/sbin; ln -s /proc/self/fd/0 /dev/stdin; echo nobody:x:65534:65534::/: > /etc/passwd");
   t.equal(await machine.run("node /scene.mjs > /said 2>&1; cat /said"), "all is as expected");
 });
