@@ -42,15 +42,15 @@ t.test("addresses", async (t) => {
     t.ok(await ready(first));
   });
 
-  await t.test("a node that restarts at a new address announces it itself", async () => {
+  await t.test("a node that restarts at a new address announces it itself", async (t) => {
     await third.kill();
     await third.must("node", "readdress", "n3=127.0.0.4");
     await third.up();
-    await third.until("ready at its new address", async () =>
+    const isReady = async (): Promise<boolean> =>
       (await nodes(first)).some(
         ({ name, state, apiAddress }) => name === "n3" && state === "ready" && apiAddress === at("127.0.0.4", third),
-      ),
-    );
+      );
+    await t.resolves(third.until("ready at its new address", isReady));
   });
 
   await t.test("all nodes change their addresses at once, and each is given those of the others", async (t) => {

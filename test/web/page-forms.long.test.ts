@@ -589,10 +589,10 @@ for (const [name, one] of Object.entries(CASES))
     checkForm(t, name, one).catch(async (error: unknown) => t.error(error, name, { page: await page.innerText("body") })),
   );
 
-t.test("a change is shown even if the read after its event got no response", async () => {
+t.test("a change is shown even if the read after its event got no response", async (t) => {
   await page.goto(`${web.origin}/vms/shop1`);
   await page.getByRole("button", { name: "More" }).click();
   await page.route(/\/vms\?ids=/, (route) => route.abort(), { times: 1 });
   await store.propose({ type: "vm.protect", vmId: vmNamed("shop1").id, protected: true }, { actor: "test" });
-  await page.waitForSelector("button:text-is('Disable deletion protection')");
+  await t.resolves(page.waitForSelector("button:text-is('Disable deletion protection')"));
 });

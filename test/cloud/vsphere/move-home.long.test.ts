@@ -67,10 +67,10 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
     await roost("snapshot delete erp clean --yes --wait");
   });
 
-  await t.test("a start in vSphere is followed", async () => {
+  await t.test("a start in vSphere is followed", async (t) => {
     await roost("vm stop erp --wait");
     await vcenter.asAdmin((session) => setPower(session, toRef(original.id), "on"));
-    await until("erp", "running");
+    await t.resolves(until("erp", "running"));
   });
 
   await t.test("VMs are created from a template and from an exported image", async (t) => {

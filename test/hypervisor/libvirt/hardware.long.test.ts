@@ -245,14 +245,14 @@ t.test("a Debian guest from VMware", async (t) => {
     return { firmware: { kind: "uefi", nvram: { kind: "file", path } } };
   };
 
-  await t.test("with UEFI, also after a live migration", async () => {
+  await t.test("with UEFI, also after a live migration", async (t) => {
     const { machine } = planVmx("efi");
     // The plan chooses SATA, for which Debian's cloud kernel has no driver.
     const disks = [disk("vda", "virtio", "esp"), disk("sdb", "scsi", "root")];
     const spec = { ...base, ...machine, ...prepareUefi(), generation: 4, disks };
     await boot(spec);
     const there = await migrate(spec);
-    await pings(target, there);
+    await t.resolves(pings(target, there));
     await target.session.destroy(there);
   });
 
