@@ -11,10 +11,10 @@ import { Machine } from "../../scripts/machine/machine.ts";
 
 const DRIVERS = [
   ..."crc32c_generic bridge veth vxlan 8021q wireguard".split(" "),
-  ..."nf_tables nft_meta_bridge nft_ct nft_masq nft_nat nft_redir nft_chain_nat nft_limit".split(" "),
+  ..."nf_tables nft_meta_bridge nft_ct nft_masq nft_nat nft_redir nft_chain_nat nft_limit nft_hash nft_numgen nft_connlimit".split(" "),
   ...["ipv4", "ipv6", "inet"].flatMap((family) => [`nft_reject_${family}`, `nft_fib_${family}`]),
 ];
-const JAIL_PROGRAMS = ["perl", "prlimit", "setpriv", "unshare"];
+const JAIL_PROGRAMS = ["env", "perl", "prlimit", "setpriv", "unshare"];
 
 t.setTimeout(1_800_000);
 t.test("VLANs, and the kernel's WireGuard", async (t) => {
