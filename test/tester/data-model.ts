@@ -349,12 +349,14 @@ export class DataModel {
     return disks.flatMap(({ target, sourceId }) => (command.targets.includes(target) && this.hasData(sourceId) ? target : []));
   }
 
-  #isDisposable({ removed, vmId, role }: Volume): boolean {
+  #isDisposable({ removed, vmId, role, image }: Volume): boolean {
     // Only its row goes away (foreign-disks.ts).
     if (role.kind === "in-place") return true;
     const { vms, trash, snapshots } = this.#view;
     const [vm, snapshot] = [vms.get(vmId ?? ""), snapshots.get(role.kind === "snapshot" ? role.ownerId : "")];
     if (removed !== undefined || snapshot?.inTrash === true || snapshot?.createdBy.startsWith("schedule") === true) return true;
+    // The disks of a template that a user has deleted stay for as long as something is reading them.
+    if (role.kind === "snapshot" && image !== undefined && snapshot === undefined) return true;
     const isGivenUp =
       (vm?.desired.deleted === true && vm.desired.keepDisks !== true) || vm?.member !== undefined || vm?.restoreTest !== undefined;
     return role.kind !== "standalone" && (isGivenUp || trash.has(vmId ?? ""));

@@ -22,8 +22,8 @@ export const EXCUSES = {
   "rolling reboot that stops": "It stops at a VM that cannot be live-migrated, and says so (docs/how-to/rolling-reboot.md).",
   "restore from a store that was not scanned":
     "Until a store has been scanned, roost cannot know which backup is the newest, so it refuses.",
-  "restore on a node that is not a voter":
-    "Only voters accept a user's changes, and a node that has rejoined becomes one a moment later. It says so, and names the voters.",
+  "command on a node that is not a voter":
+    "Only voters accept a user's changes, and a node that has rejoined becomes one a moment later. It says so, and names the voters. A dry run there may pass (docs/known-limitations.md).",
 
   // Dry runs.
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
