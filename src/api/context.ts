@@ -32,6 +32,7 @@ import type { NodeRuns } from "../model/ha/run.ts";
 import { formatDuration } from "../base/units.ts";
 import type { RoleLoad, Sample } from "../model/service/load.ts";
 import type { ExportFormat } from "../model/image/catalog.ts";
+import type { Consent } from "../model/disruption/cost.ts";
 import type { View } from "../model/view.ts";
 import type { Vm, VmDefinition } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
@@ -180,7 +181,7 @@ export interface UpgradesHook {
   /** What an upgrade would do. Throws if it is not possible now, or if the host does not trust the release. */
   plan: (sha256: string, release: ReleaseSignature) => Promise<UpgradeState>;
   /** Resolves once the upgrade has started. The upgrade stops this agent. */
-  begin: (sha256: string, release: ReleaseSignature) => Promise<UpgradeState>;
+  begin: (sha256: string, release: ReleaseSignature, accepted: readonly Consent[]) => Promise<UpgradeState>;
   /** The most recent upgrade, or null. */
   last: () => Promise<UpgradeState | null>;
 }

@@ -4,7 +4,7 @@ import type { ReadMethod } from "../base/rpc/method-rules.ts";
 import type { RequestOut, Response, ServiceName, UnaryMethod } from "../base/rpc/rpc.ts";
 import { formatCount, formatList } from "../base/text/words.ts";
 import { formatBytes, formatDuration } from "../base/units.ts";
-import { listRebootPlan } from "../model/cluster/reboot-text.ts";
+import { type Cost, explainCosts } from "../model/disruption/cost.ts";
 import { formatText } from "../model/messages/format.ts";
 import { formatField, listFields, type Values } from "../model/resource-fields.ts";
 import { apiNames, kindNoun, listResources, resourceKey, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
@@ -37,6 +37,10 @@ const clause = (words: string, value: string | null | undefined): string => (val
 /** `VM web1`, `VMs web1 and web2` */
 const named = (noun: string, names: readonly string[]): string => `${noun}${names.length === 1 ? "" : "s"} ${formatList(names, 20)}`;
 const vmOrVolume = ({ vm, volume }: { vm: string; volume: string }): string => (vm === "" ? `volume ${volume}` : `VM ${vm}`);
+const withCosts = (response: { costs?: unknown } | null): string =>
+  explainCosts((response?.costs ?? []) as Cost[])
+    .map((sentence) => `; ${sentence}`)
+    .join("");
 const account = (user: string): string => (user === "" ? "your account" : `user ${user}`);
 
 /** Worded to follow "would". The requests have names in place of IDs, and have passed the method's checks. */
@@ -54,14 +58,21 @@ const SUMMARIES: Summaries = {
   ConfirmRecoveryKey: () => "record that you have saved the recovery key",
   UseRecoveryKey: () => "unlock the cluster's secrets with the recovery key",
   ShutdownCluster: () => "shut down all VMs, so that you can power off the nodes",
-  RebootCluster: ({ allowRestart }, response) =>
-    `reboot the hosts one at a time${allowRestart ? ", and restart the VMs that cannot be live-migrated" : ""}: ${listRebootPlan(response?.reboot?.nodes ?? []).join(". ")}`,
+  RebootCluster: (_, response) =>
+    `reboot the hosts one at a time: ${formatList(
+      (response?.plan ?? []).map(({ node }) => node ?? ""),
+      20,
+    )}`,
   ResumeReboot: () => "continue the rolling reboot",
   CancelReboot: () => "cancel the rolling reboot",
   StartCluster: () => "end the cluster shutdown, and start the VMs that it stopped",
   Repair: ({ repairs }) => `attempt ${formatCount(repairs.length, "repair")}`,
-  ApplyRebalance: (_, response) => `rebalance the cluster with ${formatCount(response?.numbers?.length ?? 0, "live migration")}`,
-  StartSelfTest: ({ disruptiveNode }) => `test each node and pool with a canary VM${clause("and reset node", disruptiveNode)}`,
+  ApplyRebalance: (_, response) =>
+    `rebalance the cluster with ${formatCount(response?.numbers?.length ?? 0, "live migration")}${withCosts(response)}`,
+  StartSelfTest: ({ disruptiveNode }, response) =>
+    disruptiveNode === ""
+      ? "test each node and pool with a canary VM"
+      : `reset node ${disruptiveNode} to test its watchdog${withCosts(response)}`,
   CancelSelfTest: () => "cancel the self-test",
   TestReceiver: ({ name }) => `send a test notification to receiver ${name}`,
   DisableReceiver: ({ name, durationMs: ms }) => (ms ? `disable receiver ${name} for ${formatDuration(ms)}` : `enable receiver ${name}`),

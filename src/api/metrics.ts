@@ -212,7 +212,7 @@ function nodeMetrics(usage: MetricsInput["usage"]): Metric[] {
   const used = [usage.node()].filter((sample) => sample !== null);
   const size = gauge(
     "roost_node_memory_size_bytes",
-    "Total memory of this node.",
+    "Total memory of this node, without huge pages.",
     used.map(({ total }) => ({ value: total.memoryTotalBytes })),
   );
   return [...usageCounters("node", "this node", used), size];

@@ -5,6 +5,9 @@
  * load that has just ended causes one. See docs/explanation/rebalancing.md.
  */
 import { MIB } from "../base/units.ts";
+import { assessDisruption } from "../model/disruption/assess.ts";
+import { describeCost, findObstacle } from "../model/disruption/cost.ts";
+import { listConnectionCosts } from "../model/disruption/vms.ts";
 import type { Node } from "../model/node/node.ts";
 import { computeUsage, copyUsage, nodeUsage, replaceVm, type Usage } from "../model/placement/capacity.ts";
 import { getSettings } from "../model/placement/constraints.ts";
@@ -51,6 +54,8 @@ export interface RebalancePlan {
 const DEFAULTS = { maxSteps: 20, minGain: 1 };
 /** Copying as much as a node's whole memory costs this many points. */
 const COPY_COST = 20;
+/** What it costs to reset a VM's outbound connections, in points. */
+const CONNECTION_COST = 3;
 /** What an empty node is worth, in points. */
 const EMPTY_GAIN = 100;
 /** Emptying a node leaves the others this far below the thresholds, so that a small rise in load does not undo it. */
@@ -119,6 +124,8 @@ class Draft {
     const context: FilterContext = { view, settings: getSettings(view), request, usage: view.usage, pinning: "needed" };
     const refusal = runFilters(context, withoutHomeNode(view, vm), target);
     if (refusal !== null) return refusal.detail;
+    const obstacle = findObstacle(assessDisruption(view, { kind: "migrate-vm", vm, target }));
+    if (obstacle !== undefined) return describeCost(obstacle);
     if (preferenceTier(context, vm, target) > preferenceTier(context, vm, view.nodes.get(vm.claim!.nodeId)!))
       return `the VM's policies prefer its current node to ${target.name}`;
     if (findPoolWithoutSpace(view, vm, target, "all") !== undefined) return `${target.name} has no space for the VM's local disks`;
@@ -285,8 +292,11 @@ class Rebalancer {
     return vms.flatMap((vm) => {
       const loads = this.#loads.vms.get(vm.id);
       if (loads === undefined || this.#resting.has(vm.id) || checkMovable(view, vm) !== null) return [];
-      const copyMib = Math.round(averageLoads(loads).memory + sumLocalDiskBytes(view, vm) / MIB);
-      return [{ vm, loads, copyMib, cost: (COPY_COST * copyMib) / source.node.info!.memoryMib }];
+      // Huge pages are no part of a load, but they are copied like any other memory.
+      const memoryMib = vm.definition.hugePages === true ? vm.definition.memoryMib : averageLoads(loads).memory;
+      const copyMib = Math.round(memoryMib + sumLocalDiskBytes(view, vm) / MIB);
+      const connectionCost = listConnectionCosts(view, vm).length > 0 ? CONNECTION_COST : 0;
+      return [{ vm, loads, copyMib, cost: (COPY_COST * copyMib) / source.node.info!.memoryMib + connectionCost }];
     });
   }
 

@@ -145,6 +145,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "node.enable": node.enable,
   "node.drain": drain.drain,
   "node.undrain": drain.undrain,
+  "node.evict": drain.evict,
   "node.drain-report": drain.report,
   "node.fence": node.fence,
   "fencing.set": fencing.set,

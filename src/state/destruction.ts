@@ -21,6 +21,7 @@ import { isHypervisorJob } from "../model/task/definitions.ts";
 import { FINISHED_STATES, type HypervisorJob, type Task } from "../model/task/task.ts";
 import type { ResourceTable } from "../model/resources.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../model/vm/vm.ts";
+import { listCascades } from "./cascades.ts";
 import { listLayoutLosses } from "./ceph/layouts.ts";
 import { listRollbackLosses } from "./ceph/rollback.ts";
 import { listUnknownVolumeLosses } from "./volume/orphans.ts";
@@ -135,7 +136,13 @@ export function findDestruction(tx: Transaction, command: Command, { taskIds = [
   const expiring = listChangedSnapshotRules(tx).flatMap((after) =>
     listSnapshotRuleLosses(tx.state, tx.state.schedules.get(after.id), after),
   );
-  const all = [...tasks.flatMap((task) => listCopyLosses(tx, task)), ...changed, ...expiring, ...listTakeOverLosses(tx)];
+  const all = [
+    ...tasks.flatMap((task) => listCopyLosses(tx, task)),
+    ...changed,
+    ...expiring,
+    ...listTakeOverLosses(tx),
+    ...listCascades(tx, command),
+  ];
   return {
     losses: [...Map.groupBy(all, ({ id }) => id).values()].map(([first]) => first!),
     closings: tasks.flatMap((task) => findClosing(tx, task) ?? []),

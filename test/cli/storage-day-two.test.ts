@@ -26,7 +26,7 @@ await t.test("`down` and `upgrade` wait until the storage can spare the node", a
   let nowMs = 0;
   t.match(await host.run(["down"], { nowMs: () => (nowMs += 3_600_000) }), { err: /n1 cannot stop now.*\n.*--force/ });
   t.equal(stops.length, 0);
-  t.match(await run("down --force"), { code: 0 });
+  t.match(await run("down --accept storage"), { code: 0 });
 });
 
 await t.test("the pool of the cluster storage is not exported", async (t) => {

@@ -34,7 +34,7 @@ t.test("all hosts reboot, and the guest does not", { skip: await labSkipReason()
     SOON_MS,
   );
   t.comment(plan);
-  t.match(plan, /1\. n2: [^]*2\. n3: [^]*3\. n1: /);
+  t.match(plan, /1\. n2: [^]*2\. n3: [^]*3\. n1: /, "by name, whichever joined first");
   t.match(plan, `${web!.node}: web leaves and returns; runs its update hook`);
   const reboot = async (node: LabNode): Promise<void> => {
     await waitFor(`${node.name} to ask for its reboot`, async () => existsSync(inLab(`reboot-${node.name}`)) || undefined, 2 * SOON_MS);

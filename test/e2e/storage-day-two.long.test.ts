@@ -91,7 +91,11 @@ t.test("day two of the cluster storage", { skip: cephMissing || (await labSkipRe
   process.kill(third.processes().find(({ argv }) => argv.some((word) => word.endsWith(`osd-${failed.id}`)))!.pid, "SIGKILL");
   await until("the failed disk to be down", (storage) => findDisk(storage, third).state === "down");
   await roost(`node drain ${first.name}`);
-  await cluster.untilNodes("waiting", [first.name], ({ state, storageWait }) => state === "draining" && storageWait !== "");
+  await cluster.untilNodes(
+    "waiting",
+    [first.name],
+    ({ state, drain }) => state === "draining" && drain!.costs.some(({ cause }) => cause === "storage"),
+  );
   // Right after the failure, the other disks are still peering, so the failed one might hold the last copy.
   const replace = `storage disk replace ${third.name} ${failed.osd} --yes`;
   await waitFor("the data to be available", async () => (await cluster.roost(`${replace} --dry-run`.split(" "))).code === 0, STEP_MS);

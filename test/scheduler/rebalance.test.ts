@@ -4,6 +4,7 @@ import { seededRandom } from "../../src/base/random.ts";
 import { HOUR_MS, MINUTE_MS } from "../../src/base/units.ts";
 import { type UsagePoint, UsageSeries } from "../../src/model/health/usage.ts";
 import { averageIntervals, type Load, type Loads } from "../../src/model/placement/load.ts";
+import type { Network } from "../../src/model/network/network.ts";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import type { RebalanceMove } from "../../src/model/placement/rebalance.ts";
 import { defaultSettings, type Settings } from "../../src/model/settings.ts";
@@ -235,4 +236,18 @@ t.test("plans for random clusters are valid, deterministic and end", async (t) =
     }
   }
   t.ok(count > 100, `${count} steps`);
+});
+
+t.test("a move that would reset outbound connections must gain more", async (t) => {
+  const network = { id: "net", name: "net" } as Network;
+  const nics = [{ network: "net", bridge: "br", mac: "", model: "virtio" as const }];
+  const planMove = (changes: Partial<Network>): string[] => {
+    const nodes = [node("n1", { bridges: ["br"] }), node("n2", { bridges: ["br"] })];
+    const base = testView(nodes, [vm("a", "n1", { nics }), vm("big", "n1", { rebalance: "off" })]);
+    const view = { ...base, networks: new Map([["net", { ...network, ...changes }]]), networkIdByName: new Map([["net", "net"]]) };
+    return plan(view, measure(view, { a: 1, big: 7 }));
+  };
+  // n1 is 80% busy, so the move gains 5 points. Copying 100 of 1000 MiB costs 2, and the connections cost 3.
+  t.same(planMove({ routed: true }), ["a n2 cpu"]);
+  t.same(planMove({}), []);
 });

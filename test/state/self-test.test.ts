@@ -24,7 +24,7 @@ function result(node: string, check: CheckResult["check"], status: CheckResult["
 
 function drain(log: CommandLog, nodeId: string): void {
   log.ok({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
-  log.ok({ type: "node.drain-report", nodeId, done: true, blocked: [], restarting: [] });
+  log.ok({ type: "node.drain-report", nodeId, done: true, blocked: [], restarted: [] });
 }
 
 function running(log: CommandLog): CommandLog {

@@ -1,5 +1,7 @@
-/** A dry run tells the truth: it is refused if and only if the real command is, and it names every VM that is stopped and all that is removed. */
+/** A dry run tells the truth: it is refused if and only if the real command is, and it names every VM that is stopped and every resource that is deleted or detached. */
 import { EXIT } from "../../src/cli/exit.ts";
+import { kindNoun, listResources, resourceKey } from "../../src/model/resource.ts";
+import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Event } from "../../src/state/outcome.ts";
@@ -37,6 +39,11 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
   // Like an unfinished volume, an unfinished snapshot has no data that anybody could miss.
   for (const { id, name, state } of view.snapshots.values()) if (state === "ready") add(id, `snapshot ${name} was deleted`, name);
   for (const id of view.vmBackups.keys()) add(id, `backup ${id} was deleted`, id.replaceAll("-", "").slice(0, 8));
+  for (const kind of RESOURCE_KINDS)
+    for (const row of listResources(kind, view))
+      add(`${kind.name}/${resourceKey(row)}`, `${kindNoun(kind)} ${row.name} was deleted`, row.name);
+  for (const { id, name, target } of view.floatingIps.values())
+    if (target !== undefined) add(`${id}/${target.ip}`, `floating IP ${name} was detached`, name);
   // Only an import in place takes a device away. A file that is taken over becomes a volume.
   for (const file of NODES.flatMap((node) => testbed.listPoolFiles(node, "local")))
     if (FOREIGN_DISK.test(file) && !file.endsWith(".raw")) add(file, `the foreign disk ${file} was taken`, file);

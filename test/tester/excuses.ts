@@ -19,7 +19,8 @@ export const EXCUSES = {
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",
   "undo for a replaced VM":
     "A service may replace a member under the same name before the step begins. The second command then undoes nothing, and is a request of its own.",
-  "rolling reboot that stops": "It stops at a VM that cannot be live-migrated, and says so (docs/how-to/rolling-reboot.md).",
+  "rolling reboot that stops":
+    "It stops at a VM that cannot be live-migrated, or at a cost that needs consent, and says so (docs/how-to/rolling-reboot.md).",
   "restore from a store that was not scanned":
     "Until a store has been scanned, roost cannot know which backup is the newest, so it refuses.",
   "command on a node that is not a voter":

@@ -7,6 +7,7 @@ import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../src/state/tables.ts";
+import { watchEvictions, watchReplicas } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
@@ -120,14 +121,18 @@ export function findLeak(view: View, user: string, command: string, output: stri
     ...view.services.values(),
     ...view.firewalls.values(),
   ];
+  // Each vdc has its own names for volumes.
+  const ownVolumes = new Set([...view.volumes.values()].filter(({ vdc }) => vdc === user).map(({ name }) => name));
   const names = rows.flatMap((row) => {
     const isForAll = ("image" in row || ("kind" in row && row.kind === "template")) && findVdc(row) === "default";
-    return findVdc(row) === user || isForAll ? [] : (("definition" in row ? row.definition.name : row.name) ?? []);
+    const isAlsoOwn = "file" in row && ownVolumes.has(row.name);
+    return findVdc(row) === user || isForAll || isAlsoOwn ? [] : (("definition" in row ? row.definition.name : row.name) ?? []);
   });
-  const [typed, shown] = [new Set(command.split(/[^\w-]+/)), new Set(output.split(/[^\w-]+/))];
-  // Each vdc has its own names for volumes.
-  const isAlsoOwn = (name: string): boolean => [...view.volumes.values()].some((volume) => volume.vdc === user && volume.name === name);
-  return names.find((name) => shown.has(name) && !typed.has(name) && !isAlsoOwn(name));
+  // A selector may have any name that its owner has typed. It matches only in their own vdc.
+  const selectors = [...view.firewalls.values(), ...view.loadBalancers.values()].filter((row) => findVdc(row) === user);
+  const typed = new Set([...command.split(/[^\w-]+/), ...selectors.flatMap(({ vms }) => vms)]);
+  const shown = new Set(output.split(/[^\w-]+/));
+  return names.find((name) => shown.has(name) && !typed.has(name));
 }
 
 /** A new instance has an image that an admin has mapped, and in vSphere its vdc has a port group. */
@@ -242,4 +247,14 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
-export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchAddresses, watchSlots, watchInstances];
+export const INVARIANTS = [
+  watchTenants,
+  watchProtection,
+  watchServices,
+  watchEvictions,
+  watchReplicas,
+  watchFailovers,
+  watchAddresses,
+  watchSlots,
+  watchInstances,
+];

@@ -50,16 +50,26 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     isFast: true,
   },
   "a service update removes the last member before its replacement fits": {
-    edits: [
-      [
-        "controllers/service/controller.ts",
-        "const obstacle = checkReplacement(view, service, status.role, vm);",
-        "if (MUTATED) return null; $&",
-      ],
-    ],
+    edits: [["controllers/service/controller.ts", "noReplacement === null && obstacle === undefined", "MUTATED || ($&)"]],
     causes: "service",
     script: "update-that-fits-nowhere.txt",
     isFast: true,
+  },
+  "a drain restarts all members of a role at once": {
+    edits: [["model/disruption/members.ts", "if (groups.length === 0) return [];", "if (MUTATED) return []; $&"]],
+    causes: "disruption",
+    script: "drain-restarts-a-service.txt",
+    isFast: true,
+  },
+  "a drain finishes while its node has a VM's only replica": {
+    edits: [["model/disruption/assess.ts", "...listReplicaCosts(view, node),", "...(MUTATED ? [] : listReplicaCosts(view, node)),"]],
+    causes: "disruption",
+    script: "drain-with-a-replica.txt",
+  },
+  "a dry run does not name the port forward that goes with a VM": {
+    edits: [["state/cascades.ts", "return [...announced, ...deleted];", "if (MUTATED) return []; $&"]],
+    causes: "dry run",
+    script: "remove-a-forwarded-nic.txt",
   },
   "a snapshot is taken after a later start": {
     edits: [

@@ -157,18 +157,25 @@ function failOverVm(pick: Picker): string[] {
 function applyService(pick: Picker): string[] {
   const isNew = pick.view.services.size === 0;
   const name = isNew ? pick.newVmName().replace("vm", "svc") : pick.name(pick.view.services);
-  const [pool, max] = [pick.pool(), 1 + pick.below(2)];
+  const pool = pick.pool();
+  const max = 1 + pick.below(2);
+  // A drain has to restart a VM with an NVMe disk.
+  const { min, bus } = pick.chance(25) ? { min: max, bus: "nvme" } : { min: 1, bus: "virtio" };
   const apply = (memoryMib: number, fitsNowhere: boolean, flags = ""): string[] => {
     const vm = {
       cpus: 1,
       memory: `${memoryMib}MiB`,
-      disks: [{ size: "2MiB", pool }],
+      disks: [{ size: "2MiB", pool, bus }],
       ...(fitsNowhere && { requirements: "zone == 'nowhere'" }),
     };
-    const json = JSON.stringify({ name, roles: { web: { vm, min: 1, max } } }).replaceAll("'", "\\u0027");
+    const json = JSON.stringify({ name, roles: { web: { vm, min, max } } }).replaceAll("'", "\\u0027");
     return [`write ${HOME}/${name}.json '${json}'`, `service apply -f ${HOME}/${name}.json ${flags}`];
   };
   return [...(isNew ? apply(128, false, WAIT) : []), ...apply(160 + 32 * pick.below(3), pick.chance(40))];
+}
+
+function pickConsents(pick: Picker): string {
+  return `${pick.maybe("--allow-restart")} ${pick.maybe(`--accept ${pick.oneOf("downtime", "last-member", "failover", "backup")}`)}`;
 }
 
 const useGuestAgent = (pick: Picker): string => `use-guest-agent ${pick.vm("running")}`;
@@ -342,7 +349,11 @@ const NETWORK_OPERATIONS: Operations = {
   DeleteFirewall: [1, (pick) => `firewall delete ${pick.name(pick.view.firewalls)}`],
   CreatePortForward: [
     1,
-    (pick) => `port-forward create ${pick.newName("fwd")} --port ${2200 + pick.below(9)} --vm ${pick.vm()} --vm-port 22`,
+    (pick) => {
+      const vm = pick.vm();
+      const create = `port-forward create ${pick.newName("fwd")} --port ${2200 + pick.below(9)} --vm ${vm} --vm-port 22`;
+      return pick.chance(30) ? [create, `vm set ${vm} --remove-nic default`, `vm set ${vm} --add-nic default`] : create;
+    },
   ],
   UpdatePortForward: [1, (pick) => `port-forward set ${pick.name(pick.view.portForwards)} --vm ${pick.vm()}`],
   DeletePortForward: [1, (pick) => `port-forward delete ${pick.name(pick.view.portForwards)}`],
@@ -395,7 +406,7 @@ const CLUSTER_OPERATIONS: Operations = {
   UseRecoveryKey: [2, (pick) => `${pick.oneOf("lose-keys", "restore-with-key")} ${pick.node()}`],
   EnableTotp: [1, (pick) => `use-two-factor ${pick.node()}`],
   ApplyProfile: [1, (pick) => `apply-profile ${pick.node()}`],
-  DrainNode: [4, (pick) => `node drain ${pick.node()} ${pick.maybe("--allow-restart")}`],
+  DrainNode: [6, (pick) => `node drain ${pick.node()} ${pickConsents(pick)}`],
   UndrainNode: [10, (pick) => `node undrain ${pick.name(pick.view.nodes, ({ drain }) => drain !== undefined)}`],
   DisableNode: [1, (pick) => `node disable ${pick.node()}`],
   EnableNode: [
@@ -409,7 +420,7 @@ const CLUSTER_OPERATIONS: Operations = {
   RemoveNode: [1, (pick) => `replace-node ${pick.node()}`],
   ShutdownCluster: [1, (pick) => `shut-down ${pick.node()}`],
   StartCluster: [1, () => ["cluster shutdown --no-wait", "cluster start"]],
-  RebootCluster: [2, (pick) => pick.oneOf(`rolling-reboot ${pick.node()}`, `cluster reboot ${pick.maybe("--allow-restart")} --no-wait`)],
+  RebootCluster: [2, (pick) => pick.oneOf(`rolling-reboot ${pick.node()}`, `cluster reboot ${pickConsents(pick)} --no-wait`)],
   ResumeReboot: [1, () => ["cluster reboot --time-limit 1s --no-wait", "wait 5000", "cluster reboot --resume --no-wait"]],
   CancelReboot: [1, () => ["cluster reboot --no-wait", "cluster reboot --cancel"]],
   SetFencing: [2, (pick) => ((node) => `node fencing set ${node} --agent fence_simulated --option plug=${node}`)(pick.node())],

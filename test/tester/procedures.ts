@@ -83,7 +83,7 @@ const PROCEDURES = {
     const hasEnded = (): boolean => run.view.cluster!.reboot?.state !== "running";
     if (!(await run.waitUntil(hasEnded, 4 * RETURN_LIMIT_MS))) return run.fail("stuck: the rolling reboot does not end");
     const { state, problem = "" } = run.view.cluster!.reboot!;
-    if (state === "stopped" && !isExcused("rolling reboot that stops", /cannot leave|migrate back|still has/.test(problem)))
+    if (state === "stopped" && !isExcused("rolling reboot that stops", /cannot leave|still has|--accept/.test(problem)))
       return run.fail(`stuck: ${problem}`);
     if (state === "done" && Object.entries(getBootIds(run.view)).some(([id, boot]) => boots[id] === boot))
       return run.fail("stuck: a host has not rebooted");

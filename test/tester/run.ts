@@ -73,7 +73,7 @@ const FAILOVER_LIMIT_MS = 3 * 60_000;
 /** Log messages that stand for a bug, whatever has been injected. */
 const BUG_MESSAGES = new Set(["fatal", "API call failed with an internal error", APPLY_FAILED_MESSAGE]);
 /** Commands that the cluster issues by itself, at any time. */
-const AUTOMATIC = /^(schedule|backup-schedule)\.|^trash\.expire$|^node\.drain-report$/;
+const AUTOMATIC = /^(schedule|backup-schedule)\.|^trash\.expire$|^node\.(drain-report|evict)$/;
 
 const RESPONDING: ReadonlySet<NodeState> = new Set(["ready", "disabled", "draining", "maintenance"]);
 const REFUSALS: readonly number[] = [EXIT.usage, EXIT.precondition];

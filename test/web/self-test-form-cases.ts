@@ -9,7 +9,7 @@ export function listSelfTestCases(view: View, lead: (command: Command) => Promis
     await lead({ type: "self-test.advance", id: findSelfTest(view)!.id, to: "done" });
     const nodeId = view.nodeIdByName.get("n3")!;
     await lead({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
-    await lead({ type: "node.drain-report", nodeId, done: true, blocked: [], restarting: [] });
+    await lead({ type: "node.drain-report", nodeId, done: true, blocked: [], restarted: [] });
   };
   return {
     startSelfTest: { at: "/self-test", press: ["Run self-test"], would: /each node and pool with a canary VM/, shows: "is running" },

@@ -1,10 +1,10 @@
 /** How busy the node is. The values move in coarse steps, so that most reports are equal to the one before. */
-import { readFile } from "node:fs/promises";
 import { cpus } from "node:os";
-import { ANY_ERRNO, ignore } from "../../base/failures.ts";
+import { MIB } from "../../base/units.ts";
+import { readHostMemory } from "../usage/memory.ts";
 
 export interface Load {
-  /** MemAvailable in proc(5). */
+  /** Includes the caches that give way to programs. */
   freeMemoryMib: number;
   /** Mean over all CPUs since the last sample, 0 to 100. */
   cpuUsedPercent: number;
@@ -24,16 +24,16 @@ export class LoadMeter {
   #last: CpuTimes = readCpuTimes();
   #lastReported: Load | null = null;
 
-  async sample(memoryMib: number, meminfo = "/proc/meminfo"): Promise<Load | null> {
-    const text = await readFile(meminfo, "utf8").catch(ignore(ANY_ERRNO, ""));
-    const available = /^MemAvailable:\s+(\d+) kB$/m.exec(text)?.[1];
-    if (available === undefined) return null;
+  /** @param root for tests: the directory that has `proc` */
+  async sample(memoryMib: number, root = ""): Promise<Load | null> {
+    const memory = await readHostMemory(root);
+    if (memory === null) return null;
     const now = readCpuTimes();
     const allMs = now.allMs - this.#last.allMs;
     const percent = allMs <= 0 ? (this.#lastReported?.cpuUsedPercent ?? 0) : (100 * (now.busyMs - this.#last.busyMs)) / allMs;
     this.#last = now;
     // Nodes that share a machine have only a part of its memory.
-    const freeMib = Math.min(Number(available) / 1024, memoryMib);
+    const freeMib = Math.min(memory.availableBytes / MIB, memoryMib);
     const memoryStep = Math.max(1, Math.floor(memoryMib / MEMORY_STEPS));
     this.#lastReported = {
       freeMemoryMib: quantize(freeMib, memoryStep, this.#lastReported?.freeMemoryMib),

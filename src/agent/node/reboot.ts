@@ -56,10 +56,23 @@ export async function inspectHooks(host: RebootHost): Promise<Pick<NodeInfo, "ha
   }
 }
 
+function getHookLogPath(dataDir: string): string {
+  return join(dataDir, "update-hook.log");
+}
+
+/** A hook outlives a cancelled rolling reboot, and even its agent. Only the lock on its log shows that. */
+export async function isUpdateHookRunning(dataDir: string): Promise<boolean> {
+  const log = getHookLogPath(dataDir);
+  if ((await nullIfMissing(stat(log))) === null) return false;
+  const options = { what: "checking for a running update hook", privileges: PRIVILEGES.hook, timeoutMs: READ_TIMEOUT_MS };
+  const { stdout } = await runProgram("flock", ["--nonblock", "--conflict-exit-code", "0", log, "echo", "free"], options);
+  return stdout.trim() !== "free";
+}
+
 async function runUpdateHook(host: RebootHost, nodeName: string): Promise<void> {
   const hook = await findHook(host, "update");
   if (hook === null) return;
-  const log = join(host.dataDir, "update-hook.log");
+  const log = getHookLogPath(host.dataDir);
   const options = {
     what: `running ${hook} (see ${log})`,
     privileges: PRIVILEGES.hook,

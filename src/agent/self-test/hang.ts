@@ -12,7 +12,9 @@ import { writeDurably } from "../../base/files/atomic-write.ts";
 import { sendSignal } from "../../base/process/pid.ts";
 import type { Hang } from "../../gen/roost/v1/self_test.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { checkDisruptable, type SelfTest } from "../../model/self-test/self-test.ts";
+import { checkReset } from "../../model/self-test/reset.ts";
+import type { SelfTest } from "../../model/self-test/self-test.ts";
+import { isUpdateHookRunning } from "../node/reboot.ts";
 import type { View } from "../../model/view.ts";
 import { openBootClock } from "../keeper/boot-clock.ts";
 import type { Keeper } from "../keeper/client.ts";
@@ -41,8 +43,9 @@ export async function startHang({ nodeId, dataDir, keeper }: HangDeps, view: Vie
   const refuse = (reason: string): Error => precondition("node-not-disruptable", `the node will not hang: ${reason}`);
   if (node === undefined || test.disruptiveNodeId !== nodeId || test.phase !== "running")
     throw refuse("it is not the subject of a disruptive test");
-  const obstacle = checkDisruptable(view, node);
+  const obstacle = checkReset(view, node, test.accepted);
   if (obstacle !== null) throw refuse(obstacle.reason);
+  if (await isUpdateHookRunning(dataDir)) throw refuse("its update hook is still running");
   if (status.vms.some(({ vmId }) => view.vms.get(vmId)?.isCanary !== true)) throw refuse("it is running more than its canary");
   if (!status.armed) throw refuse("its guardian is not armed");
   await writeDurably(getRecordPath(dataDir), `${test.id} ${status.bootId}\n`);

@@ -3,6 +3,7 @@ import { readFile, readlink } from "node:fs/promises";
 import { cpus } from "node:os";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import type { Counters } from "../../model/health/usage.ts";
+import { readHostMemory } from "./memory.ts";
 
 /** Kernels count disks in sectors of this size, whatever the disk's own are. */
 const SECTOR_BYTES = 512;
@@ -15,8 +16,8 @@ export interface HostCounters extends Counters {
 /** @param root for tests: the directory that has `proc` and `sys` */
 export async function readHostCounters(root = ""): Promise<HostCounters> {
   const read = (path: string): Promise<string> => readFile(`${root}/${path}`, "utf8").catch(ignore(ANY_ERRNO, ""));
-  const [meminfo, diskstats, netdev] = await Promise.all([read("proc/meminfo"), read("proc/diskstats"), read("proc/net/dev")]);
-  const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+) kB$`, "m").exec(meminfo)?.[1] ?? 0);
+  const [memory, diskstats, netdev] = await Promise.all([readHostMemory(root), read("proc/diskstats"), read("proc/net/dev")]);
+  const { totalBytes = 0, availableBytes = 0 } = memory ?? {};
   const disks = diskstats.split("\n").map((line) => line.trim().split(/\s+/));
   const nics = netdev.split("\n").flatMap((line) => {
     const [name, counts] = line.split(":");
@@ -31,8 +32,8 @@ export async function readHostCounters(root = ""): Promise<HostCounters> {
   return {
     cpus: threads.length,
     cpuTimeNs: threads.reduce((total, { times }) => total + times.user + times.nice + times.sys + times.irq, 0) * 1e6,
-    memoryBytes: (kib("MemTotal") - kib("MemAvailable")) * 1024,
-    memoryTotalBytes: kib("MemTotal") * 1024,
+    memoryBytes: totalBytes - availableBytes,
+    memoryTotalBytes: totalBytes,
     uptimeMs: Math.round(Number((await read("proc/uptime")).split(" ")[0]) * 1000),
     diskReadBytes: sum(realDisks, 5) * SECTOR_BYTES,
     diskWriteBytes: sum(realDisks, 9) * SECTOR_BYTES,

@@ -202,6 +202,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "metering.tick": CLUSTER,
   "node.alive": CLUSTER,
   "node.drain": CLUSTER,
+  "node.evict": CLUSTER,
   "node.drain-report": CLUSTER,
   "node.edit": CLUSTER,
   "node.enable": CLUSTER,

@@ -1,32 +1,36 @@
 /** Starts, shows, resumes and cancels a rolling reboot. */
+import { planReboot, type RebootTurn } from "../../controllers/cluster/reboot-plan.ts";
 import { precondition } from "../../base/errors.ts";
-import { planDrain } from "../../controllers/node/drain.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { ClusterReboot } from "../../gen/roost/v1/cluster.ts";
-import { checkNode, checkStorage, findRunningReboot, findStepObstacle } from "../../model/cluster/reboot.ts";
-import { listNodes } from "../../model/node/choose.ts";
-import type { Node } from "../../model/node/node.ts";
+import { findRunningReboot, findStepObstacle } from "../../model/cluster/reboot.ts";
+import { parseConsents } from "../../model/disruption/cost.ts";
 import type { View } from "../../model/view.ts";
 import { listClaimedVms } from "../../model/vm/vm.ts";
-import { type ApiHandlers, type CallContext, propose, proposeOnce, readState } from "../context.ts";
+import { type ApiHandlers, propose, proposeOnce, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
+import { runSliced } from "../time-slicing.ts";
 
 const DEFAULT_LIMIT_MS = 3_600_000;
 const MAX_BLOCKERS = 10;
 
 export const rebootMethods: ApiHandlers<"ClusterService", "RebootCluster" | "GetReboot" | "ResumeReboot" | "CancelReboot"> = {
-  async RebootCluster({ nodes: names, limitMs, allowRestart, requestId }, context) {
-    await proposeOnce(context, requestId, (view) => {
-      const nodes = names.length === 0 ? listInOrder(context, view) : names.map((name) => findNode(view, name));
+  async RebootCluster({ nodes: names, limitMs, allowRestart, accept, requestId }, context) {
+    const options = { allowRestart, accepted: parseConsents("accept", accept) };
+    let turns: RebootTurn[] = [];
+    await proposeOnce(context, requestId, async (view) => {
+      const named = names.map((name) => findNode(view, name));
+      turns = await runSliced(context, planReboot(view, named, { ...options, lastNodeId: context.nodeId }));
       // The applier has the better error for a second one.
-      if (!["running", "stopped"].includes(view.cluster?.reboot?.state ?? "")) rejectBlockers(view, nodes, allowRestart);
-      return { type: "cluster.reboot", nodeIds: nodes.map(({ id }) => id), limitMs: limitMs || DEFAULT_LIMIT_MS, allowRestart };
+      if (!["running", "stopped"].includes(view.cluster?.reboot?.state ?? "")) rejectBlockers(turns);
+      return { type: "cluster.reboot", nodeIds: turns.map(({ node }) => node.id), limitMs: limitMs || DEFAULT_LIMIT_MS, ...options };
     });
-    return { reboot: toReboot(context.store.view()) };
+    const plan = turns.map(({ node, vms, costs }) => ({ node: node.name, vms, costs, hasUpdateHook: node.info?.hasUpdateHook === true }));
+    return { reboot: toReboot(context.store.view()), plan };
   },
   GetReboot: async ({ consistency }, context) => ({ reboot: toReboot((await readState(context, consistency)).view) }),
-  async ResumeReboot({ requestId }, context) {
-    await propose(context, { type: "cluster.reboot-resume" }, requestId);
+  async ResumeReboot({ allowRestart, accept, requestId }, context) {
+    await propose(context, { type: "cluster.reboot-resume", allowRestart, accepted: parseConsents("accept", accept) }, requestId);
     return { reboot: toReboot(context.store.view()) };
   },
   async CancelReboot({ requestId }, context) {
@@ -35,24 +39,12 @@ export const rebootMethods: ApiHandlers<"ClusterService", "RebootCluster" | "Get
   },
 };
 
-/** The serving node goes last, so that its caller can watch for as long as possible. */
-function listInOrder({ nodeId }: CallContext, { nodes }: View): Node[] {
-  return listNodes(nodes.values(), { state: "member" }).toSorted((a, b) => Number(a.id === nodeId) - Number(b.id === nodeId));
-}
-
-/** Each node's VMs are back before the next turn, so every drain is planned from the present state. */
-function rejectBlockers(view: View, nodes: readonly Node[], allowRestart: boolean): void {
-  const listStuck = (node: Node): string[] =>
-    planDrain(view, node, { allowRestart }).flatMap(({ vm, action, reasons }) =>
-      action === "blocked" ? `${vm.definition.name} cannot leave ${node.name}: ${reasons.join("; ")}` : [],
-    );
-  const blockers = [checkStorage(view), ...nodes.flatMap((node) => [checkNode(view, node), ...listStuck(node)])].filter(
-    (one) => one !== null,
-  );
+function rejectBlockers(turns: readonly RebootTurn[]): void {
+  const blockers = [...new Set(turns.flatMap((turn) => turn.blockers))];
   if (blockers.length === 0) return;
   const lines = [...blockers.slice(0, MAX_BLOCKERS), ...(blockers.length > MAX_BLOCKERS ? [`${blockers.length - MAX_BLOCKERS} more`] : [])];
-  const order = nodes.slice(0, 20).map(({ name }) => name);
-  const hint = "nothing was changed; fix these, name only other nodes, or pass `--allow-restart` for VMs that cannot be live-migrated";
+  const order = turns.slice(0, 20).map(({ node }) => node.name);
+  const hint = "nothing was changed; fix these, pass the options that they name, or reboot only other nodes";
   throw precondition("reboot-blocked", `cannot reboot ${order.join(", then ")}: ${lines.join(". ")}`, hint);
 }
 

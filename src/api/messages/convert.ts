@@ -9,7 +9,7 @@ import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
 import { findStartTime } from "../../model/vm/lifecycle.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
-import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
+import { type Drain, type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
 import { computeUsage, nodeUsage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/pool/mount.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
@@ -37,7 +37,7 @@ import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMess
 import { formatDurationExact } from "../../base/units.ts";
 import { getBackupTimes } from "../../model/backup/evidence.ts";
 import { findFailedPull, listRestoringDisks } from "../../model/backup/dependencies.ts";
-import { checkStorageCanSpare, checkStorageDrained } from "../../model/ceph/safety.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { toDiskReplica } from "./disk-replica.ts";
@@ -203,8 +203,8 @@ export function toNode(view: View, node: Node, leaderId: string | null, whole = 
     role: node.witness === true && node.role === "voter" ? "witness" : node.role,
     witness: node.witness === true,
     nonVoter: node.nonVoter === true,
-    ...(node.drain === undefined ? {} : { drain: toDrain(view, node.drain) }),
-    storageWait: (node.state === "draining" ? checkStorageDrained : checkStorageCanSpare)(view, node.id) ?? "",
+    ...(node.drain === undefined ? {} : { drain: toDrain(view, node, node.drain) }),
+    restartCosts: whole ? assessDisruption(view, { kind: "restart-agent", node }) : [],
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
     leader: node.id === leaderId,
@@ -337,15 +337,22 @@ export function describeProof(view: View, proof: Proof): string {
   }
 }
 
-function toDrain(view: View, { beganMs, blocked, ...drain }: NonNullable<Node["drain"]>): NonNullable<NodeMessage["drain"]> {
-  return { ...drain, startedAtMs: beganMs, blocked: blocked.map((block) => toDrainBlock(view, block)) };
+function toDrain(view: View, node: Node, drain: Drain): NonNullable<NodeMessage["drain"]> {
+  return {
+    ...pick(drain, ["actor", "limitMs", "allowRestart", "parallel", "done"]),
+    startedAtMs: drain.beganMs,
+    accept: drain.accepted,
+    blocked: drain.blocked.map((block) => toDrainBlock(view, block)),
+    costs: assessDisruption(view, { kind: "drain-node", node }, drain.accepted),
+  };
 }
 
-function toDrainBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
+function toDrainBlock(view: View, { vmId, name, reasons, status }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
   const vm = view.vms.get(vmId);
   // The leader's report may be older than a shutdown of the VM.
-  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && findCopyBlocker(view, vm) !== null;
-  return { vm: name, reasons, permanent: stays };
+  const isRunning = vm !== undefined && vm.claim !== null && vm.desired.power === "on";
+  const permanent = isRunning && (status === undefined ? findCopyBlocker(view, vm) !== null : status === "refused");
+  return { vm: name, reasons, permanent };
 }
 
 /** Warnings for a VM that reads from backups. */

@@ -3,7 +3,8 @@ import { formatDuration } from "../../base/units.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import type { Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { checkStorageDrained } from "../../model/ceph/safety.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { describeCost, findObstacle } from "../../model/disruption/cost.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm, VmState } from "../../model/vm/vm.ts";
 import { nodeName } from "./convert.ts";
@@ -28,8 +29,9 @@ export function describeNodeWait(view: View, node: Node, nowMs: number): string 
         : "";
     return `its hypervisor to recover (${formatText(notReady?.why ?? node.stateWhy)}); the node then becomes ready automatically${goOn}`;
   }
-  const storage = node.state === "draining" ? checkStorageDrained(view, node.id) : null;
-  if (storage !== null) return `storage: ${storage}`;
+  const costs = node.state === "draining" ? assessDisruption(view, { kind: "drain-node", node }, node.drain?.accepted) : [];
+  const obstacle = findObstacle(costs);
+  if (obstacle !== undefined) return `the cluster to be able to spare it: ${describeCost(obstacle)}`;
   if (node.state === "fenced") return "its agent to clean up and reconnect; no VMs are placed on it until then";
   return node.state === "joining" ? "its agent to connect for the first time" : "";
 }

@@ -1,6 +1,6 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
 import { listClaimedVms } from "../../model/vm/vm.ts";
-import { DEFAULT_DRAIN_PARALLEL, checkSafeToStop, MAX_PARK_MS, type Node, PARK_MS } from "../../model/node/node.ts";
+import { DEFAULT_DRAIN_PARALLEL, MAX_PARK_MS, type Node, PARK_MS } from "../../model/node/node.ts";
 import { invalid, precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -17,8 +17,9 @@ import { actorName } from "../auth/authenticate.ts";
 import { type ApiHandlers, type CallContext, propose, readState, serveRead } from "../context.ts";
 import { toNode } from "../messages/convert.ts";
 import { findNode, paginate, type Purpose } from "../lookup.ts";
-import { describeConnectionLoss } from "../../model/edge/nat.ts";
-import { planDrain } from "../../controllers/node/drain.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { parseConsents } from "../../model/disruption/cost.ts";
+import { planDrain } from "../../controllers/node/drain-plan.ts";
 import { describeNodeWait } from "../messages/wait-reasons.ts";
 import { watchChanges } from "../watch.ts";
 import { fencingMethods, toFencing } from "../ha/fencing.ts";
@@ -26,7 +27,7 @@ import { addressMethods } from "./readdress.ts";
 import { logMethods } from "./log.ts";
 import { upgradeMethods } from "./upgrade.ts";
 import { sumLocalDiskBytes } from "../../model/volume/disk-transfer.ts";
-import { formatEdge, listNodeEdges } from "../../model/edge/edge.ts";
+import { listNodeEdges } from "../../model/edge/edge.ts";
 import { serveActions } from "../actions.ts";
 import { NODE_ACTIONS } from "../../model/node/actions.ts";
 
@@ -66,6 +67,13 @@ function listVmsWithDeadline(view: View, nodeId: string): string[] {
     .filter((vm) => findClaim(vm, nodeId)?.deadline === true)
     .map((vm) => vm.definition.name)
     .toSorted();
+}
+
+/** False for the only voter, which leaves nobody behind to miss it. */
+function endsQuorum(view: View, nodeId: string): boolean {
+  const node = view.nodes.get(nodeId);
+  const costs = node === undefined ? [] : assessDisruption(view, { kind: "restart-agent", node });
+  return costs.some(({ cause, status }) => cause === "quorum" && status !== "notice");
 }
 
 export const nodeService: ApiHandlers<"NodeService"> = {
@@ -136,21 +144,16 @@ export const nodeService: ApiHandlers<"NodeService"> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = findNode(view, request.node);
     const { limitMs, allowRestart } = request;
-    const steps = planDrain(view, node, { allowRestart }).map(({ vm, action, move, reasons }) => ({
-      vm: vm.definition.name,
-      action,
-      to: move === null ? "" : (view.nodes.get(move.nodeId)?.name ?? move.nodeId),
-      reasons,
-      diskBytes: move === null ? 0 : sumLocalDiskBytes(view, vm),
-      warning: (action === "migrate" ? describeConnectionLoss(view, vm) : null) ?? "",
-    }));
-    // A floating IP translates one to one, so its next node picks the connections up.
-    const edges = listNodeEdges(view, node.id)
-      .flatMap((edge) => (edge.kind === "floating-ip" ? [] : formatEdge(edge)))
-      .toSorted();
+    const accepted = parseConsents("accept", request.accept);
+    const steps = planDrain(view, node, { allowRestart, accepted }).map(({ vm, action, move, reasons, costs }) => {
+      const target = action === "migrate" ? view.nodes.get(move?.nodeId ?? "") : undefined;
+      const diskBytes = target === undefined ? 0 : sumLocalDiskBytes(view, vm);
+      return { vm: vm.definition.name, action, to: target?.name ?? "", reasons, diskBytes, costs };
+    });
+    const costs = assessDisruption(view, { kind: "drain-node", node }, accepted);
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
-    const answer = await actOnNode(context, request, ({ id }) => ({ type: "node.drain", nodeId: id, limitMs, allowRestart, parallel }));
-    return { ...answer, steps, edges };
+    const options = { limitMs, allowRestart, accepted, parallel };
+    return { ...(await actOnNode(context, request, ({ id }) => ({ type: "node.drain", nodeId: id, ...options }))), steps, costs };
   },
 
   async FenceNode(request, context) {
@@ -209,7 +212,7 @@ export const nodeService: ApiHandlers<"NodeService"> = {
         `cannot stop the keeper while HA-protected VMs are running on this node: ${formatList(keptVms)}`,
         "migrate them with `roost node drain`, or omit `--all` to leave the keeper running",
       );
-    const quorumEnds = checkSafeToStop(context.store.view().nodes.values(), context.nodeId) !== null;
+    const quorumEnds = endsQuorum(context.store.view(), context.nodeId);
     // The keeper would stay for them.
     const releasesEdges = request.all && listNodeEdges(context.store.view(), context.nodeId).length > 0;
     await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorName(context.identity), ...(releasesEdges && { releasesEdges }) });

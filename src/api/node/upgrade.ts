@@ -1,5 +1,6 @@
 /** Remote upgrades of nodes. */
 import { denied, invalid } from "../../base/errors.ts";
+import { parseConsents } from "../../model/disruption/cost.ts";
 import type { ApiHandlers, CallContext } from "../context.ts";
 import { isHostRoot } from "../auth/authenticate.ts";
 
@@ -14,12 +15,13 @@ export const upgradeMethods: ApiHandlers<"NodeService", "SendProgram" | "Upgrade
     if (offset < 0 || offset + data.length > size) throw invalid("offset", "the chunk extends past the end of the file");
     return { received: await context.hooks.upgrades.receive({ sha256, size, offset, data }) };
   },
-  async UpgradeNode({ sha256, checksums, signature }, context) {
+  async UpgradeNode({ sha256, checksums, signature, accept }, context) {
     requireRoot(context);
     requireHash(sha256);
     const { upgrades } = context.hooks;
     const release = { checksums, signature };
-    return { upgrade: await (context.isDryRun ? upgrades.plan(sha256, release) : upgrades.begin(sha256, release)) };
+    const accepted = parseConsents("accept", accept);
+    return { upgrade: await (context.isDryRun ? upgrades.plan(sha256, release) : upgrades.begin(sha256, release, accepted)) };
   },
   GetUpgrade: async (_request, context) => ({ upgrade: await context.hooks.upgrades.last() }),
 };

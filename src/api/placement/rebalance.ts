@@ -3,9 +3,11 @@ import { conflict, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { MIB } from "../../base/units.ts";
 import type { PlanRebalanceRequest__Output, RebalanceMove as MoveMessage } from "../../gen/roost/v1/scheduler.ts";
 import type { Usage } from "../../gen/roost/v1/usage.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import type { Cost } from "../../model/disruption/cost.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { INTERVALS, type Loads, toLoad } from "../../model/placement/load.ts";
+import { getCapacity, INTERVALS, type Loads, toLoad } from "../../model/placement/load.ts";
 import { describeReason, listMoves, MAX_STEPS, type RebalanceStep } from "../../model/placement/rebalance.ts";
 import type { View } from "../../model/view.ts";
 import { rebalance, type RebalancePlan } from "../../scheduler/rebalance.ts";
@@ -21,7 +23,7 @@ export const rebalanceMethods: ApiHandlers<"SchedulerService", "PlanRebalance" |
     const { steps, nodes } = await plan(view, request, context);
     return {
       mode: getSettings(view)["rebalance.mode"],
-      steps: steps.map((step) => toMove(view, step)),
+      steps: steps.map((step) => ({ ...toMove(view, step), costs: assessStep(view, step) })),
       nodes: nodes.map(({ nodeId, isOverloaded, before, after }) => ({
         node: nodeName(view, nodeId),
         state: before === null ? ("unknown" as const) : isOverloaded ? ("overloaded" as const) : ("ok" as const),
@@ -32,17 +34,13 @@ export const rebalanceMethods: ApiHandlers<"SchedulerService", "PlanRebalance" |
   }),
 
   async ApplyRebalance(request, context) {
+    let costs: Cost[] = [];
     const { ids } = await proposeOnce(context, request.requestId, async (view) => {
-      const { steps } = await plan(view, request, context);
-      const isWanted = ({ vm, to }: MoveMessage): boolean => request.targets[vm ?? ""] === to;
-      if (Object.keys(request.targets).length === 0) return { type: "rebalance.queue", steps };
-      // Each step counts on those before it.
-      const end = steps.findIndex((step) => !isWanted(toMove(view, step)));
-      const wanted = end === -1 ? steps : steps.slice(0, end);
-      if (wanted.length > 0) return { type: "rebalance.queue", steps: wanted };
-      throw conflict("plan-changed", "these migrations are no longer recommended", "see the current ones with `roost cluster rebalance`");
+      const steps = selectSteps(view, (await plan(view, request, context)).steps, request.targets);
+      costs = steps.flatMap((step) => assessStep(view, step));
+      return { type: "rebalance.queue", steps };
     });
-    return { numbers: ids.map(Number) };
+    return { numbers: ids.map(Number), costs };
   },
 
   ListRebalanceMoves: serveRead((view) => ({
@@ -61,6 +59,23 @@ export const rebalanceMethods: ApiHandlers<"SchedulerService", "PlanRebalance" |
       })),
   })),
 };
+
+/** @param targets the steps that the caller has seen: target nodes by VM. Empty for all. */
+function selectSteps(view: View, steps: RebalanceStep[], targets: Readonly<Record<string, string>>): RebalanceStep[] {
+  if (Object.keys(targets).length === 0) return steps;
+  const isWanted = ({ vm, to }: MoveMessage): boolean => targets[vm ?? ""] === to;
+  // Each step counts on those before it.
+  const end = steps.findIndex((step) => !isWanted(toMove(view, step)));
+  const wanted = end === -1 ? steps : steps.slice(0, end);
+  if (wanted.length > 0) return wanted;
+  throw conflict("plan-changed", "these migrations are no longer recommended", "see the current ones with `roost cluster rebalance`");
+}
+
+function assessStep(view: View, { vmId, toNodeId }: RebalanceStep): Cost[] {
+  const vm = view.vms.get(vmId);
+  const target = view.nodes.get(toNodeId);
+  return vm === undefined || target === undefined ? [] : assessDisruption(view, { kind: "migrate-vm", vm, target });
+}
 
 async function plan(view: View, { even, maxMib, maxSteps, minGain }: Limits, context: CallContext): Promise<RebalancePlan> {
   const check = (field: string, value = 0, max: number): Violation[] =>
@@ -83,12 +98,16 @@ export async function measureLoads(context: CallContext): Promise<Loads> {
     if (own.length === INTERVALS && own.every(({ cpu, memory }) => Number.isFinite(cpu + memory))) known.set(id, own);
   };
   for (const { node, intervals, memoryTotalBytes } of nodes ?? []) {
-    const id = view.nodeIdByName.get(node ?? "") ?? "";
-    const { cpus = 0, memoryMib = 0 } = view.nodes.get(id)?.info ?? {};
+    const row = view.nodes.get(view.nodeIdByName.get(node ?? "") ?? "");
+    if (row === undefined) continue;
+    const { cpu, memory } = getCapacity(row);
     // A node may be configured with less memory than its host has, but the pressure is that of the host.
-    record(loads.nodes, id, cpus, intervals ?? [], (memoryMib * MIB) / (memoryTotalBytes ?? 0));
+    record(loads.nodes, row.id, cpu, intervals ?? [], (memory * MIB) / (memoryTotalBytes ?? 0));
   }
-  for (const { vmId, cpus, intervals } of vms ?? []) record(loads.vms, vmId ?? "", cpus ?? 0, intervals ?? []);
+  for (const { vmId, cpus, intervals } of vms ?? []) {
+    const usesHugePages = view.vms.get(vmId ?? "")?.definition.hugePages === true;
+    record(loads.vms, vmId ?? "", cpus ?? 0, intervals ?? [], usesHugePages ? 0 : 1);
+  }
   return loads;
 }
 

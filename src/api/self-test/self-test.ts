@@ -1,7 +1,9 @@
 /** `roost cluster test`. */
 import { invalid, notFound } from "../../base/errors.ts";
 import type { SelfTest as SelfTestMessage } from "../../gen/roost/v1/self_test.ts";
+import { type Cost, parseConsents } from "../../model/disruption/cost.ts";
 import { defaultNetwork, findNetworkByName, hasExternalDhcp } from "../../model/network/network.ts";
+import { assessReset } from "../../model/self-test/reset.ts";
 import { findSelfTest, getOutcome, listLeftovers, type SelfTest, summarizeSelfTest } from "../../model/self-test/self-test.ts";
 import type { View } from "../../model/view.ts";
 import { type ApiHandlers, proposeOnce, readState, serveRead } from "../context.ts";
@@ -10,15 +12,24 @@ import { nodeName } from "../messages/convert.ts";
 import { listClusterNodes } from "../query-nodes.ts";
 
 export const selfTestService: ApiHandlers<"SelfTestService"> = {
-  StartSelfTest: ({ network, store, disruptiveNode, requestId }, context) =>
-    proposeOnce(context, requestId, (view) => ({
-      type: "self-test.start",
-      // The start of an id is its time, which a tenant could guess.
-      id: context.newId().slice(-8),
-      network: chooseNetwork(view, network),
-      store: chooseStore(view, store),
-      disruptiveNodeId: disruptiveNode === "" ? null : findNode(view, disruptiveNode).id,
-    })),
+  async StartSelfTest({ network, store, disruptiveNode, accept, requestId }, context) {
+    const accepted = parseConsents("accept", accept);
+    let costs: Cost[] = [];
+    const { id } = await proposeOnce(context, requestId, (view) => {
+      const node = disruptiveNode === "" ? null : findNode(view, disruptiveNode);
+      costs = node === null ? [] : assessReset(view, node, accepted);
+      return {
+        type: "self-test.start",
+        // The start of an id is its time, which a tenant could guess.
+        id: context.newId().slice(-8),
+        network: chooseNetwork(view, network),
+        store: chooseStore(view, store),
+        disruptiveNodeId: node?.id ?? null,
+        accepted,
+      };
+    });
+    return { id, costs };
+  },
 
   GetSelfTest: serveRead((view) => {
     const test = findSelfTest(view);

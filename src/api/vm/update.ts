@@ -8,6 +8,7 @@ import { isImageCopy } from "../../model/vm/validate-disks.ts";
 import { createViewValidator } from "../../model/vm/validate-in-cluster.ts";
 import { diffFirstBootFields } from "../../model/vm/cloud-init.ts";
 import { findDefaultNetwork } from "../../model/network/tenancy.ts";
+import { listAddressLosses } from "../../model/network/address-losses.ts";
 import { withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/image/image.ts";
 import { findPoolByName, preferredPool } from "../../model/pool/pool.ts";
@@ -53,8 +54,12 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   if (violations.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
   throwIfInvalid(violations, UNCHANGED_HINT);
   const obstacleBefore = definitionObstacle(view, vm);
+  // The change may delete them at once.
+  const routes = { portForwards: new Map(view.portForwards), floatingIps: new Map(view.floatingIps) };
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
+  for (const { action } of listAddressLosses(routes, vm, after.vms.get(vm.id) ?? vm))
+    warnings.push(`${vm.definition.name} gives up an address, which will also ${action}`);
   // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
   if (context.isDryRun) warnings.push(...(await describeHaRegressions(context, view, asState(after))));
   const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;

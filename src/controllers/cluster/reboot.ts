@@ -5,9 +5,12 @@ import { formatDuration } from "../../base/units.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { RollingReboot } from "../../model/cluster/cluster.ts";
-import { findRunningReboot, findStepObstacle, type Obstacle } from "../../model/cluster/reboot.ts";
+import { findRunningReboot, findStepObstacle, listAbsentVms, type Obstacle, toObstacle } from "../../model/cluster/reboot.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { applyConsent, type Cost, isObstacle } from "../../model/disruption/cost.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { DEFAULT_DRAIN_PARALLEL, type Node } from "../../model/node/node.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { planMigrations } from "../placement/migration-plan.ts";
 
@@ -18,26 +21,34 @@ export function createRebootController(store: Store, { clock }: { clock: Clock }
   const startStep = (key: string) => ({ key, beganMs: clock.monotonicMs(), outlook: "", sinceMs: 0, returned: new Set<string>() });
   let step = startStep("");
 
-  /** A VM for which the node is no longer suitable stays where it is. */
-  async function returnVms(
-    { vmIds }: RollingReboot,
-    node: Node,
-    propose: (command: Command) => Promise<unknown>,
-  ): Promise<Obstacle | null> {
+  /** A VM that cannot return stops the rolling reboot: the same would happen at every host, until a drain finds no capacity. */
+  async function returnVms(reboot: RollingReboot, node: Node, propose: (command: Command) => Promise<unknown>): Promise<Obstacle | null> {
     const view = store.view();
-    const vms = vmIds.flatMap((id) => view.vms.get(id) ?? []);
-    const moving = vms.filter(({ state, migration }) => state === "migrating" || migration !== undefined);
-    const away = vms.filter((vm) => vm.claim !== null && vm.claim.nodeId !== node.id && !moving.includes(vm));
-    const failed = away.find(({ id }) => step.returned.has(id));
-    if (failed !== undefined)
-      return { reason: `${failed.definition.name} could not migrate back to ${node.name}: ${formatText(failed.reason)}`, isProblem: true };
-    const ids = away.map(({ id }) => id);
-    const { moves } = planMigrations(view, ids, { seed: node.id, only: node.id });
-    for (const move of moves.slice(0, Math.max(0, DEFAULT_DRAIN_PARALLEL - moving.length))) {
+    const moving = reboot.vmIds.flatMap((id) => view.vms.get(id) ?? []).filter(isMoving);
+    const absent = listAbsentVms(view, reboot, node).filter((vm) => !moving.includes(vm));
+    const failed = absent.filter(({ id }) => step.returned.has(id));
+    const untried = absent.filter((vm) => !failed.includes(vm));
+    const { moves, blocked } = planMigrations(
+      view,
+      untried.map(({ id }) => id),
+      { seed: node.id, only: node.id },
+    );
+    const costs = [
+      ...failed.map((vm) => toStray(vm, node, formatText(vm.reason))),
+      ...blocked.map(({ vmId, reasons }) => toStray(view.vms.get(vmId)!, node, reasons.join("; "))),
+    ];
+    let free = DEFAULT_DRAIN_PARALLEL - moving.length;
+    let isUnderWay = moving.length > 0;
+    for (const move of moves) {
+      const own = assessDisruption(view, { kind: "migrate-vm", vm: view.vms.get(move.vmId)!, target: node }, reboot.accepted);
+      costs.push(...own);
+      if (own.some(isObstacle) || free-- <= 0) continue;
       await propose({ type: "vm.migrate", ...move, why: `${node.name} has rebooted` });
       step.returned.add(move.vmId);
+      isUnderWay = true;
     }
-    return moves.length + moving.length === 0 ? null : { reason: `VMs are migrating back to ${node.name}`, isProblem: false };
+    if (isUnderWay) return { reason: `VMs are migrating back to ${node.name}`, isProblem: false };
+    return toObstacle(applyConsent(costs, reboot.accepted));
   }
 
   return {
@@ -70,4 +81,15 @@ export function createRebootController(store: Store, { clock }: { clock: Clock }
       else if (nowMs - step.beganMs >= limitMs) await end(`after ${formatDuration(limitMs)}, ${obstacle.reason}`);
     },
   };
+}
+
+function isMoving({ state, migration }: Vm): boolean {
+  return state === "migrating" || migration !== undefined;
+}
+
+/** A VM that is starting, or whose disks are being moved, may be able to migrate soon. */
+function toStray(vm: Vm, node: Node, why: string): Cost {
+  const isBusy = vm.state === "prolog" || vm.state === "boot" || (vm.diskMove ?? vm.reservedDefinition) !== undefined;
+  const effect = `stay on another node, because it could not migrate back to ${node.name}: ${why}`;
+  return { cause: "no-return", status: isBusy ? "waiting" : "refused", subject: vm.definition.name, effect };
 }

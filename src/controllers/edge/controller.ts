@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { ignore } from "../../base/failures.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
+import { isAwaitingReboot } from "../../model/cluster/cluster.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import { checkEdgeLinks, checkEdgeNode, needsVoter } from "../../model/edge/info.ts";
 import type { Edge } from "../../model/edge/edge.ts";
@@ -39,6 +40,7 @@ export function planEdges(view: View, nowMs: number): Command<"edge.place" | "ed
       checkExpirable(node) !== null,
       (node.partition ?? "") !== "",
       edge.ports.some(({ networkId }) => node.info?.networks?.some((one) => one.networkId === networkId && one.problem !== "")),
+      isAwaitingReboot(view, node.id),
       load.get(node.id) ?? 0,
     ];
     return chooseNode(nodes, { state: "member", where: (node) => canTake(edge, node), rank });

@@ -8,7 +8,7 @@ import {
   listAllowedSources,
   listVmFirewalls,
 } from "../../model/network/firewall.ts";
-import { describeConnectionLoss } from "../../model/edge/nat.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
 import { formatPort } from "../../model/network/port-forward.ts";
 import { listResources } from "../../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
@@ -57,7 +57,7 @@ export function* diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => 
     const all = [
       ...(moved === null ? [] : [moved.would, describeProtection(was, moved.after)]),
       ...(isTouched ? [describeRunState(was, is), haLoss === undefined ? describeProtection(was, is) : null, describeDisks(was, is)] : []),
-      row.migration && !vm.migration ? describeConnectionLoss(after, row) : null,
+      ...describeMigrationCosts(was, is),
       haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
       ...describeFirewalls(vm, row),
@@ -88,6 +88,14 @@ function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): str
   const reason =
     vm.pendingReasons.map(({ detail }) => formatText(detail)).join("; ") || formatText(vm.reason) || "no node can run it right now";
   return `${waited ? "stay" : "be"} pending: ${reason}`;
+}
+
+/** The migration has been accepted, so these are only notices. */
+function describeMigrationCosts({ state, vm }: VmInState, is: VmInState): string[] {
+  const target = vm.migration === undefined ? state.nodes.get(is.vm.migration?.claim.nodeId ?? "") : undefined;
+  if (target === undefined) return [];
+  const costs = assessDisruption(state, { kind: "migrate-vm", vm, target });
+  return costs.map((cost) => (cost.subject === vm.definition.name ? cost.effect : `interrupt ${cost.subject}`));
 }
 
 function describeProtection(was: VmInState, is: VmInState): string | null {

@@ -23,7 +23,9 @@ import type { State } from "../../state/state.ts";
 import type { CommandResult, Event } from "../../state/outcome.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
 import { planWithReserve } from "./admission.ts";
-import { type DrainStep, planDrain } from "../node/drain.ts";
+import { type DrainStep, listBlockers, planDrain } from "../node/drain-plan.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { describeCost, isObstacle } from "../../model/disruption/cost.ts";
 import { planMigrations, type PlannedMigration as PlannedMove } from "./migration-plan.ts";
 import { nodesToAvoid } from "./request.ts";
 import { PendingQueue } from "./pending-vms.ts";
@@ -287,7 +289,7 @@ class Simulation {
 
   /** Simulates the leader's drain, replanning after each round of migrations. */
   *#drain(node: Node): Steps<void> {
-    const wish = { allowRestart: false, limitMs: 0, parallel: 1 };
+    const wish = { allowRestart: false, accepted: [], limitMs: 0, parallel: 1 };
     const refused = this.#tryApply({ type: "node.drain", nodeId: node.id, ...wish });
     if (refused !== null) {
       this.#notes.push(refused);
@@ -297,12 +299,14 @@ class Simulation {
     for (const vmId of [...(this.state.claimsByNode.get(node.id) ?? [])].toSorted()) this.#arrive(vmId);
     const planned = (): DrainStep[] => planDrain(this.state, this.state.nodes.get(node.id)!, wish);
     let steps = planned();
-    while (steps.some(({ move }) => move !== null && this.#migrate(move))) {
+    while (steps.some(({ action, move }) => action === "migrate" && move !== null && this.#migrate(move))) {
       yield;
       steps = planned();
     }
-    const blocked = steps.map(({ vm, reasons }) => ({ vmId: vm.id, name: vm.definition.name, reasons }));
-    this.#apply({ type: "node.drain-report", nodeId: node.id, done: blocked.length === 0, blocked, restarting: [] });
+    const blocked = steps.map((step) => ({ vmId: step.vm.id, name: step.vm.definition.name, reasons: listBlockers(step) }));
+    const obstacles = assessDisruption(this.state, { kind: "drain-node", node: this.state.nodes.get(node.id)! }).filter(isObstacle);
+    this.#apply({ type: "node.drain-report", nodeId: node.id, done: blocked.length + obstacles.length === 0, blocked, restarted: [] });
+    for (const cost of obstacles) this.#notes.push(`${node.name} cannot be stopped yet: ${describeCost(cost)}`);
     for (const { name, reasons } of blocked) this.#notes.push(`${name} cannot be migrated: ${reasons.join("; ")}`);
     if (blocked.length > 0) this.#notes.push(`${node.name}: ${formatCount(blocked.length, "VM")} out of ${size} cannot be migrated`);
   }

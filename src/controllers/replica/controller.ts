@@ -5,17 +5,15 @@ import type { Logger } from "../../base/log.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { chooseNode } from "../../model/node/choose.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
-import { checkPlacement, getSettings, PLACEMENT_CHECKS } from "../../model/placement/constraints.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { canHoldReplica, findWantedReplicaNode, listReplicaCandidates } from "../../model/replica/placement.ts";
 import { checkAutomaticFailover, computeLossMs, type DiskReplica, findLostPool, getFailoverTime } from "../../model/replica/replica.ts";
-import { findPoolWithoutSpace } from "../../model/volume/disk-transfer.ts";
 import type { View } from "../../model/view.ts";
 import { getVmSize, type Vm } from "../../model/vm/vm.ts";
 import { compareHaOrder } from "../../scheduler/items.ts";
 import type { Command } from "../../state/commands.ts";
 import { getMaxLossMs } from "../../model/vm/max-loss.ts";
-import { isInVmPartition } from "../../model/access/grants.ts";
 
 export function createReplicaController(store: Store, { clock, log }: { clock: Clock; log: Logger }): Controller {
   return {
@@ -80,30 +78,17 @@ function chooseTarget(
 ): Node | undefined {
   const home = view.nodes.get(vm.homeNodeId ?? "");
   if (home === undefined || !isResponsive(home)) return undefined;
-  const isPossible = (node: Node): boolean =>
-    node !== home &&
-    node.witness !== true &&
-    node.state !== "removed" &&
-    node.removing === undefined &&
-    isInVmPartition(node, vm.definition);
-  const wanted = view.nodes.get(view.nodeIdByName.get(vm.definition.ha.replicaNode ?? "") ?? "");
-  if (wanted !== undefined && isPossible(wanted)) return wanted;
+  const wanted = findWantedReplicaNode(view, vm);
+  if (wanted !== undefined) return wanted;
   const current = view.nodes.get(replica.nodeId ?? "");
-  const isUseless = (replica.point === null || replica.isBehind === true) && findLostPool(view, vm, replica.nodeId) !== null;
-  // Another node would need a full copy, which a reboot does not justify.
-  if (current !== undefined && isPossible(current) && !isUseless)
-    if (isResponsive(current) || plan.nowMs - current.stateSinceMs < getSettings(view)["ha.replicaAfterMs"]) return undefined;
-  const free: Vm = { ...vm, homeNodeId: null, desired: { ...vm.desired, nodeId: null } };
-  const findRefusal = (node: Node) => checkPlacement(view, free, node, { usage: view.usage })?.code;
-  // Capacity may be free by the time of a failover. The other obstacles will stay.
-  const isLasting = (refusal: string | undefined): boolean => PLACEMENT_CHECKS.find(({ code }) => code === refusal)?.kind === "fixed";
-  return chooseNode(view.nodes.values(), {
-    state: "member",
-    where: (node) => isPossible(node) && !isLasting(findRefusal(node)),
-    rank: (node) => [
-      findPoolWithoutSpace(view, vm, node, "all") !== undefined,
-      findRefusal(node) !== undefined,
-      plan.counts.get(node.id) ?? 0,
-    ],
-  });
+  if (current !== undefined && canHoldReplica(vm, current) && !mustLeave(view, vm, replica, current, plan.nowMs)) return undefined;
+  return listReplicaCandidates(view, vm, plan.counts)[0];
+}
+
+/** Another node would need a full copy, which a short absence does not justify. */
+function mustLeave(view: View, vm: Vm, replica: DiskReplica, node: Node, nowMs: number): boolean {
+  const isUseless = (replica.point === null || replica.isBehind === true) && findLostPool(view, vm, node.id) !== null;
+  // The last sync stays on this node until the next one is complete, so the VM can fail over throughout.
+  const isDrained = node.drain !== undefined && !node.drain.accepted.includes("failover") && vm.desired.power === "on";
+  return isUseless || isDrained || (!isResponsive(node) && nowMs - node.stateSinceMs >= getSettings(view)["ha.replicaAfterMs"]);
 }

@@ -7,6 +7,8 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError, isRetryable } from "../../base/errors.ts";
 import type { Controller, Run } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { type Consent, type Cost, describeCost, findObstacle } from "../../model/disruption/cost.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { checkReplacement } from "../../model/service/replacement.ts";
 import { findRole, isReady, isStaying, listMembers, type MemberVm, type Role, type Service } from "../../model/service/service.ts";
@@ -37,6 +39,8 @@ const RESTART_DELAY_MS = 30_000;
 const ABSENT_MS = 120_000;
 /** The load balancer's report may be this old, so it does not show yet that a new member has connections. */
 const BALANCER_LAG_MS = 2_000;
+/** An update that waits for longer than this since a member has started says why. */
+const QUIET_WAIT_MS = 60_000;
 const MAX_RETRY_MS = 30_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
 
@@ -135,9 +139,12 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
   const isReplaced = (vm: MemberVm): boolean => staying.length > wanted && !isCrowded && !isLastReady(status, vm);
   let refusal: string | undefined;
   for (const vm of candidates) {
-    const blocker = isReplaced(vm) ? null : checkLeavingFirst(now, status, vm);
-    if (blocker === null) return planLeaving(status, [vm]);
-    refusal ??= `VM ${vm.definition.name} is not replaced yet, because ${blocker}`;
+    const noReplacement = isReplaced(vm) ? null : checkReplacement(now.view, now.service, role, vm);
+    const obstacle = findObstacle(assessDisruption(now.view, { kind: "replace-member", vm }, listConsents(role)));
+    if (noReplacement === null && obstacle === undefined) return planLeaving(status, [vm]);
+    const blocker =
+      noReplacement === null ? describeObstacle(now, status, vm, obstacle!) : `its replacement could not start: ${noReplacement}`;
+    if (blocker !== null) refusal ??= `VM ${vm.definition.name} is not replaced yet, because ${blocker}`;
   }
 
   const missing = (isRemoving || unproven.length > 0 ? wanted : target) - staying.length;
@@ -162,14 +169,22 @@ function findNeededMember({ role, staying }: RoleStatus, removable: readonly Mem
   return undefined;
 }
 
-/** Why the member must not leave before its replacement is ready, or null. */
-function checkLeavingFirst({ view, service }: Situation, status: RoleStatus, vm: MemberVm): string | null {
-  const obstacle = checkReplacement(view, service, status.role, vm);
-  if (obstacle !== null) return `its replacement could not start: ${obstacle}`;
-  // A role that allows only one member has no other way, and its update needed consent (state/destruction.ts).
-  if (!isLastReady(status, vm) || status.role.max === 1) return null;
-  const todo = `free up capacity or quota, or accept the downtime with \`roost vm delete ${vm.definition.name}\``;
-  return `it is the last ready member of its role, and there is no room for another one; ${todo}`;
+/**
+ * An update waits for its own new members by itself, and must be able to repair a role whose old members are not ready. A role that allows only
+ * one member has no way around an outage, and its update needed consent (state/destruction.ts).
+ */
+function listConsents({ max }: Role): Consent[] {
+  return max === 1 ? ["unready-member", "last-member"] : ["unready-member"];
+}
+
+/** Null for a wait that is still normal, such as for a load balancer's first check of the new member. */
+function describeObstacle({ nowMs }: Situation, status: RoleStatus, vm: MemberVm, obstacle: Cost): string | null {
+  if (obstacle.cause === "last-member" && isLastReady(status, vm)) {
+    const todo = `free up capacity or quota, or accept the downtime with \`roost vm delete ${vm.definition.name}\``;
+    return `it is the last ready member of its role, and there is no room for another one; ${todo}`;
+  }
+  const isRecent = status.staying.some(({ stateSinceMs }) => nowMs - stateSinceMs < QUIET_WAIT_MS);
+  return obstacle.status === "waiting" && isRecent ? null : describeCost(obstacle);
 }
 
 function isLastReady({ ready }: RoleStatus, vm: Vm): boolean {

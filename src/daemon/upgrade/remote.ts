@@ -24,7 +24,7 @@ export function createUpgradesHook(data: string, keyDirectory: string): Upgrades
   return {
     receive: (part) => queue.run(() => upgrades.receive(part)),
     plan: (sha256, release) => queue.run(() => upgrades.plan(sha256, release)),
-    begin: (sha256, release) => queue.run(() => upgrades.begin(sha256, release)),
+    begin: (sha256, release, accepted) => queue.run(() => upgrades.begin(sha256, release, accepted)),
     last: upgrades.last,
   };
 }
@@ -64,11 +64,12 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
       return size;
     },
     plan,
-    async begin(sha256, release) {
+    async begin(sha256, release, accepted) {
       const planned = await plan(sha256, release);
       if (planned.phase === "same") return planned;
-      // The caller has already waited for the cluster storage.
-      const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data, "--force"], {
+      // That command asks again whether the cluster can spare the node.
+      const consents = accepted.flatMap((cause) => ["--accept", cause]);
+      const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data, ...consents], {
         logPath: join(dir, "log"),
         privileges: PRIVILEGES.roost,
       });

@@ -5,7 +5,6 @@ import type { UpgradeState } from "../../api/context.ts";
 import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
-import { fetchAllPages } from "../../base/pagination.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { selfCommand } from "../../base/process/self.ts";
@@ -13,7 +12,8 @@ import { runProgram } from "../../base/process/run.ts";
 import { sendSignal } from "../../base/process/pid.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";
 import { copyProgramDurably } from "../../base/files/atomic-write.ts";
-import { isResponsive, checkSafeToStop } from "../../model/node/node.ts";
+import { describeCost, isObstacle } from "../../model/disruption/cost.ts";
+import { isResponsive } from "../../model/node/node.ts";
 import { checkProgramLevel } from "../../state/feature-levels.ts";
 import { logLocation, restartAgent, waitUntil } from "../startup/detached.ts";
 import { type RunningAgent, findRunningAgent } from "../startup/pid-file.ts";
@@ -191,21 +191,18 @@ async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
 async function checkUpgradable(client: RpcClient, next: ProgramFile, isSame: boolean): Promise<string> {
   const limits = { timeoutMs: CALL_TIMEOUT_MS };
   const { level } = await client.call("ClusterService", "GetCluster", {}, limits);
-  let ownId = "";
-  const nodes = await fetchAllPages(
-    (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, limits),
-    (page) => {
-      ownId = page.read?.nodeId ?? "";
-      return page.nodes;
-    },
-  );
-  const own = nodes.find(({ id }) => id === ownId);
-  if (own === undefined) throw unavailable("state-not-loaded", "the agent has not loaded its node's state yet", "try again in a moment");
+  const { read } = await client.call("NodeService", "ListNodes", { pageSize: 1 }, limits);
+  const { node: own } = await client
+    .call("NodeService", "GetNode", { node: read?.nodeId ?? "" }, limits)
+    .catch(ignore("not-found", { node: null }));
+  if (own === null) throw unavailable("state-not-loaded", "the agent has not loaded its node's state yet", "try again in a moment");
   if (isSame) return own.name;
   const unfit = checkProgramLevel(next.level, level);
   if (unfit !== null) throw precondition("upgrade-incompatible", `roost ${next.text} is not compatible: ${unfit.reason}`, unfit.hint);
-  const needed = checkSafeToStop(nodes, own.id);
-  if (needed !== null) throw precondition("upgrade-blocked", needed, "nothing was changed; bring the unreachable nodes back online first");
+  // The command has waited for all other costs to pass, unless they were accepted.
+  const cost = own.restartCosts.filter(isObstacle).find(({ cause }) => cause === "quorum");
+  if (cost !== undefined)
+    throw precondition("upgrade-blocked", describeCost(cost), "nothing was changed; bring the unreachable nodes back online first");
   return own.name;
 }
 

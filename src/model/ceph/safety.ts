@@ -2,10 +2,10 @@
 import { precondition } from "../../base/errors.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { formatBytes, MIB } from "../../base/units.ts";
+import { listNodes } from "../node/choose.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import { checkPoolsServed } from "../pool/backing.ts";
 import { listEligibleHosts, listStorageHosts } from "./layout.ts";
 import { type CephDisk, type CephStatus, findCeph, listNodeDisks } from "./ceph.ts";
 import { DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
@@ -99,9 +99,18 @@ export function checkStorageCanSpare(view: Pick<View, "ceph" | "cephDisks" | "no
   return "the cluster storage would be left with too few replicas or monitors to serve I/O";
 }
 
-/** Why a drain must not finish yet, or null. */
-export function checkStorageDrained(view: View, nodeId: string): string | null {
-  return checkPoolsServed(view, nodeId) ?? checkStorageCanSpare(view, nodeId);
+/** Null if the cluster storage has all of its daemons and replicas, or does not exist. */
+export function checkStorageComplete(view: View): string | null {
+  const ceph = findCeph(view);
+  if (ceph === null) return null;
+  const { status, monitors } = ceph;
+  if (status === null || status.problem !== undefined) return "the cluster storage is not responding";
+  const lacksDaemon = ({ id }: Node): boolean =>
+    (monitors.some(({ nodeId }) => nodeId === id) && !status.quorum.includes(id)) ||
+    listNodeDisks(view, id).some((disk) => disk.phase === "active" && !isDiskUp(status, disk));
+  const [node] = listNodes(view.nodes.values(), { state: "member", where: lacksDaemon });
+  if (node !== undefined) return `a storage disk or monitor of ${node.name} is down`;
+  return status.unsettled === true || status.groups.clean < status.groups.total ? "the cluster storage is restoring replicas" : null;
 }
 
 /** Of two hosts that are shutting down, the one that joined first goes first. */

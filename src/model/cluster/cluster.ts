@@ -1,5 +1,6 @@
 /** The cluster's singleton row, join tokens and generations. */
 import { hash32 } from "../placement/hash.ts";
+import type { Consent } from "../disruption/cost.ts";
 import type { Keyring } from "./keyring.ts";
 import type { Settings, VdcSettings } from "../settings.ts";
 import type { DeletionHold } from "../retention/hold.ts";
@@ -82,6 +83,7 @@ export interface RollingReboot {
   /** For each step. */
   limitMs: number;
   allowRestart: boolean;
+  accepted: Consent[];
   /** The cluster's. A state that was restored must not reboot hosts by itself. */
   generation: number;
   nodeIds: string[];
@@ -90,12 +92,22 @@ export interface RollingReboot {
   step: RebootStep;
   /** The Raft index at which the step began or was resumed. Reports name it. */
   revision: number;
-  /** The node's boot, running VMs and available pools before its reboot. */
+  /** The node's boot, running VMs, available pools and guest CPU models and features before its reboot. */
   bootId: string;
   vmIds: string[];
   poolIds: string[];
-  /** The VMs for which their original node was no longer suitable. */
+  cpuModels: string[];
+  cpuFeatures: string[];
+  /** Those of `vmIds` that its drain has shut down. They stay where they have started. */
+  evictedVmIds: string[];
+  /** The VMs that should have returned to their nodes, and could not. */
   strayVmIds: string[];
+}
+
+/** True if a rolling reboot has yet to reach the node. Whatever moves there would have to move again. */
+export function isAwaitingReboot({ cluster }: { cluster: Cluster | null }, nodeId: string): boolean {
+  const reboot = cluster?.reboot;
+  return reboot?.state === "running" && reboot.nodeIds.indexOf(nodeId) > reboot.position;
 }
 
 export interface Outage {

@@ -3,14 +3,18 @@
  * run all ask these functions. Pure.
  */
 import { formatCount, formatList } from "../../base/text/words.ts";
-import { findCeph, listNodeDisks } from "../ceph/ceph.ts";
-import { checkStorageDrained, isDiskUp } from "../ceph/safety.ts";
+import { checkStorageComplete } from "../ceph/safety.ts";
+import { assessDisruption } from "../disruption/assess.ts";
+import { applyConsent, type Consent, type Cost, explainCost, findObstacle } from "../disruption/cost.ts";
+import { findWaitingGroup } from "../disruption/members.ts";
 import type { Finding } from "../health/finding.ts";
-import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
-import { listNodes } from "../node/choose.ts";
+import { formatNodeState, isAway, isResponsive, type Node } from "../node/node.ts";
 import { isPoolAllowedOn } from "../pool/pool.ts";
+import { checkLossAllowed, checkReplicable, checkReplicaAvailable } from "../replica/replica.ts";
 import type { View } from "../view.ts";
-import type { VmState } from "../vm/vm.ts";
+import { getCpuNeeds } from "../vm/cpu-model.ts";
+import type { Vm, VmState } from "../vm/vm.ts";
+import { listLocalDisks } from "../volume/disk-transfer.ts";
 import type { RebootStep, RollingReboot } from "./cluster.ts";
 
 export const REBOOT_STEPS: readonly RebootStep[] = ["check", "drain", "update", "reboot", "recover", "return"];
@@ -25,7 +29,6 @@ const DOWN_STATES: ReadonlySet<VmState> = new Set(["pending", "prolog", "boot", 
 
 const problem = (reason: string | null): Obstacle | null => (reason === null ? null : { reason, isProblem: true });
 const delay = (reason: string | null): Obstacle | null => (reason === null ? null : { reason, isProblem: false });
-const isAway = (node: Node): boolean => !isResponsive(node) || node.parkedMs > 0 || node.info?.notReady?.leaving === true;
 
 /** The rolling reboot and the node whose turn it is, unless it has stopped or ended. */
 export function findRunningReboot({ cluster, nodes }: Pick<View, "cluster" | "nodes">): { reboot: RollingReboot; node: Node } | null {
@@ -38,15 +41,18 @@ export function findRunningReboot({ cluster, nodes }: Pick<View, "cluster" | "no
 export function findStepObstacle(view: View, reboot: RollingReboot, node: Node): Obstacle | null {
   const hasRebooted = node.info?.bootId !== reboot.bootId;
   const steps: Record<RebootStep, () => Obstacle | null> = {
-    check: () => problem(checkNode(view, node)) ?? delay(checkStorage(view) ?? checkReplicas(view)),
+    check: () => problem(checkNode(node)) ?? toObstacle(assessReboot(view, node, reboot.accepted).filter(outlastsDrain)),
     drain: () => findDrainObstacle(view, node),
     update: () =>
       problem(hasRebooted ? `${node.name} restarted before its update hook had finished` : null) ??
       findRebootObstacle(view, reboot, node) ??
       delay(`the update hook of ${node.name} has not finished`),
     reboot: () => (hasRebooted ? null : (findRebootObstacle(view, reboot, node) ?? delay(`${node.name} has not rebooted`))),
-    recover: () => delay(checkRecovered(view, reboot, node) ?? checkStorage(view)),
-    return: () => problem(checkUp(node)) ?? findDownVm(view, reboot) ?? delay(checkReplicas(view)),
+    recover: () =>
+      delay(checkRecovered(view, reboot, node)) ??
+      toObstacle(listCpuCosts(view, reboot, node)) ??
+      delay(reboot.accepted.includes("storage") ? null : checkStorageComplete(view)),
+    return: () => problem(checkUp(node)) ?? findUnhealedVm(view, reboot),
   };
   return problem(checkCluster(view, reboot, node)) ?? steps[reboot.step]();
 }
@@ -56,10 +62,28 @@ export function findRebootObstacle(view: View, reboot: RollingReboot, node: Node
   // A host that is on its way down is past these checks.
   if (isAway(node)) return delay(`${node.name} is not back`);
   return (
-    problem(checkCluster(view, reboot, node) ?? checkQuorum(view, node) ?? checkUnmanagedVms(node)) ??
-    findDrainObstacle(view, node) ??
-    delay(checkStorageDrained(view, node.id))
+    problem(checkCluster(view, reboot, node)) ?? findDrainObstacle(view, node) ?? toObstacle(assessReboot(view, node, reboot.accepted))
   );
+}
+
+/** What the reboot of the host costs once its VMs have left. */
+export function assessReboot(view: View, node: Node, accepted: readonly Consent[]): Cost[] {
+  return assessDisruption(view, { kind: "reboot-host", node, by: "rolling reboot" }, accepted);
+}
+
+/** False for what the drain itself will mend, by moving a disk replica away. */
+function outlastsDrain({ cause, status }: Cost): boolean {
+  return cause !== "failover" || status !== "waiting";
+}
+
+/** Without a quorum to spare, a voter has failed, and that needs an operator. */
+export function isBlocking({ cause, status }: Cost): boolean {
+  return status === "refused" || (status === "waiting" && cause === "quorum");
+}
+
+export function toObstacle(costs: readonly Cost[]): Obstacle | null {
+  const cost = costs.find(isBlocking) ?? findObstacle(costs);
+  return cost === undefined ? null : { reason: explainCost(cost), isProblem: isBlocking(cost) };
 }
 
 function checkCluster({ cluster, nodes }: View, { generation, nodeIds }: RollingReboot, node: Node): string | null {
@@ -75,44 +99,24 @@ function checkUp(node: Node): string | null {
   return node.info?.notReady === undefined ? null : `${node.name} is not ready: ${node.info.notReady.why}`;
 }
 
-/** Why the node's turn cannot begin, or null. */
-export function checkNode(view: View, node: Node): string | null {
+/** Why the node is not fit for its turn, or null. */
+export function checkNode(node: Node): string | null {
   const { name, drain, removing, info } = node;
   if (drain !== undefined) return `${name} is drained already; return it to service with \`roost node undrain ${name}\``;
   if (removing !== undefined) return `${name} is being removed`;
-  return (
-    checkUp(node) ??
-    checkQuorum(view, node) ??
-    checkUnmanagedVms(node) ??
-    (info?.rebootProblem === undefined ? null : `${name}: ${info.rebootProblem}`)
-  );
+  return checkUp(node) ?? (info?.rebootProblem === undefined ? null : `${name}: ${info.rebootProblem}`);
 }
 
-function checkUnmanagedVms({ name, info }: Node): string | null {
-  const running = (info?.foreign ?? []).flatMap((vm) => (vm.isRunning ? vm.name : []));
-  return running.length === 0 ? null : `${name} runs ${formatList(running)}, which roost does not manage and cannot move`;
-}
-
-/** A VM that was restarted for the drain must be up before the next host goes down. */
-function findDownVm({ vms }: View, { vmIds }: RollingReboot): Obstacle | null {
-  const down = vmIds.map((id) => vms.get(id)).find((vm) => vm?.desired.power === "on" && DOWN_STATES.has(vm.state));
-  return down === undefined ? null : { reason: `${down.definition.name} is not running`, isProblem: down.state === "failed" };
-}
-
-function checkQuorum({ nodes }: View, node: Node): string | null {
-  const voters = listNodes(nodes.values(), { state: "member", role: "voter" });
-  const left = voters.filter((voter) => voter.id !== node.id && !isAway(voter)).length;
-  if (left > voters.length / 2) return null;
-  return `without ${node.name}, only ${left} of ${formatCount(voters.length, "voter")} would be up, which is no quorum`;
-}
-
-function findDrainObstacle(view: View, { id, name, drain }: Node): Obstacle | null {
+function findDrainObstacle(view: View, node: Node): Obstacle | null {
+  const { id, name, drain } = node;
   if (drain === undefined) return problem(`someone has returned ${name} to service`);
-  const [blocked] = drain.blocked;
-  if (blocked !== undefined) return problem(`${blocked.name} cannot leave ${name}: ${blocked.reasons.join("; ")}`);
+  const blocked = drain.blocked.find(({ status }) => status !== "waiting") ?? drain.blocked[0];
+  if (blocked !== undefined)
+    return { reason: `${blocked.name} cannot leave ${name}: ${blocked.reasons.join("; ")}`, isProblem: blocked.status !== "waiting" };
   const left = view.claimsByNode.get(id)?.size ?? 0;
   if (left > 0) return delay(`${name} still has ${formatCount(left, "VM")}`);
-  return drain.done ? null : delay(checkStorageDrained(view, id) ?? `${name} is being drained`);
+  if (drain.done) return null;
+  return toObstacle(assessDisruption(view, { kind: "drain-node", node }, drain.accepted)) ?? delay(`${name} is being drained`);
 }
 
 function checkRecovered(view: View, { poolIds }: RollingReboot, node: Node): string | null {
@@ -122,32 +126,68 @@ function checkRecovered(view: View, { poolIds }: RollingReboot, node: Node): str
   return checkUp(node) ?? (missing.length === 0 ? null : `${node.name} cannot use pool ${formatList(missing)}`);
 }
 
-/** Null if the cluster storage has all of its daemons and replicas, or does not exist. */
-export function checkStorage(view: View): string | null {
-  const ceph = findCeph(view);
-  if (ceph === null) return null;
-  const { status, monitors } = ceph;
-  if (status === null || status.problem !== undefined) return "the cluster storage is not responding";
-  const lacksDaemon = ({ id }: Node): boolean =>
-    (monitors.some(({ nodeId }) => nodeId === id) && !status.quorum.includes(id)) ||
-    listNodeDisks(view, id).some((disk) => disk.phase === "active" && !isDiskUp(status, disk));
-  const [node] = listNodes(view.nodes.values(), { state: "member", where: lacksDaemon });
-  if (node !== undefined) return `a storage disk or monitor of ${node.name} is down`;
-  return status.unsettled === true || status.groups.clean < status.groups.total ? "the cluster storage is restoring replicas" : null;
+/**
+ * New microcode or a new QEMU can take a CPU feature away. The guests that use it could then migrate to no updated host, and would pile up on
+ * the others.
+ */
+function listCpuCosts(view: View, { cpuModels, cpuFeatures, accepted }: RollingReboot, { name, info }: Node): Cost[] {
+  const lostModels = cpuModels.filter((model) => info?.cpuModels?.includes(model) === false);
+  const lostFeatures = cpuFeatures.filter((feature) => info?.cpuFeatures?.includes(feature) === false);
+  if (lostModels.length + lostFeatures.length === 0) return [];
+  const missed = [...view.vms.values()].flatMap((vm) => {
+    const host = view.nodes.get(vm.claim?.nodeId ?? "")?.info ?? null;
+    const cpu = host === null ? undefined : getCpuNeeds(vm, host).cpu;
+    const models = lostModels.filter((model) => model === cpu?.model).map((model) => `model ${model}`);
+    const features = lostFeatures.filter((feature) => cpu?.features.includes(feature)).map((feature) => `feature ${feature}`);
+    return [...models, ...features].map((what) => ({ vm: vm.definition.name, what }));
+  });
+  if (missed.length === 0) return [];
+  const listSorted = (names: string[]): string => formatList([...new Set(names)].toSorted());
+  const subject = listSorted(missed.map(({ vm }) => vm));
+  const effect = `need a restart to run on ${name}, which has come back without CPU ${listSorted(missed.map(({ what }) => what))}`;
+  return applyConsent([{ cause: "no-return", status: "refused", subject, effect }], accepted);
 }
 
-function checkReplicas({ diskReplicas, vms }: View): string | null {
-  const behind = [...diskReplicas.values()].flatMap(({ vmId, nodeId, point, isBehind, failure }) => {
-    const vm = vms.get(vmId);
-    const isLate = point === null || isBehind === true || failure !== undefined;
-    return vm?.state === "running" && nodeId !== null && isLate ? vm.definition.name : [];
-  });
-  return behind.length === 0 ? null : `the disk replica of ${formatList(behind.toSorted())} is not current`;
+/** Whether a VM that has been live-migrated off the node for its turn goes back. Local disks are not worth a second copy. */
+export function shouldReturn(view: View, vm: Vm, node: Node): boolean {
+  return node.disabled !== true && listLocalDisks(view, vm).length === 0;
+}
+
+/** The VMs of this turn that should be back on the node, and are elsewhere. */
+export function listAbsentVms(view: View, { vmIds, evictedVmIds }: RollingReboot, node: Node): Vm[] {
+  return vmIds
+    .filter((id) => !evictedVmIds.includes(id))
+    .flatMap((id) => view.vms.get(id) ?? [])
+    .filter((vm) => vm.claim !== null && vm.claim.nodeId !== node.id && vm.desired.power === "on" && shouldReturn(view, vm, node));
+}
+
+/** The next host goes down only when this one's VMs are as they were: running, ready, and able to fail over. */
+function findUnhealedVm(view: View, { vmIds, evictedVmIds, accepted }: RollingReboot): Obstacle | null {
+  const vms = vmIds.flatMap((id) => view.vms.get(id) ?? []).filter(({ desired }) => desired.power === "on" && !desired.deleted);
+  const down = vms.find(({ state }) => DOWN_STATES.has(state));
+  if (down !== undefined) return { reason: `${down.definition.name} is not running`, isProblem: down.state === "failed" };
+  const restarted = accepted.includes("unready-member") ? [] : vms.filter(({ id }) => evictedVmIds.includes(id));
+  const replicated = accepted.includes("failover") ? [] : vms;
+  const reasons = [...restarted.map((vm) => checkReady(view, vm)), ...replicated.map((vm) => checkReplicaUsable(view, vm))];
+  return delay(reasons.find((reason) => reason !== null) ?? null);
+}
+
+function checkReady(view: View, vm: Vm): string | null {
+  const group = findWaitingGroup(view, vm);
+  return group === null ? null : `${vm.definition.name} is not ready for ${group} yet`;
+}
+
+function checkReplicaUsable(view: View, vm: Vm): string | null {
+  const replica = view.diskReplicas.get(vm.id);
+  if (replica === undefined || checkReplicable(view, vm.definition) !== null) return null;
+  const why = checkReplicaAvailable(view, replica) ?? checkLossAllowed(view, vm, replica, null);
+  return why === null ? null : `${vm.definition.name} cannot fail over yet: ${why}`;
 }
 
 export function rebootFindings({ cluster }: View): Finding[] {
   if (cluster?.reboot?.state !== "stopped") return [];
-  const todo = "fix the cause, then run `roost cluster reboot --resume`; or run `roost cluster reboot --cancel`";
+  const todo =
+    "fix the cause, then run `roost cluster reboot --resume`, with any option that the cause names; or run `roost cluster reboot --cancel`";
   return [
     {
       code: "reboot-stopped",

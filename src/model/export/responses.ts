@@ -28,6 +28,7 @@ const FINDING = {
   object: REF,
   remedies: REMEDY,
 };
+const DISRUPTION_COST = { ...keep("cause", "status"), ...sentences("subject", "effect") };
 const ALERT = { ...FINDING, ...keep("id", "notified") };
 const SHUTDOWN = keep("phase", "actor", "running", "offlineNodes");
 const FAILOVER = { ...keep("vmId", "vmName", "fromNode", "toNode", "proofKind"), proof: SENTENCE };
@@ -85,12 +86,13 @@ export const EXPORTED_READS: Readonly<Record<string, ExportedRead>> = {
       ...NODE,
       ...keep("version", "driver", "hypervisor", "arch", "cpuModel", "guardian", "bridges", "cpuModels", "cpuFeatures", "cpuBaseline"),
       ...keep("firmwares", "edges"),
-      ...sentences("stateReason", "cpuBaselineCost", "probeProblems", "problems", "storageWait", "waitingFor"),
+      ...sentences("stateReason", "cpuBaselineCost", "probeProblems", "problems", "waitingFor"),
       values: LABELS,
       deviceGroups: { ...keep("node", "addresses", "ids", "hostDevice", "vm"), problem: SENTENCE },
       pools: { name: KEEP, problem: SENTENCE },
       plugins: NODE_PLUGIN,
-      drain: { actor: KEEP, blocked: { vm: KEEP, reasons: SENTENCE } },
+      drain: { ...keep("actor", "accept"), blocked: { vm: KEEP, reasons: SENTENCE }, costs: DISRUPTION_COST },
+      restartCosts: DISRUPTION_COST,
       foreign: keep("id", "name"),
     },
   }),

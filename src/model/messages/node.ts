@@ -9,8 +9,7 @@ export const NODE_MESSAGES = {
   readmitted: (v: { actor: string }) => `readmitted by ${v.actor}`,
   "drain-stopped": (v: { why: string }) => `drain stopped: ${v.why}`,
   "drain-finished": () => "drain finished; no VMs are left on the node",
-  "drain-blocked": (v: { name: string; isEdge: boolean; reasons: string[] }) =>
-    `${v.isEdge ? "" : "VM "}${v.name} cannot be migrated: ${v.reasons.join("; ")}`,
+  "drain-blocked": (v: { name: string; reasons: string[] }) => `VM ${v.name} cannot be migrated: ${v.reasons.join("; ")}`,
   drained: () => "drained",
   "fence-device-configured": (v: { device: string; agent: string; level: number }) =>
     `fence device ${v.device} configured (${v.agent}, level ${v.level})`,

@@ -1,7 +1,7 @@
 /** A machine in the cluster. */
 import { flag, type Infer, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { type RoostError, wrongNode } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
+import type { Consent } from "../disruption/cost.ts";
 import type { NodeSurvey } from "../pool/survey.ts";
 import type { Message } from "../messages/message.ts";
 import { nodeCephSchema } from "../ceph/node-info.ts";
@@ -90,13 +90,16 @@ export interface Drain {
   limitMs: number;
   /** Allows restarting a VM on another node if it cannot be live-migrated and its disks are shared. */
   allowRestart: boolean;
+  accepted: Consent[];
   /** Number of concurrent migrations. */
   parallel: number;
-  /** True once the node is empty, and the cluster storage can spare it. */
+  /** True once the node is empty, and the cluster can spare its host. */
   done: boolean;
-  /** VMs that cannot currently be migrated, with the reasons, sorted by name. The leader keeps retrying. */
+  /** VMs that cannot leave at the moment, with the reasons, sorted by name. The leader keeps retrying. */
   blocked: DrainBlock[];
-  /** VMs that the drain has asked to shut down, to start them elsewhere. */
+  /** Every VM that the drain has asked to shut down. */
+  evicted: string[];
+  /** Those of them that it has yet to start again. */
   restarting: string[];
 }
 
@@ -106,7 +109,13 @@ export function formatNodeState(state: string): string {
 }
 
 export type DrainBlock = Infer<typeof drainBlockSchema>;
-export const drainBlockSchema = object({ vmId: text, name: text, reasons: list(text) });
+export const drainBlockSchema = object({
+  vmId: text,
+  name: text,
+  reasons: list(text),
+  /** The status of the cost that holds it up. Absent: it has no way to leave, or its last attempt has failed. */
+  status: optional(oneOf("waiting", "refused")),
+});
 
 /** True if the node is sending heartbeats and can be called. */
 export function isResponsive(node: { readonly state: string }): boolean {
@@ -119,17 +128,9 @@ export function isResponsive(node: { readonly state: string }): boolean {
   );
 }
 
-/**
- * Why the node's agent should not stop now, or null if it is safe. Stopping it must not lose quorum, which would stop the HA-protected VMs on all
- * nodes. A cluster with a single voter is exempt.
- */
-export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; state: string; role: string }>, nodeId: string): string | null {
-  const voters = [...nodes].filter(({ role }) => role === "voter" || role === "witness");
-  const own = voters.find(({ id }) => id === nodeId);
-  if (own === undefined || voters.length === 1) return null;
-  const away = voters.filter((node) => node !== own && !isResponsive(node)).map(({ name }) => name);
-  if (voters.length - 1 - away.length > voters.length / 2) return null;
-  return `${away.length} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable (${formatList(away)}); stopping ${own.name} as well would break quorum and stop the HA-protected VMs on all nodes`;
+/** True if the node is down, or its agent or its host is about to stop. */
+export function isAway(node: Node): boolean {
+  return !isResponsive(node) || node.parkedMs > 0 || node.info?.notReady?.leaving === true;
 }
 
 export interface Unreachability {

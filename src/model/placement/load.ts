@@ -64,6 +64,11 @@ export function getAllocatedLoads(view: View): Loads {
   };
 }
 
+/** Huge pages are set aside whether or not a VM uses them, so no migration changes them, and they cause no pressure. */
+export function getCapacity({ info }: Node): Load {
+  return { cpu: info?.cpus ?? 0, memory: (info?.memoryMib ?? 0) - (info?.hugePagesMib ?? 0) };
+}
+
 /** A node with its load in each interval. */
 export class NodeLoad {
   readonly node: Node;
@@ -80,8 +85,9 @@ export class NodeLoad {
   /** The nodes whose capacity and load are known, by id. */
   static list(view: View, loads: Loads): Map<string, NodeLoad> {
     const known = [...view.nodes.values()].flatMap((node) => {
-      const [own, { cpus: cpu = 0, memoryMib: memory = 0 } = {}] = [loads.nodes.get(node.id), node.info ?? undefined];
-      return own === undefined || cpu === 0 || memory === 0 ? [] : [[node.id, new NodeLoad(node, { cpu, memory }, own)] as const];
+      const own = loads.nodes.get(node.id);
+      const { cpu, memory } = getCapacity(node);
+      return own === undefined || cpu === 0 || memory <= 0 ? [] : [[node.id, new NodeLoad(node, { cpu, memory }, own)] as const];
     });
     return new Map(known.toSorted(([a], [b]) => (a < b ? -1 : 1)));
   }

@@ -19,7 +19,7 @@ export interface ReplicaDisk {
   target: string;
   /** The row of the copy. It is `making` until a sync has filled it. */
   volumeId: string;
-  /** The volume that it copies, and that volume's `POOL/FILE`. A rollback, restore, move or migration changes the file. */
+  /** The volume that it copies, and that volume's `POOL/FILE`. A rollback, restore, move or cold migration makes it another disk. */
   sourceId: string;
   sourceFile: string;
   /** Rises when the volume is attached again. Another VM may have written to it in between. */

@@ -1,10 +1,9 @@
 /** `roost cluster test` proves a cluster with canary VMs (docs/how-to/self-test.md). The state holds the current or last test. Pure. */
 import { type Infer, list, object, oneOf, text } from "../../base/schema.ts";
-import { formatCount, formatList } from "../../base/text/words.ts";
-import { checkStorageDrained } from "../ceph/safety.ts";
+import { formatCount } from "../../base/text/words.ts";
+import type { Consent } from "../disruption/cost.ts";
 import { groupImageCopies } from "../image/image.ts";
-import { checkSafeToStop, formatNodeState, type Node } from "../node/node.ts";
-import { sortedRows } from "../resource.ts";
+import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 
 /** Each check, with what to do if it fails for a reason that has no remedy of its own. */
@@ -54,6 +53,8 @@ export interface SelfTest {
   store: string | null;
   /** The node that is reset. A disruptive test runs no other checks. */
   disruptiveNodeId: string | null;
+  /** What its reset may cost. */
+  accepted: Consent[];
   results: CheckResult[];
   startedBy: string;
   startedAtMs: number;
@@ -128,20 +129,4 @@ export function listLeftovers(view: View, { id, uncleanIds }: SelfTest): Leftove
       isBeingDeleted: copies.every(({ state }) => state === "deleting"),
     })),
   ];
-}
-
-/** Why the node's host must not be reset now, and what to do; null if nothing depends on it. */
-export function checkDisruptable(view: View, node: Node): { reason: string; todo?: string } | null {
-  const { id, name, state, info } = node;
-  if (state !== "maintenance")
-    return { reason: `it is ${formatNodeState(state)}`, todo: `drain it with \`roost node drain ${name} --wait\`` };
-  const unmanaged = (info?.foreign ?? []).filter(({ isRunning }) => isRunning).map((vm) => vm.name);
-  if (unmanaged.length > 0)
-    return { reason: `it is running VMs that roost does not manage (${formatList(unmanaged)})`, todo: "stop them first" };
-  if ((info?.guardian ?? null) === null) return { reason: "it has no guardian", todo: `run \`roost doctor --host\` on ${name}` };
-  const nodes = sortedRows(view.nodes);
-  if (nodes.every((other) => other === node || other.role !== "voter"))
-    return { reason: "it is the only voter", todo: "the test needs three" };
-  const reason = checkSafeToStop(nodes, id) ?? checkStorageDrained(view, id);
-  return reason === null ? null : { reason };
 }

@@ -21,6 +21,7 @@ import { problemSchema } from "../../model/health/alert.ts";
 import { newNetworkSchema } from "../../model/network/network.ts";
 import { partialSettingsSchema } from "../../model/settings.ts";
 import { newPoolSchema } from "../../model/pool/pool.ts";
+import { acceptedSchema } from "../../model/disruption/cost.ts";
 import { command } from "../define-command.ts";
 import { joiningNodeSchema } from "../node/commands.ts";
 
@@ -96,8 +97,9 @@ export const CLUSTER_COMMANDS = {
     /** How long each priority group may take to shut down before it is forced off. */
     limitMs: number,
   }),
-  "cluster.reboot": command({ nodeIds: list(text), limitMs: number, allowRestart: flag }),
-  "cluster.reboot-resume": command({}),
+  "cluster.reboot": command({ nodeIds: list(text), limitMs: number, allowRestart: flag, accepted: acceptedSchema }),
+  /** Its consents are added to those that were given before. */
+  "cluster.reboot-resume": command({ allowRestart: optional(flag), accepted: acceptedSchema }),
   "cluster.reboot-cancel": command({}),
   /** The step that began at `revision` has ended, successfully if `problem` is empty. */
   "cluster.reboot-step": command({ revision: wholeNumber, problem: text }, { byLeader: true }),

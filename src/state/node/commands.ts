@@ -2,6 +2,7 @@
 import { either, flag, type Infer, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { fenceDeviceSchema } from "../../model/ha/fencing.ts";
 import { expiryProofSchema, operatorProofSchema } from "../../model/ha/proof.ts";
+import { acceptedSchema } from "../../model/disruption/cost.ts";
 import { drainBlockSchema, nodeInfoSchema } from "../../model/node/node.ts";
 import { nodeSurveyFields } from "../../model/pool/survey.ts";
 import { command } from "../define-command.ts";
@@ -82,11 +83,13 @@ export const NODE_COMMANDS = {
   /** From a node, after a recovery: the files in its pools that the state does not know. */
   "node.survey": command(nodeSurveyFields),
   /** Starts draining the node. Repeating the command changes the options. */
-  "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: wholeNumber }),
+  "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, accepted: acceptedSchema, parallel: wholeNumber }),
   /** Returns the node to service. VMs that have not migrated yet stay. */
   "node.undrain": command({ nodeId: text, why: text }),
-  /** The leader's progress report for a drain. */
-  "node.drain-report": command({ nodeId: text, done: flag, blocked: list(drainBlockSchema), restarting: list(text) }, { byLeader: true }),
+  /** Shuts down a VM that cannot be live-migrated off a drained node. The leader then starts it again. */
+  "node.evict": command({ nodeId: text, vmId: text }, { byLeader: true }),
+  /** The leader's progress report for a drain. `restarted`: evicted VMs that need no start any more. */
+  "node.drain-report": command({ nodeId: text, done: flag, blocked: list(drainBlockSchema), restarted: list(text) }, { byLeader: true }),
   "node.enable": command({ nodeId: text, enabled: flag }),
   /** An operator has made sure that the node is off. The proof of a fence device comes with `fence.report`. */
   "node.fence": command({ nodeId: text, proof: operatorProofSchema }),

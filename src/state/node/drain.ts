@@ -1,12 +1,16 @@
 /** Node drains. The request is stored in the node's row; the leader carries it out (controllers/node/drain.ts). */
-import { invalid, precondition } from "../../base/errors.ts";
+import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
-import { isResponsive, type Node } from "../../model/node/node.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { describeCost, findObstacle } from "../../model/disruption/cost.ts";
+import { canRestartElsewhere } from "../../model/disruption/vms.ts";
+import { type DrainBlock, isResponsive, type Node } from "../../model/node/node.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { transitionNode, reachableState } from "./transitions.ts";
 import { cancelMigration } from "../vm/migration.ts";
+import { setDesired } from "../vm/vm.ts";
 import type { Command } from "../commands.ts";
 
 const MAX_TIMEOUT_MS = 7 * 86_400_000;
@@ -14,7 +18,7 @@ const MAX_PARALLEL = 64;
 
 export function drain(tx: Transaction, command: Command<"node.drain">): CommandResult {
   const node = tx.requireNode(command.nodeId);
-  const { limitMs, allowRestart, parallel } = command;
+  const { limitMs, allowRestart, accepted = [], parallel } = command;
   if (!(limitMs >= 0 && limitMs <= MAX_TIMEOUT_MS))
     throw invalid("limit_ms", `expected at most ${formatDuration(MAX_TIMEOUT_MS)}, or 0 for no limit`);
   if (!Number.isInteger(parallel) || parallel < 1 || parallel > MAX_PARALLEL) throw invalid("parallel", `expected 1 to ${MAX_PARALLEL}`);
@@ -28,8 +32,8 @@ export function drain(tx: Transaction, command: Command<"node.drain">): CommandR
   if (others.length === 0 && tx.listNodeVms(node.id).length > 0)
     throw precondition("no-other-node", `no other node is ready to take over the VMs on ${node.name}`);
   const { actor } = tx.envelope;
-  const wishes = { limitMs, allowRestart, parallel };
-  const fresh = { actor, beganMs: tx.atMs, done: false, blocked: [], restarting: [] };
+  const wishes = { limitMs, allowRestart, accepted, parallel };
+  const fresh = { actor, beganMs: tx.atMs, done: false, blocked: [], evicted: [], restarting: [] };
   const row: Node = { ...node, drain: { ...(node.drain ?? fresh), ...wishes } };
   tx.putNode(transitionNode(tx, row, reachableState(row), msg("action-requested-by", { action: "drain", actor })));
   return { ids: [node.id] };
@@ -50,20 +54,44 @@ export function undrain(tx: Transaction, command: Command<"node.undrain">): Comm
   return { ids: [node.id] };
 }
 
-export function report(tx: Transaction, command: Command<"node.drain-report">): CommandResult {
-  const node = tx.requireNode(command.nodeId);
-  const { done, blocked, restarting } = command;
+/**
+ * Asks again, because another drain, a service update or a crash may have come between the leader's plan and this command. The VM is recorded
+ * together with its shutdown, so that any later leader starts it again.
+ */
+export function evict(tx: Transaction, { nodeId, vmId }: Command<"node.evict">): CommandResult {
+  const node = tx.requireNode(nodeId);
+  const vm = tx.requireVm(vmId);
+  const { drain } = node;
+  const isRunningThere = vm.claim?.nodeId === nodeId && vm.state === "running" && vm.desired.power === "on";
+  if (drain === undefined || !isRunningThere || (!drain.allowRestart && canRestartElsewhere(tx.state, vm, [])))
+    throw conflict("drain-changed", `the drain of ${node.name} or VM ${vm.definition.name} has changed`);
+  const obstacle = findObstacle(assessDisruption(tx.state, { kind: "evict-vm", vm }, drain.accepted));
+  if (obstacle !== undefined) throw conflict("disruption-refused", describeCost(obstacle));
+  const add = (ids: readonly string[]): string[] => [...new Set([...ids, vmId])];
+  tx.putNode({ ...node, drain: { ...drain, evicted: add(drain.evicted), restarting: add(drain.restarting) } });
+  return setDesired(tx, { type: "vm.desire", vmId, action: "shutdown", nodeId: null });
+}
+
+export function report(tx: Transaction, { nodeId, done, blocked, restarted }: Command<"node.drain-report">): CommandResult {
+  const node = tx.requireNode(nodeId);
+  const withoutRestarted = (ids: readonly string[]): string[] => ids.filter((id) => !restarted.includes(id));
+  const { restarting: earlier = [], ...rest } = node;
+  const left = withoutRestarted(earlier);
+  const updated: Node = { ...rest, ...(left.length > 0 && { restarting: left }) };
   if (node.drain === undefined) {
-    const { restarting: _, ...rest } = node;
-    tx.putNode(restarting.length === 0 ? rest : { ...rest, restarting });
+    tx.putNode(updated);
     return { ids: [node.id] };
   }
-  const row: Node = { ...node, drain: { ...node.drain, done, blocked, restarting } };
-  if (done && !node.drain.done) tx.emit("node.drain", node.id, node.name, msg("drain-finished"), node.id);
-  const known = new Set(node.drain.blocked.map((one) => one.vmId));
-  for (const { vmId, name, reasons } of blocked)
-    if (!known.has(vmId))
-      tx.emit("node.drain", node.id, node.name, msg("drain-blocked", { name, isEdge: tx.state.edges.has(vmId), reasons }), node.id);
+  if (done && !node.drain.done) {
+    const obstacle = findObstacle(assessDisruption(tx.state, { kind: "drain-node", node }, node.drain.accepted));
+    if (obstacle !== undefined) throw conflict("disruption-refused", describeCost(obstacle));
+    tx.emit("node.drain", node.id, node.name, msg("drain-finished"), node.id);
+  }
+  const isStuck = ({ status }: DrainBlock): boolean => status !== "waiting";
+  const known = new Set(node.drain.blocked.filter(isStuck).map(({ vmId }) => vmId));
+  for (const { vmId, name, reasons } of blocked.filter(isStuck))
+    if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, msg("drain-blocked", { name, reasons }), node.id);
+  const row: Node = { ...updated, drain: { ...node.drain, done, blocked, restarting: withoutRestarted(node.drain.restarting) } };
   tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), done ? msg("drained") : node.stateWhy) : row);
   return { ids: [node.id] };
 }

@@ -195,6 +195,7 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   const row: DiskReplica = { vmId: vm.id, nodeId: null, disks: [], point: null, revision: tx.index, ...before };
   const canHold = (nodeId: string | null): boolean => nodeId !== vm.homeNodeId && tx.get("nodes", nodeId ?? "")?.state !== "removed";
   if (!canHold(row.nodeId)) row.nodeId = null;
+  followHandover(tx, vm, sources, row);
   protectPoint(tx, vm, sources, row);
   if (row.point !== null && !canHold(row.point.nodeId)) row.point = null;
   if (row.point === null) for (const key of ["isBehind", "sourceLost"] as const) delete row[key];
@@ -210,6 +211,24 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   }
   const describePlan = (one: DiskReplica | null): unknown[] => [one?.nodeId, one?.disks, one?.point?.nodeId, one?.failover];
   return isDeepEqual(describePlan(row), describePlan(before)) ? row : { ...row, revision: tx.index };
+}
+
+/**
+ * A live migration gives the disks new files with the same content, so the replica still is an earlier state of them. The new files have no dirty
+ * bitmaps, which makes the next sync compare the disks.
+ */
+function followHandover(tx: Transaction, vm: Vm, sources: readonly DiskDefinition[], row: DiskReplica): void {
+  const migration = tx.state.vms.get(vm.id)?.migration;
+  const isHandover = migration?.phase === "incoming" && vm.claim?.generation === migration.claim.generation;
+  if (!isHandover || row.failure !== undefined || row.sourceLost !== undefined) return;
+  const wanted = sources.map((disk) => toSource(tx, vm, disk));
+  const follow = <T extends ReplicaDisk>(disk: T): T => {
+    const oldFile = tx.state.volumes.get(disk.sourceId);
+    const now = wanted.find((one) => isSameSource(one, { ...disk, sourceFile: one.sourceFile }));
+    return oldFile !== undefined && now !== undefined && disk.sourceFile === volumeReference(oldFile) ? { ...disk, ...now } : disk;
+  };
+  row.disks = row.disks.map(follow);
+  if (row.point !== null) row.point = { ...row.point, disks: row.point.disks.map(follow) };
 }
 
 /** Keeps a disk that was recreated, or replaced while its old content was in doubt, from being synced over that content. */

@@ -1,10 +1,17 @@
 /** Commands for `roost cluster test`. */
 import { list, nullable, oneOf, text, wholeNumber } from "../../base/schema.ts";
+import { acceptedSchema } from "../../model/disruption/cost.ts";
 import { checkResultSchema } from "../../model/self-test/self-test.ts";
 import { command } from "../define-command.ts";
 
 export const SELF_TEST_COMMANDS = {
-  "self-test.start": command({ id: text, network: nullable(text), store: nullable(text), disruptiveNodeId: nullable(text) }),
+  "self-test.start": command({
+    id: text,
+    network: nullable(text),
+    store: nullable(text),
+    disruptiveNodeId: nullable(text),
+    accepted: acceptedSchema,
+  }),
   "self-test.cancel": command({}),
   "self-test.report": command(
     {

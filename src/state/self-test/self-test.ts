@@ -2,33 +2,27 @@
 import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { rootUserName } from "../../model/access/user.ts";
 import { msg } from "../../model/messages/message.ts";
-import {
-  checkDisruptable,
-  getCanaryPrefix,
-  getOutcome,
-  hasPassed,
-  isCanaryName,
-  listLeftovers,
-  type SelfTest,
-} from "../../model/self-test/self-test.ts";
+import { getCanaryPrefix, getOutcome, hasPassed, isCanaryName, listLeftovers, type SelfTest } from "../../model/self-test/self-test.ts";
 import type { Command } from "../commands.ts";
+import { checkReset } from "../../model/self-test/reset.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 
-export function start(tx: Transaction, { id, network, store, disruptiveNodeId }: Command<"self-test.start">): CommandResult {
+export function start(tx: Transaction, command: Command<"self-test.start">): CommandResult {
+  const { id, network, store, disruptiveNodeId, accepted = [] } = command;
   if (!/^[0-9a-f]{8}$/.test(id)) throw invalid("id", "expected 8 hexadecimal digits");
   const last = tx.get("selfTests", "self");
   if (last?.end === null) throw precondition("self-test-running", "another self-test is running", "see `roost cluster test --last`");
   const node = disruptiveNodeId === null ? null : tx.requireNode(disruptiveNodeId);
-  const obstacle = node && checkDisruptable(tx.state, node);
+  const obstacle = node && checkReset(tx.state, node, accepted);
   if (node !== null && obstacle !== null)
     throw precondition("node-not-disruptable", `cannot reset node ${node.name}: ${obstacle.reason}`, obstacle.todo);
   // A cleanup that is waiting for a failed node must not prevent the next test.
   const uncleanIds = last === undefined || last.phase === "done" ? [] : [...last.uncleanIds, last.id];
   const started = { uncleanIds, startedBy: tx.envelope.actor, startedAtMs: tx.atMs, passedAtMs: last?.passedAtMs ?? {} };
-  tx.put("selfTests", "self", { id, phase: "pending", end: null, network, store, disruptiveNodeId, results: [], ...started });
+  tx.put("selfTests", "self", { id, phase: "pending", end: null, network, store, disruptiveNodeId, accepted, results: [], ...started });
   tx.emit("cluster.self-test", id, tx.requireCluster().name, msg("self-test-started", { node: node?.name ?? null }));
   return { ids: [id] };
 }

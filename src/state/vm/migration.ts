@@ -156,7 +156,9 @@ export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: nu
   }
   // The VM is still migrating. It is paused until the target reports that it runs.
   const switched = switchToCopies(tx, vm, migration.copies ?? [], claim.nodeId);
-  const row = { ...withoutMigration(switched), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
+  const row: Vm = { ...withoutMigration(switched), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
+  // The guest is the same, so its service keeps a ready member.
+  if (row.member?.readyGeneration === claim.generation) row.member = { ...row.member, readyGeneration: generation };
   const { decided } = migration;
   return decided === undefined ? row : { ...row, ...recordMigrationDecision(vm, target, decided) };
 }

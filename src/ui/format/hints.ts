@@ -137,13 +137,20 @@ export function parseHint(text: string, flagLabels: Readonly<Record<string, stri
     const [before, code] = [parts[i - 1] as string, parts[i] as string];
     const link = findHintLink(code);
     const options = code.startsWith("--") ? code.slice(2).split(" --") : [];
-    const labels = options.map((option) => flagLabels[option.split(" ")[0]!]);
+    const labels = options.map((option) => flagLabels[option] ?? flagLabels[option.split(" ")[0]!]);
     if (link !== null) {
       parts[i - 1] = reword(before, { with: "under", run: link.isPage ? "open" : "use", running: "using" });
       parts[i] = link;
     } else if (options.length > 0 && (!labels.includes(undefined) || !(followsShellCommand || SHELL_FLAGS.test(code)))) {
       parts[i - 1] = reword(before, { pass: "set", passing: "setting", add: "set", omit: "clear" });
-      parts[i] = options.map((option, at) => describeOption(option, labels[at] ?? labelFieldPath(option.split(" ")[0]!))).join(" and ");
+      parts[i] = options
+        .map((option, at) =>
+          describeOption(
+            Object.hasOwn(flagLabels, option) ? option.split(" ")[0]! : option,
+            labels[at] ?? labelFieldPath(option.split(" ")[0]!),
+          ),
+        )
+        .join(" and ");
     } else {
       followsShellCommand ||= code.startsWith("roost ");
       parts[i] = { code };

@@ -4,6 +4,7 @@ import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatSettingValue, settingDisplay, settingUnits } from "../view-models/settings.ts";
 import { nodes } from "../client/store.ts";
+import { createConsentFields, listAccepted } from "./consents.ts";
 import { choices, confirmForm, form, type Form, type FormField, post } from "./form.ts";
 
 /** A list for a choice, a number and its unit for a duration or size, and otherwise text. */
@@ -75,6 +76,7 @@ export function startSelfTest(): Form {
 }
 
 export function testWatchdog(): Form {
+  const causes = ["downtime", "failover", "backup", "storage", "procedure", "unmanaged-vm"] as const;
   const drainedFirst = nodes.value
     .filter(({ witness }) => !witness)
     .toSorted((a, b) => Number(b.state === "maintenance") - Number(a.state === "maintenance"));
@@ -83,9 +85,10 @@ export function testWatchdog(): Form {
     about: "Hangs a drained node until its watchdog resets the host, without a shutdown, and times the failover of a canary.",
     verb: "Reset host",
     isFinal: true,
-    fields: { disruptiveNode: { label: "Node", options: choices(drainedFirst.map(({ name }) => name)) } },
-    call: (values) => post("/self-test", values),
-    command: ({ disruptiveNode }) => formatCommand(["cluster", "test", "--disruptive", disruptiveNode]),
+    fields: { disruptiveNode: { label: "Node", options: choices(drainedFirst.map(({ name }) => name)) }, ...createConsentFields(causes) },
+    advanced: causes,
+    call: (values) => post("/self-test", { disruptiveNode: values.disruptiveNode, accept: listAccepted(values) }),
+    command: (values) => formatCommand(["cluster", "test", "--disruptive", values.disruptiveNode], { accept: listAccepted(values) }),
   });
 }
 

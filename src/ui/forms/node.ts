@@ -1,15 +1,17 @@
 /** Forms for adding, changing and removing nodes. */
 import { formatMib } from "../../base/units.ts";
 import { formatCount } from "../../base/text/words.ts";
-import type { CreateTokenResponse__Output } from "../../gen/roost/v1/cluster.ts";
+import type { CreateTokenResponse__Output, RebootClusterResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { DrainNodeResponse__Output, ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { listDrainWarnings } from "../../model/node/drain-warnings.ts";
+import { listRebootPlan } from "../../model/cluster/reboot-text.ts";
+import { CONSENT_NAMES, explainCosts } from "../../model/disruption/cost.ts";
 import { read } from "../client/api.ts";
 import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
+import { createConsentFields, listAccepted } from "./consents.ts";
 import { confirmForm, diffPairs, form, type Form, listPairs, post } from "./form.ts";
 
 export function addNode(): Form {
@@ -68,18 +70,34 @@ export function changeNode(node: Node): Form {
   });
 }
 
+/** What a form's values allow a drain or a rolling reboot to do. They are the same in the API and in the CLI. */
+function readConsents(values: Record<string, string>): { allowRestart: boolean; accept: string[] } {
+  return { allowRestart: values["stuck"] === "restart", accept: listAccepted(values) };
+}
+
 export function drainNode(name: string, allowRestart: boolean): Form {
+  const causes = CONSENT_NAMES.filter((cause) => cause !== "no-return" && cause !== "unmanaged-vm");
   const options = { wait: "Leave them running on this node", restart: "Shut them down and restart them on other nodes" };
   return form({
     title: `Drain ${name}`,
     about: "Migrates all VMs to other nodes, then puts the node in maintenance. It accepts no VMs until you return it to service.",
     isFinal: true,
-    fields: { stuck: { label: "VMs that cannot be live-migrated", value: allowRestart ? "restart" : "wait", options, isWide: true } },
-    call: ({ stuck }) => post(`/nodes/${name}/drain`, { allowRestart: stuck === "restart" }),
-    command: ({ stuck }) => formatCommand(["node", "drain", name], { allowRestart: stuck === "restart" }),
-    plan: ({ steps, edges }: DrainNodeResponse__Output) => [
+    fields: {
+      stuck: {
+        label: "VMs that cannot be live-migrated",
+        value: allowRestart ? "restart" : "wait",
+        options,
+        isWide: true,
+        flags: ["allow-restart"],
+      },
+      ...createConsentFields(causes),
+    },
+    advanced: causes,
+    call: (values) => post(`/nodes/${name}/drain`, readConsents(values)),
+    command: (values) => formatCommand(["node", "drain", name], readConsents(values)),
+    plan: ({ steps, costs }: DrainNodeResponse__Output) => [
       describeDrain(steps),
-      ...listDrainWarnings(steps, edges).map((warning) => `${warning}.`),
+      ...explainCosts([...steps.flatMap((step) => step.costs), ...costs]).map((sentence) => `${sentence}.`),
     ],
   });
 }
@@ -154,14 +172,27 @@ export function rebootCluster(): Form {
     title: "Reboot all hosts",
     about: "Drains each node, runs its update hook, reboots it, and migrates its VMs back. It stops at the first problem.",
     isFinal: true,
-    fields: { stuck: { label: "VMs that cannot be live-migrated", options, isWide: true } },
-    call: ({ stuck }) => post("/cluster/reboot", { allowRestart: stuck === "restart" }),
-    command: ({ stuck }) => formatCommand(["cluster", "reboot"], { allowRestart: stuck === "restart" }),
+    fields: {
+      stuck: { label: "VMs that cannot be live-migrated", options, isWide: true, flags: ["allow-restart"] },
+      ...createConsentFields(CONSENT_NAMES),
+    },
+    advanced: CONSENT_NAMES,
+    call: (values) => post("/cluster/reboot", readConsents(values)),
+    command: (values) => formatCommand(["cluster", "reboot"], readConsents(values)),
+    plan: ({ plan }: RebootClusterResponse__Output) => listRebootPlan(plan).map((line) => `${line.trim()}.`),
   });
 }
 
 export function resumeReboot(): Form {
-  return confirmForm("Resume reboot", "Repeats the step that failed.", post("/cluster/reboot/resume"), ["cluster", "reboot", "--resume"]);
+  const options = { stop: "As before", restart: "Shut them down and restart them on other nodes" };
+  return form({
+    title: "Resume reboot",
+    about: "Repeats the step that failed. What you accept here holds for the rest of the rolling reboot.",
+    fields: { stuck: { label: "VMs that cannot be live-migrated", options, isWide: true }, ...createConsentFields(CONSENT_NAMES) },
+    advanced: ["stuck", ...CONSENT_NAMES],
+    call: (values) => post("/cluster/reboot/resume", readConsents(values)),
+    command: (values) => formatCommand(["cluster", "reboot", "--resume"], readConsents(values)),
+  });
 }
 
 export function cancelReboot(): Form {

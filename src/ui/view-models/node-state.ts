@@ -48,10 +48,12 @@ export function describeDrain(steps: readonly DrainStep__Output[]): string {
   if (steps.length === 0) return "No VMs need to migrate. The node would stop accepting new VMs.";
   const migrations = steps.filter(({ action }) => action === "migrate").length;
   const restarts = steps.filter(({ action }) => action === "restart").length;
+  const stops = steps.filter(({ action }) => action === "stop").map(({ vm }) => vm);
   const stuck = steps.filter(isStuck).map(({ vm }) => vm);
   return [
     ...(migrations > 0 ? [`${formatCount(migrations, "VM")} would be live-migrated.`] : []),
     ...(restarts > 0 ? [`${formatCount(restarts, "VM")} would be restarted on another node.`] : []),
+    ...(stops.length > 0 ? [`${formatNames(stops)} would be stopped.`] : []),
     ...(stuck.length > 0 ? [`${formatNames(stuck)} cannot be migrated.`] : []),
   ].join(" ");
 }

@@ -32,7 +32,18 @@ await t.test("the coordinator converges, and deletes only what is certainly unus
   await ceph.admin.command({ prefix: "config set", who: "global", name: "mon_max_pg_per_osd", value: "600" });
   editNode("n1", { zone: "east" });
   editNode("n2", {
-    drain: { actor: "", beganMs: 0, limitMs: 0, allowRestart: false, parallel: 1, done: true, blocked: [], restarting: [] },
+    drain: {
+      actor: "",
+      beganMs: 0,
+      limitMs: 0,
+      allowRestart: false,
+      parallel: 1,
+      done: true,
+      accepted: [],
+      blocked: [],
+      evicted: [],
+      restarting: [],
+    },
   });
   await converge();
 

@@ -1,5 +1,5 @@
 /** The probes folder with real executables, good and bad, and how load is told in steps. */
-import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { chmod, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
@@ -85,8 +85,9 @@ t.test("the load is reported in whole steps", async (t) => {
   t.equal(quantize(19, 10, 10), 10, "nine away is not a step");
   t.equal(quantize(21, 10, 10), 20);
   const folder = await folderOf(t, {});
-  await writeFile(join(folder, "meminfo"), "MemTotal:       16777216 kB\nMemAvailable:    8000000 kB\n");
+  await mkdir(join(folder, "proc"));
+  await writeFile(join(folder, "proc/meminfo"), "MemTotal:       16777216 kB\nMemAvailable:    8000000 kB\n");
   // 8,000,000 kB are 7812.5 MiB; a step of 16 GiB is 1 GiB: 8 of them.
-  t.match(await new LoadMeter().sample(16_384, join(folder, "meminfo")), { freeMemoryMib: 8_192 });
+  t.match(await new LoadMeter().sample(16_384, folder), { freeMemoryMib: 8_192 });
   t.equal(await new LoadMeter().sample(16_384, join(folder, "none")), null);
 });

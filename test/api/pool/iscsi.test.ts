@@ -1,6 +1,6 @@
 /** The rules for iSCSI pools and SAN LUNs in the API. */
 import t from "tap";
-import { checkStorageDrained } from "../../../src/model/ceph/safety.ts";
+import { checkPoolsServed } from "../../../src/model/pool/backing.ts";
 import type { View } from "../../../src/model/view.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { mentions } from "../../support/messages.ts";
@@ -28,9 +28,9 @@ await t.test("iSCSI pools", async (t) => {
   const withUser = (claim: Vm["claim"]): View =>
     Object.create(store.view(), { vms: { value: new Map([["v1", { ...user, claim }]]) } }) as View;
   const running = withUser({ nodeId: nodeIds[1]! } as Vm["claim"]);
-  t.match(checkStorageDrained(running, nodeIds[0]!), /serves pool luns to web1/, "a drain waits for the pool's VMs on other nodes");
-  t.equal(checkStorageDrained(running, nodeIds[1]!), null);
-  t.equal(checkStorageDrained(withUser(null), nodeIds[0]!), null);
+  t.match(checkPoolsServed(running, nodeIds[0]!), /serves pool luns to web1/, "a drain waits for the pool's VMs on other nodes");
+  t.equal(checkPoolsServed(running, nodeIds[1]!), null);
+  t.equal(checkPoolsServed(withUser(null), nodeIds[0]!), null);
 
   const request = { poolId: pool!.id, operation: "delete", params: JSON.stringify({ name: "x.raw", stamp: null }) };
   const follower = client(await cluster.identity({ kind: "node", nodeId: nodeIds[1]! }));

@@ -29,7 +29,7 @@ t.test("a drain is followed until the node is empty", async (t) => {
   const nodeId = nodeIds[1] ?? "";
   const report = (done: boolean, blocked: string[]): Promise<unknown> => {
     const rows = blocked.map((name) => ({ vmId: name, name, reasons: ["its disks are local"] }));
-    return store.propose({ type: "node.drain-report", nodeId, done, blocked: rows, restarting: [] }, { actor: "leader", term: 1 });
+    return store.propose({ type: "node.drain-report", nodeId, done, blocked: rows, restarted: [] }, { actor: "leader", term: 1 });
   };
   const watched = await told(
     host,

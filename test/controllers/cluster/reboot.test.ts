@@ -1,21 +1,25 @@
 /** A rolling reboot over a store in memory. The test plays the hosts, and any leader continues where another was. */
 import t from "tap";
 import { createRebootController, SETTLE_MS } from "../../../src/controllers/cluster/reboot.ts";
+import { planEdges } from "../../../src/controllers/edge/controller.ts";
 import { createDrainController } from "../../../src/controllers/node/drain.ts";
-import { checkStorage, findRebootObstacle } from "../../../src/model/cluster/reboot.ts";
+import { checkStorageComplete } from "../../../src/model/ceph/safety.ts";
+import { findRebootObstacle } from "../../../src/model/cluster/reboot.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import type { View } from "../../../src/model/view.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import type { VmObservation } from "../../../src/state/vm/commands.ts";
 import { CommandLog, pool } from "../../state/log.ts";
+import { createNetwork } from "../../support/cluster/commands.ts";
+import { createBalancer } from "../../support/cluster/edges.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
 
 const LIMIT_MS = 600_000;
 
 /** The VM `web` runs on n2 of three voters, and it is n2's turn. */
-async function begin() {
-  const log = CommandLog.withNodes(3, { actions: ["migrate"] });
+async function begin(info: Partial<NodeInfo> = {}) {
+  const log = CommandLog.withNodes(3, { actions: ["migrate"], ...info });
   log.ok(pool("nas", true));
   log.running("web", "n2", { memoryMib: 64 });
   const store = new MemoryStore("n1", log.state);
@@ -134,7 +138,7 @@ t.test("no host reboots while another voter is away, even one that is not listed
   t.equal(findRebootObstacle(log.state, getReboot(), getNode("n2")), null);
   await say("n1", { type: "node.park", nodeId: "n1", durationMs: 60_000 });
   t.match(findRebootObstacle(log.state, getReboot(), getNode("n2")), { reason: /only 1 of 3 voters/ });
-  t.match(await run(SETTLE_MS), /^stopped: .*no quorum/);
+  t.match(await run(SETTLE_MS), /^stopped: the cluster would lose quorum/);
 });
 
 t.test("a host that was returned to service is drained again", async (t) => {
@@ -157,19 +161,60 @@ t.test("a crash during the hook, a restored state and a failed migration back ea
   await returning.hello("n2", { bootId: "new" });
   await returning.run(SETTLE_MS);
   await returning.failMigration();
-  t.match(await returning.run(SETTLE_MS), "stopped: web could not migrate back to n2");
+  t.match(await returning.run(SETTLE_MS), "stopped: web would stay on another node, because it could not migrate back to n2");
 });
 
 t.test("no host reboots with a VM that roost does not manage, or while one of the last host's is down", async (t) => {
   const [unmanaged, down] = [await begin(), await begin()];
   for (const { reachUpdate } of [unmanaged, down]) await reachUpdate();
   await unmanaged.hello("n2", { foreign: [{ id: "x", name: "legacy", isRunning: true, memoryMib: 1, cpus: 1 }] });
-  t.match(await unmanaged.run(SETTLE_MS), "stopped: n2 runs legacy, which roost does not manage");
+  t.match(await unmanaged.run(SETTLE_MS), "stopped: legacy would stop with n2, because roost cannot move VMs that it does not manage");
   await down.report("n2");
   await down.hello("n2", { bootId: "new" });
   down.log.state.write({ table: "vms", key: "web", row: { ...down.log.vm("web"), state: "failed", claim: null } });
   await down.run(SETTLE_MS);
   t.match(await down.run(SETTLE_MS), "stopped: web is not running");
+});
+
+t.test("a host that comes back without a CPU feature that a guest uses stops it, until that is accepted", async (t) => {
+  const { run, reachUpdate, report, hello, say, getReboot } = await begin({ hardwareAccelerated: true, cpuFeatures: ["hle", "sse"] });
+  await reachUpdate();
+  await report("n2");
+  await hello("n2", { bootId: "new", cpuFeatures: ["sse"] });
+  t.match(await run(SETTLE_MS), /^stopped: web would need a restart to run on n2, .* without CPU feature hle .*--accept no-return/);
+  await say("n1", { type: "cluster.reboot-resume", accepted: ["no-return"] });
+  await run(SETTLE_MS);
+  t.match(await run(), "n3 ");
+  t.same(getReboot().strayVmIds, ["web"]);
+});
+
+t.test("a VM that its host can no longer take stops it, with the reason", async (t) => {
+  const { run, reachUpdate, report, hello } = await begin();
+  await reachUpdate();
+  await report("n2");
+  await hello("n2", { bootId: "new", memoryMib: 32 });
+  await run(SETTLE_MS);
+  t.match(await run(SETTLE_MS), /^stopped: web would stay on another node, .* n2: not enough memory/);
+});
+
+t.test("VMs and edges go to hosts that need no reboot any more", async (t) => {
+  const { log, run, say } = await begin({ bridges: ["roost1"], edgeKinds: ["load-balancer"] });
+  // n3 would be the better choice for both, because it is empty.
+  log.running("other", "n1", { memoryMib: 2_048 });
+  await say("n1", createNetwork({ id: "net", name: "net", base: "10.200.0.0", size: 20, prefix: 16, mtu: 1_450 }));
+  for (const name of ["a", "b"]) await say("n1", createBalancer(name));
+  await run();
+  t.equal(log.vm("web").migration?.claim.nodeId, "n1");
+  t.match(planEdges(log.state, 0), [{ nodeId: "n1" }, { nodeId: "n1" }]);
+});
+
+t.test("a self-test resets no host while the rolling reboot has one, even after it has stopped", async (t) => {
+  const { run, reachUpdate, say } = await begin();
+  const reset = () => say("n1", { type: "self-test.start", id: "0123abcd", network: null, store: null, disruptiveNodeId: "n2" });
+  await reachUpdate();
+  await t.rejects(reset(), /the rolling reboot would be disturbed, because it has n2 \(running the update hook\)/);
+  t.match(await run(LIMIT_MS), "stopped: after 10m");
+  await t.rejects(reset(), /stopped while running the update hook/);
 });
 
 t.test("cancelling a drain returns the node to service", async (t) => {
@@ -183,7 +228,7 @@ t.test("the cluster storage must be complete", async (t) => {
   const { log } = await begin();
   const healthy = { quorum: ["n2"], disks: [{ id: "d", isUp: true }], groups: { total: 8, clean: 8 } };
   const check = (changes: object): string | null =>
-    checkStorage({
+    checkStorageComplete({
       nodes: log.state.nodes,
       ceph: new Map([["self", { monitors: [{ nodeId: "n2" }], status: { ...healthy, ...changes } }]]),
       cephDisks: new Map([["d", { id: "d", nodeId: "n2", phase: "active" }]]),

@@ -8,7 +8,7 @@ import { computeUsage } from "../../../src/model/placement/capacity.ts";
 import { validateToleranceProof } from "../../../src/model/placement/tolerance-check.ts";
 import type { Policy } from "../../../src/model/placement/policy.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
-import { planDrain } from "../../../src/controllers/node/drain.ts";
+import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
 import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import { planPlacements } from "../../../src/scheduler/plan.ts";
 import { checkTolerance } from "../../../src/scheduler/tolerance/tolerance.ts";
@@ -102,10 +102,11 @@ t.test("failover needs a free device", async (t) => {
 
   const { nodeId } = vm("a").claim!;
   await t.rejects(propose({ type: "vm.suspend", vmId: "a" }), /uses host device gpu/);
-  t.match(planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: false }), [
+  t.match(planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: false, accepted: [] }), [
     { action: "blocked", reasons: [/cannot be live-migrated because it uses host device gpu/] },
   ]);
-  const planRestart = () => planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: true }).map(({ action }) => action);
+  const planRestart = () =>
+    planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: true, accepted: [] }).map(({ action }) => action);
   t.same(planRestart(), ["blocked"]);
 
   const spare = held("b");

@@ -65,7 +65,7 @@ t.test("a file is planned or installed only if a key of the host has signed it",
     return { checksums: await readFile(join(data, "SHA256SUMS")), signature: await readFile(join(data, "SHA256SUMS.sig")) };
   };
   const refuses = async (release: ReleaseSignature, message: RegExp): Promise<void> => {
-    for (const call of [plan, begin]) await t.rejects(call(sha256, release), { message });
+    for (const call of [plan, begin]) await t.rejects(call(sha256, release, []), { message });
   };
 
   const foreign = await sign("roost", file, await createReleaseKey());

@@ -20,7 +20,18 @@ import { GIB, storageCluster } from "../../support/cluster/storage.ts";
 const HOUR_MS = 3_600_000;
 const DEGRADED = { total: 8, clean: 0, degraded: 8, inactive: 0 };
 const RECOVERY = { leftBytes: 6 * GIB, bytesPerSecond: 50 * 2 ** 20 };
-const DRAINED = { actor: "", beganMs: 0, limitMs: 0, allowRestart: false, parallel: 1, done: true, blocked: [], restarting: [] };
+const DRAINED = {
+  actor: "",
+  beganMs: 0,
+  limitMs: 0,
+  allowRestart: false,
+  parallel: 1,
+  done: true,
+  accepted: [],
+  blocked: [],
+  evicted: [],
+  restarting: [],
+};
 const checks = (...codes: string[]) => codes.map((code) => ({ code, severity: "warning" as const, message: `about ${code}` }));
 const NODE_DOWN_CHECKS = checks("MON_DOWN", "OSD_DOWN", "OSD_HOST_DOWN", "PG_DEGRADED", "SLOW_OPS", "OSD_SLOW_PING_TIME_BACK");
 

@@ -1,6 +1,6 @@
 /** A cluster with two hypervisors. The Xen nodes are the empty ones, where every wrong decision would put a VM. */
 import t from "tap";
-import { planDrain } from "../../../src/controllers/node/drain.ts";
+import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
 import { exportPlanFile } from "../../../src/controllers/placement/export-planfile.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { checkPlacement } from "../../../src/model/placement/constraints.ts";
@@ -53,7 +53,7 @@ t.test("the other hypervisor's free memory is of no use", async (t) => {
   for (const [id, node] of Object.entries({ a: "n1", b: "n2" })) log.running(id, node, { ...HA, memoryMib: 3_072 });
   t.not(checkTolerance(log.state, { nodes: 1, zones: false }).verdict, "protected");
   t.same(rebalance(log.state).steps, []);
-  t.notMatch(JSON.stringify(planDrain(log.state, log.state.nodes.get("n1")!, { allowRestart: true })), /"n[34]"/);
+  t.notMatch(JSON.stringify(planDrain(log.state, log.state.nodes.get("n1")!, { allowRestart: true, accepted: [] })), /"n[34]"/);
   log.running("x", "n3", { ...HA, ...XEN });
   const { steps } = runWhatIf(exportPlanFile(log.state, { history: false }), "fail n1; drain n3").json;
   t.same(

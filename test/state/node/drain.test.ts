@@ -11,12 +11,12 @@ function cluster(): CommandLog {
 }
 
 const drain = (nodeId: string, limitMs = 0): Command => ({ type: "node.drain", nodeId, limitMs, allowRestart: false, parallel: 2 });
-const report = (done: boolean, restarting: string[] = []): Command => ({
+const report = (done: boolean, restarted: string[] = []): Command => ({
   type: "node.drain-report",
   nodeId: "n1",
   done,
   blocked: done ? [] : [{ vmId: "v", name: "v", reasons: ["n2: full"] }],
-  restarting,
+  restarted,
 });
 const undrain: Command = { type: "node.undrain", nodeId: "n1", why: "ended by alice" };
 
@@ -58,13 +58,14 @@ t.test("a draining node that becomes unreachable resumes the drain when it retur
 
 t.test("ending a drain aborts its migrations, but still restarts the VMs that it shut down", (t) => {
   const log = cluster();
-  log.ok(drain("n1"));
+  log.running("w", "n1");
+  log.ok({ ...drain("n1"), allowRestart: true } as Command);
   log.ok({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation: log.vm("v").claim?.generation ?? 0, why: "drain of n1" });
-  log.ok(report(false, ["w"]));
+  log.ok({ type: "node.evict", nodeId: "n1", vmId: "w" });
   log.ok(undrain);
   t.match(log.vm("v"), { state: "migrating", claim: { nodeId: "n1" }, migration: { phase: "aborting" } });
   t.same(log.state.nodes.get("n1")?.restarting, ["w"]);
-  log.ok(report(false, []));
+  log.ok(report(false, ["w"]));
   t.equal(log.state.nodes.get("n1")?.restarting, undefined);
   t.end();
 });

@@ -9,12 +9,13 @@ import { localRootIdentity } from "../../../src/api/auth/authenticate.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { replicaFindings } from "../../../src/model/health/replicas.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
-import { computeLossMs, needsSync } from "../../../src/model/replica/replica.ts";
+import { checkLossAllowed, computeLossMs, needsSync } from "../../../src/model/replica/replica.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { POOL_STALLED } from "../../../src/model/task/task.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import { mentions } from "../../support/messages.ts";
+import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
 import { planReplication } from "../../../src/controllers/replica/controller.ts";
 import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import type { Command } from "../../../src/state/commands.ts";
@@ -488,4 +489,27 @@ t.test("a shared disk would be newer than the replica", async (t) => {
   t.match(cluster.verdict(), { code: "local-disk", reason: /vdb is in a shared pool/ });
   cluster.fail("n2", 1_000);
   t.same(cluster.plan(3 * MINUTE_MS), []);
+});
+
+t.test("a live migration keeps the replica, and a drain moves it before its node may stop", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.change({ ha: HA });
+  const planStep = (nodeId: string) => planDrain(log.state, log.state.nodes.get(nodeId)!, { allowRestart: false, accepted: [] })[0]!;
+  // n3 would be the better target, because it is empty.
+  log.running("other", "n1", { memoryMib: 1_024 });
+  log.ok({ type: "vm.migrate", ...planStep("n2").move!, why: "" });
+  log.report("v", { kind: "handed-over", generation: log.vm("v").migration!.claim.generation });
+  log.report("v", { kind: "running" });
+  t.same([log.vm("v").homeNodeId, checkLossAllowed(log.state, log.vm("v"), cluster.replica, null)], ["n1", null]);
+  t.same(cluster.listCopies(), ["n3 ready", "n3 ready"], "no new copy is made");
+
+  const finish: Command = { type: "node.drain-report", nodeId: "n3", done: true, blocked: [], restarted: [] };
+  log.ok({ type: "node.drain", nodeId: "n3", limitMs: 0, allowRestart: false, parallel: 1 });
+  t.same([cluster.plan(), cluster.replica.nodeId], [["replica.assign"], "n2"]);
+  t.match(log.refused(finish), { reason: /v would be unable to fail over until its disk replica has been copied from n3/ });
+  cluster.sync();
+  log.ok(finish);
+  const [step] = planDrain(log.state, log.state.nodes.get("n1")!, { allowRestart: false, accepted: [] }).filter(({ vm }) => vm.id === "v");
+  t.match(step, { action: "blocked", costs: [{ cause: "failover", status: "refused" }] }, "only the replica's node is left");
 });

@@ -5,7 +5,7 @@ import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { diskFileName, isInternalVolume, volumeNodeId } from "../../../src/model/volume/volume.ts";
 import { isDispatched } from "../../../src/model/task/task.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
-import { planDrain } from "../../../src/controllers/node/drain.ts";
+import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
 import { planMigrations } from "../../../src/controllers/placement/migration-plan.ts";
 import { rebalance } from "../../../src/scheduler/rebalance.ts";
 import type { Command } from "../../../src/state/commands.ts";
@@ -259,7 +259,8 @@ t.test("drains copy local disks to a node with space, and so does rebalancing", 
   log.running("w", "n2", { disks: disks("local") });
   const withFree = (freeBytes: number) => ({ ...NODE, pools: POOLS.map((status) => ({ ...status, totalBytes: 10 * GIB, freeBytes })) });
   log.hello("n1", withFree(GIB));
-  const drain = (keepsDisks: boolean) => planDrain(log.state, log.state.nodes.get("n2")!, { allowRestart: false, keepsDisks });
+  const drain = (keepsDisks: boolean) =>
+    planDrain(log.state, log.state.nodes.get("n2")!, { allowRestart: false, accepted: [], keepsDisks });
   t.match(drain(false), [{ move: { nodeId: "n3" } }, { move: { nodeId: "n3" } }]);
   t.match(drain(true), [{ action: "blocked" }, { action: "blocked" }]);
   t.match(rebalance(log.state, { minGain: -100 }).steps, { 0: { toNodeId: "n3" } });

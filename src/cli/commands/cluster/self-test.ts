@@ -6,12 +6,13 @@ import type { GetSelfTestResponse__Output, SelfTestResult__Output } from "../../
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
+import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { type Io, printChanges, printNote, statePainter } from "../../io.ts";
 import { formatColumns } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
 
-interface TestOptions {
+interface TestOptions extends AcceptOption {
   network?: string;
   store?: string;
   disruptive?: string;
@@ -37,11 +38,13 @@ export function addSelfTestCommand(cluster: RoostCommand, io: Io): void {
     .option("--network <name>", "Network whose traffic to test (default: default)")
     .option("--store <name>", "Backup store to test (default: the first)")
     .option("--disruptive <node>", "Instead, hang this drained node until its watchdog resets the host, and time a failover")
+    .addOption(createAcceptOption())
     .option("--last", "Show the current or last test instead of starting one")
     .option("--cancel", "End the running test")
     .option("--no-wait", "Return immediately while the test continues")
     .option(...YES)
-    .sessionAction(async (session, { network, store, disruptive, last = false, cancel = false, yes = false, wait }: TestOptions) => {
+    .sessionAction(async (session, options: TestOptions) => {
+      const { network, store, disruptive, last = false, cancel = false, yes = false, wait } = options;
       if (Number(last) + Number(cancel) + Number((network ?? store ?? disruptive) !== undefined) > 1)
         throw invalid(last ? "--last" : "--cancel", "cannot be combined with other options");
       if (last)
@@ -52,7 +55,12 @@ export function addSelfTestCommand(cluster: RoostCommand, io: Io): void {
       }
       const warning = `This resets the host of ${disruptive} without a shutdown. Whatever else is running on it stops too.`;
       await confirm(io, disruptive === undefined ? [] : [warning], `Reset ${disruptive}?`, yes);
-      const started = await session.call("SelfTestService", "StartSelfTest", { network, store, disruptiveNode: disruptive });
+      const started = await session.call("SelfTestService", "StartSelfTest", {
+        network,
+        store,
+        disruptiveNode: disruptive,
+        accept: readConsents(options),
+      });
       const text = "The self-test has started. See its results with `roost cluster test --last`.\n";
       await (wait ? printResults(session, await follow(session)) : session.printResult("StartSelfTestResponse", started, text));
     });

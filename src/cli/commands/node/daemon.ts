@@ -26,7 +26,8 @@ import { type Io, printNote, readOptionalFile } from "../../io.ts";
 import { readToken, TOKEN_HELP } from "../../input/secrets.ts";
 import { type Column, formatFields, printList, printValue } from "../../output/format.ts";
 import { type GlobalOptions, withSession } from "../../client/session.ts";
-import { SKIP_STORAGE_WAIT, waitForStorage } from "./storage-wait.ts";
+import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
+import { waitUntilSpared } from "./restart-wait.ts";
 import { parseDurationOption } from "../../../base/text/option-values.ts";
 
 const SAVED_OPTIONS_HELP = `
@@ -118,8 +119,8 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       "Stop without suspending failover, for example if the node has no quorum or was removed; its HA VMs stop when their claims expire",
     )
     .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while HA VMs are running on this node)")
-    .option(...SKIP_STORAGE_WAIT)
-    .action((options: { data?: string; park?: string | boolean; all?: boolean; force?: boolean }, command: RoostCommand) => {
+    .addOption(createAcceptOption())
+    .action((options: { data?: string; park?: string | boolean; all?: boolean } & AcceptOption, command: RoostCommand) => {
       const parkMs = typeof options.park === "string" ? parseDurationOption("--park", options.park) : 0;
       const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
       if (socket === undefined && data === undefined && (context !== undefined || (io.env["ROOST_CONTEXT"] ?? "") !== "")) {
@@ -129,7 +130,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       }
       return withSession(io, command, async (session) => {
         const withoutParking = options.park === false;
-        if (!withoutParking && options.force !== true) await waitForStorage(session);
+        if (!withoutParking) await waitUntilSpared(session, readConsents(options));
         const request = { parkMs, withoutParking, all: options.all === true };
         const { parkedMs, losesQuorum, haVms } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
           const { NO_AGENT_HINT } = await import("../../../base/rpc/client.ts");

@@ -1,12 +1,13 @@
 /** roost node drain. */
 import { formatCount, formatList } from "../../../base/text/words.ts";
 import { formatDuration } from "../../../base/units.ts";
-import type { Drain__Output, DrainNodeResponse__Output, DrainStep__Output } from "../../../gen/roost/v1/node.ts";
+import type { Drain__Output, DrainStep__Output } from "../../../gen/roost/v1/node.ts";
 import { getObject } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { printChanges, printNote, printWarnings } from "../../io.ts";
-import { listDrainWarnings } from "../../../model/node/drain-warnings.ts";
+import { explainCost, explainCosts, isObstacle } from "../../../model/disruption/cost.ts";
+import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/follow-task.ts";
 import { formatNodeState } from "../../../model/node/node.ts";
@@ -16,7 +17,7 @@ import type { Column } from "../../output/format.ts";
 import { parseDurationOption, parseIntOption } from "../../../base/text/option-values.ts";
 import { getAction } from "../../../model/actions.ts";
 
-interface DrainOptions {
+interface DrainOptions extends AcceptOption {
   dryRun?: boolean;
   timeLimit?: string;
   allowRestart?: boolean;
@@ -33,6 +34,7 @@ export function addDrainCommand(node: RoostCommand): void {
     .option("--dry-run", "Show what would happen to each VM without changing anything")
     .option("--time-limit <duration>", "Cancel the drain if it has not finished within this time")
     .option("--allow-restart", "Restart VMs on another node if they cannot be live-migrated")
+    .addOption(createAcceptOption())
     .option("--parallel <n>", "Number of concurrent migrations", "2")
     .option("--abort", "Cancel the drain (same as `roost node undrain`)")
     .option("-w, --wait", "Wait until the node is empty, showing the remaining VMs and what is blocking them")
@@ -45,10 +47,13 @@ export function addDrainCommand(node: RoostCommand): void {
         node: name,
         limitMs,
         allowRestart: options.allowRestart,
+        accept: readConsents(options),
         parallel: parseIntOption("--parallel", options.parallel, 1),
       };
       const answer = await session.call("NodeService", "DrainNode", request);
-      if (options.dryRun === true) return await printSteps(session, answer);
+      if (options.dryRun === true) await session.printList("DrainStep", answer.steps, STEP_COLUMNS);
+      printWarnings(session.io, explainCosts([...answer.steps.flatMap(({ costs }) => costs), ...answer.costs]));
+      if (options.dryRun === true) return;
       const waits = options.wait === true;
       if (waits) await waitForDrained(session, name);
       const now = waits ? await getObject(session, "node", name) : answer.node;
@@ -60,8 +65,11 @@ export function addDrainCommand(node: RoostCommand): void {
 export function formatDrain(drain: Drain__Output, nowMs: number): string {
   const by = `started by ${drain.actor} ${formatDuration(Math.max(0, nowMs - drain.startedAtMs))} ago`;
   const limit = drain.limitMs === 0 ? "" : `, deadline ${formatDuration(drain.limitMs)}`;
-  const blocked = drain.blocked.map(({ vm, reasons }) => `${vm} cannot migrate: ${reasons.join("; ")}`);
-  return [drain.done ? `complete, ${by}` : `${by}${limit}`, ...blocked].join("; ");
+  return [drain.done ? `complete, ${by}` : `${by}${limit}`, ...listObstacles(drain)].join("; ");
+}
+
+function listObstacles({ blocked, costs }: Drain__Output): string[] {
+  return [...blocked.map(({ vm, reasons }) => `${vm} cannot migrate: ${reasons.join("; ")}`), ...costs.filter(isObstacle).map(explainCost)];
 }
 
 const STEP_COLUMNS: Column<DrainStep__Output>[] = [
@@ -70,11 +78,6 @@ const STEP_COLUMNS: Column<DrainStep__Output>[] = [
   { header: "TO", cell: (step) => step.to },
   { header: "REASON", cell: ({ reasons, diskBytes }) => (diskBytes > 0 ? `copies ${formatCopyEstimate(diskBytes)}` : reasons.join("; ")) },
 ];
-
-async function printSteps(session: Session, { steps, edges }: DrainNodeResponse__Output): Promise<void> {
-  await session.printList("DrainStep", steps, STEP_COLUMNS);
-  printWarnings(session.io, listDrainWarnings(steps, edges));
-}
 
 /** Prints the remaining VMs and what blocks them whenever that changes. */
 async function waitForDrained(session: Session, name: string): Promise<void> {
@@ -88,14 +91,14 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
       throw new Exit(EXIT.goal);
     }
     if (node.drain.done) return;
-    const blocked = node.drain.blocked.map(({ vm, reasons }) => `\n  ${vm} cannot migrate: ${reasons.join("; ")}`).join("");
-    const storage = node.storageWait === "" ? "" : `\n  waiting for storage: ${node.storageWait}`;
-    report(`${name}: ${formatCount(node.vms, "VM")} left${blocked}${storage}`);
-    const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
-    if (stay.length === 0 || stay.length < node.vms) continue;
-    printNote(io, "error", `the drain cannot finish: the local files of ${formatList(stay)} cannot be copied from ${name}`);
-    const todo = `move the disks as shown above, or run \`roost vm stop ${stay.join(" ")}\`; the drain stays active until you run \`roost node undrain ${name}\``;
-    printNote(io, "hint", todo);
+    report([`${name}: ${formatCount(node.vms, "VM")} left`, ...listObstacles(node.drain)].join("\n  "));
+    const staying = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
+    const isRefused = staying.length > 0 || node.drain.costs.some(({ status }) => status === "refused");
+    if (!isRefused || staying.length < node.vms) continue;
+    const why = staying.length === 0 ? `the cluster cannot spare ${name}` : `${formatList(staying)} cannot leave ${name}`;
+    const todo = `fix the causes above, or repeat this command with the options that they name${staying.length === 0 ? "" : `, or run \`roost vm stop ${staying.join(" ")}\``}`;
+    printNote(io, "error", `the drain cannot finish: ${why}`);
+    printNote(io, "hint", `${todo}; the drain stays active until you run \`roost node undrain ${name}\``);
     throw new Exit(EXIT.goal);
   }
   printNote(io, "error", `timed out waiting for ${name} to drain; the drain continues`);

@@ -12,10 +12,12 @@ import type { Node__Output, Upgrade__Output } from "../../../gen/roost/v1/node.t
 import type { RoostCommand } from "../../command.ts";
 import { connectWithFailover, connectToNode } from "../../client/context.ts";
 import type { UploadSource, Handlers } from "../../handlers.ts";
-import type { Io } from "../../io.ts";
+import { type Io, isDryRun, printWarnings } from "../../io.ts";
 import { printList } from "../../output/format.ts";
 import { type GlobalOptions, type Session, withSession } from "../../client/session.ts";
-import { SKIP_STORAGE_WAIT, waitForStorage } from "./storage-wait.ts";
+import { applyConsent, type Consent, explainCosts } from "../../../model/disruption/cost.ts";
+import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
+import { waitUntilSpared } from "./restart-wait.ts";
 
 /** Half of the maximum request size. */
 const CHUNK_BYTES = 2 * 2 ** 20;
@@ -33,7 +35,7 @@ export function addUpgradeCommand(program: RoostCommand, io: Io, handlers: Handl
     .command("upgrade <file>")
     .description("Upgrade roost without stopping VMs")
     .option("--all", "Upgrade every node, one at a time (run this on a voter)")
-    .option(...SKIP_STORAGE_WAIT)
+    .addOption(createAcceptOption())
     .option("--data <dir>", CONFIG_RULES.data.about)
     .addHelpText(
       "after",
@@ -52,10 +54,10 @@ Examples:
   roost upgrade ./roost_1.2.0_amd64.deb --all
 `,
     )
-    .action(async (file: string, options: { all?: boolean; data?: string; force?: boolean }, command: RoostCommand) => {
+    .action(async (file: string, options: { all?: boolean; data?: string } & AcceptOption, command: RoostCommand) => {
       const path = file.startsWith("/") ? file : `${io.env["PWD"] ?? process.cwd()}/${file}`;
       if (options.all === true) return await withSession(io, command, (session) => upgradeAll(session, command, handlers, path));
-      if (options.force !== true) await withSession(io, command, (session) => waitForStorage(session));
+      await withSession(io, command, (session) => waitUntilSpared(session, readConsents(options)));
       const format = command.outputFormat();
       const answer = await handlers.upgrade(path, options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial);
       await print(io, format, [{ node: answer.node, from: answer.from, to: answer.to, result: answer.isSame ? "same" : "done" }]);
@@ -103,16 +105,15 @@ interface Target {
 async function upgradeAll(session: Session, command: RoostCommand, handlers: Handlers, path: string): Promise<void> {
   const { io, format } = session;
   const flags = command.optsWithGlobals<GlobalOptions>();
+  const accepted = readConsents(command.opts());
   const nodes = (await fetchNodes(session.client, session)).filter(({ state }) => state !== "removed");
   const away = nodes.filter(isUnreachable);
   await session.call("NodeService", "GetUpgrade", {}).catch((thrown: unknown) => {
     throw asRoostError(thrown).fault.kind === "unsupported" ? tooOldError("the node you are connected to") : thrown;
   });
-  io.dryRun?.()?.skip(
-    `upgrade ${upgradeOrder(nodes.filter((one) => !isUnreachable(one)))
-      .map(({ name }) => name)
-      .join(", ")}, in this order`,
-  );
+  const ordered = upgradeOrder(nodes.filter((one) => !isUnreachable(one)));
+  if (isDryRun(io)) await printCosts(session, ordered, accepted);
+  io.dryRun?.()?.skip(`upgrade ${ordered.map(({ name }) => name).join(", ")}, in this order`);
   const release = await readSignature(handlers, path);
   const file = await handlers.openToSend(path);
   const clients: RpcClient[] = [];
@@ -122,7 +123,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
     clients.push(lasting);
     // Change nothing until every node has received and accepted the file.
     const targets: Target[] = [];
-    for (const node of upgradeOrder(nodes.filter((one) => !isUnreachable(one)))) {
+    for (const node of ordered) {
       const client = await connectToNode(io, flags, session, node);
       clients.push(client);
       targets.push({ node, client, release, planned: await send(session, { node, client, release }, file) });
@@ -133,8 +134,8 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
       const { from, to } = planned;
       if (planned.phase !== "same") {
         await waitForHealthy(session, lasting, away);
-        if (command.opts()["force"] !== true) await waitForStorage(session, target.client);
-        await upgradeOne(session, target).catch((thrown: unknown) => {
+        await waitUntilSpared(session, accepted, target.client);
+        await upgradeOne(session, target, accepted).catch((thrown: unknown) => {
           const left = targets.slice(targets.indexOf(target)).map((one) => one.node.name);
           throw abortedError(thrown, node.name, left);
         });
@@ -147,6 +148,11 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
     for (const client of clients) client.close();
     await file.close();
   }
+}
+
+async function printCosts({ io, call }: Session, nodes: readonly Node__Output[], accepted: readonly Consent[]): Promise<void> {
+  const answers = await Promise.all(nodes.map(({ id }) => call("NodeService", "GetNode", { node: id })));
+  printWarnings(io, explainCosts(answers.flatMap(({ node }) => applyConsent(node?.restartCosts ?? [], accepted))));
 }
 
 /** Missing files are sent empty: each node reports what it needs. */
@@ -232,8 +238,8 @@ async function waitForHealthy(session: Session, client: RpcClient, away: readonl
   }
 }
 
-async function upgradeOne({ io }: Session, { client, release, planned: { sha256 } }: Target): Promise<void> {
-  await client.call("NodeService", "UpgradeNode", { sha256, ...release }, { timeoutMs: PLAN_TIMEOUT_MS, signal: io.signal });
+async function upgradeOne({ io }: Session, { client, release, planned: { sha256 } }: Target, accept: Consent[]): Promise<void> {
+  await client.call("NodeService", "UpgradeNode", { sha256, ...release, accept }, { timeoutMs: PLAN_TIMEOUT_MS, signal: io.signal });
   for (const endMs = io.nowMs() + UPGRADE_TIMEOUT_MS; ;) {
     // The call fails while the agent is restarting.
     const { upgrade } = await client

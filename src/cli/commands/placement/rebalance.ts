@@ -3,11 +3,12 @@ import { sleep } from "../../../base/async/timeout.ts";
 import { invalid } from "../../../base/errors.ts";
 import { formatMib, parseMib } from "../../../base/units.ts";
 import type { RebalanceMove__Output as Move } from "../../../gen/roost/v1/scheduler.ts";
+import { explainCosts } from "../../../model/disruption/cost.ts";
 import { formatGain, formatPressureChange, summarizePlan } from "../../../model/placement/rebalance-text.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 import { type Column, formatTable } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
 
@@ -117,14 +118,16 @@ async function recommend(session: Session, request: PlanRequest): Promise<void> 
   if (steps.length === 0) return;
   session.io.out("\n");
   await session.printList("RebalanceMove", steps, [...STEP_COLUMNS, { header: "REASON", cell: ({ reason }) => reason }]);
+  printWarnings(session.io, explainCosts(steps.flatMap(({ costs }) => costs)));
   session.io.err("To run them, add `--apply`.\n");
 }
 
 /** The leader runs the migrations, so they continue if this command is interrupted. */
 async function apply(session: Session, request: PlanRequest): Promise<void> {
   const { io } = session;
-  const { numbers } = await session.call("SchedulerService", "ApplyRebalance", request);
+  const { numbers, costs } = await session.call("SchedulerService", "ApplyRebalance", request);
   if (isDryRun(io)) return;
+  printWarnings(io, explainCosts(costs));
   const ended: Move[] = [];
   for (const [i, number] of numbers.entries()) {
     const find = async (): Promise<Move> => (await listMoves(session)).find((move) => move.number === number)!;

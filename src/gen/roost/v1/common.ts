@@ -68,3 +68,16 @@ export interface Remedy__Output {
   options: { [key: string]: string };
 }
 export type Remedy = Sent<Remedy__Output>;
+
+/** One thing that a drain, reboot, upgrade or migration costs. */
+export interface DisruptionCost__Output {
+  /** One of: quorum, procedure, storage, backup, failover, last-member, unready-member, downtime, unmanaged-vm, no-return, connections. A request's `accept` takes all of them except the first and the last. */
+  cause: "quorum" | "procedure" | "storage" | "backup" | "failover" | "last-member" | "unready-member" | "downtime" | "unmanaged-vm" | "no-return" | "connections";
+  /** One of: notice, accepted, waiting, refused. `waiting` is expected to pass by itself, and `refused` is not. Both hold the disruption up. */
+  status: "notice" | "accepted" | "waiting" | "refused";
+  /** What it affects, such as "web1" or "load balancer web". */
+  subject: string;
+  /** Worded to follow "would", such as "lose open outbound connections". */
+  effect: string;
+}
+export type DisruptionCost = Sent<DisruptionCost__Output>;

@@ -5,6 +5,7 @@ import { formatCount } from "../../../base/text/words.ts";
 import { DAY_MS, formatBytes, formatMib } from "../../../base/units.ts";
 import type { DrainNodeResponse__Output, DrainStep__Output, GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { singleNodeScenarios, type Forecast, useForecasts } from "../../view-models/forecasts.ts";
+import { describeCost, isObstacle } from "../../../model/disruption/cost.ts";
 import { describeDrain, formatLabels, formatRole, isNodeDown, isStuck, nodeBadge } from "../../view-models/node-state.ts";
 import { FormButton } from "../../components/form/button.tsx";
 import { Skeleton, DetailRow, DocsLink, ErrorMessage, Prose, Since, StatusBadge } from "../../components/basics.tsx";
@@ -245,6 +246,9 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
   const isDrained = DRAIN_STATES.includes(node.state);
   const request = { dryRun: true, allowRestart: allowRestart.value };
   const { value, error } = useQuery<DrainNodeResponse__Output>(isDrained ? "" : `/nodes/${node.id}/drain`, ["node", "vm"], request).value;
+  // They depend on other nodes, tasks and the storage, which do not change this node's row.
+  const { drain } = useQuery<GetNodeResponse__Output>(isDrained ? `/nodes/${node.id}` : "", ["node", PERIODIC]).value.value?.node ?? node;
+  const obstacles = drain?.costs.filter(isObstacle) ?? [];
   if (isDrained)
     return (
       <section class="stack">
@@ -252,10 +256,15 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
         <p class="soft">
           {node.vms > 0
             ? `${formatCount(node.vms, "VM")} left to migrate.`
-            : node.storageWait === ""
+            : node.drain?.done === true && obstacles.length === 0
               ? "No VMs are running on this node. You can safely power off the host."
-              : `Do not power off the host yet: ${node.storageWait}.`}
+              : "Do not power off the host yet."}
         </p>
+        {obstacles.map(describeCost).map((sentence) => (
+          <p key={sentence}>
+            <StatusBadge shape="wait">{sentence}</StatusBadge>
+          </p>
+        ))}
         {node.drain?.blocked.map(({ vm, reasons }) => (
           <p key={vm}>
             <StatusBadge shape="wait">
@@ -267,6 +276,11 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
           <FormButton kind="main" role="admin" form={(forms) => forms.actionForm("node", "UndrainNode", node)}>
             <span class="clip">Return {node.name} to service</span>
           </FormButton>
+          {node.state === "draining" && (
+            <FormButton role="admin" form={(forms) => forms.drainNode(node.name, node.drain?.allowRestart === true)}>
+              Change options
+            </FormButton>
+          )}
         </div>
       </section>
     );
@@ -299,11 +313,17 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
   );
 }
 
-function DrainStepRow({ step: { action, to, reasons, diskBytes } }: { step: DrainStep__Output }): JSX.Element {
+function DrainStepRow({ step: { action, to, reasons, diskBytes, costs } }: { step: DrainStep__Output }): JSX.Element {
   const disks = diskBytes > 0 ? ` with ${formatCopyEstimate(diskBytes)}` : "";
   if (action === "migrate") return <StatusBadge shape="go">{`migrates to ${to}${disks}`}</StatusBadge>;
   if (action === "restart") return <StatusBadge shape="go">restarts on another node</StatusBadge>;
-  return <StatusBadge shape="wait">{`cannot migrate: ${reasons.join("; ")}`}</StatusBadge>;
+  if (action === "stop") return <StatusBadge shape="wait">stops until this node is back in service</StatusBadge>;
+  const causes = [...reasons, ...costs.filter(isObstacle).map(describeCost)];
+  return (
+    <StatusBadge shape="wait">
+      <Prose text={`cannot migrate: ${causes.join("; ")}`} />
+    </StatusBadge>
+  );
 }
 
 function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {

@@ -3,9 +3,10 @@ import type { JSX } from "preact";
 import { capitalize } from "../../../base/text/words.ts";
 import { formatMib } from "../../../base/units.ts";
 import type * as Api from "../../../gen/roost/v1/scheduler.ts";
+import { explainCosts } from "../../../model/disruption/cost.ts";
 import { formatGain, formatPressureChange, summarizePlan } from "../../../model/placement/rebalance-text.ts";
 import { PERIODIC, useQuery } from "../../client/store.ts";
-import { DocsLink, EquivalentCommand, ErrorMessage, type Shape, Skeleton, StatusBadge } from "../../components/basics.tsx";
+import { DocsLink, EquivalentCommand, ErrorMessage, Prose, type Shape, Skeleton, StatusBadge } from "../../components/basics.tsx";
 import { FormButton } from "../../components/form/button.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 
@@ -39,6 +40,11 @@ export function Rebalancing(): JSX.Element {
         </p>
       </div>
       <Table rows={steps} rowKey={({ vm }) => vm} columns={MOVE_COLUMNS} />
+      {explainCosts(steps.flatMap(({ costs }) => costs)).map((sentence) => (
+        <p key={sentence}>
+          <Prose text={`${sentence}.`} />
+        </p>
+      ))}
       {steps.length > 0 && (
         <div class="acts">
           <FormButton role="operator" kind="main" form={(forms) => forms.applyRebalance(steps)}>

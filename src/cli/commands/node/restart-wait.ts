@@ -1,0 +1,41 @@
+/** Makes a command that stops a node's agent wait until the cluster can spare it. */
+import { sleep } from "../../../base/async/timeout.ts";
+import { precondition } from "../../../base/errors.ts";
+import { ignore } from "../../../base/failures.ts";
+import type { RpcClient } from "../../../base/rpc/client.ts";
+import type { Node__Output } from "../../../gen/roost/v1/node.ts";
+import { applyConsent, type Consent, describeCost, explainCosts, findObstacle } from "../../../model/disruption/cost.ts";
+import type { Session } from "../../client/session.ts";
+import { isDryRun, printChanges, printWarnings } from "../../io.ts";
+
+const POLL_MS = 1_000;
+
+/**
+ * Waits for the node that `client` is connected to. Quorum, and a node that cannot be asked, are left to the command, which explains them better.
+ * A dry run only prints the costs.
+ * @throws RoostError `precondition` if waiting does not help, or takes longer than `--timeout`
+ */
+export async function waitUntilSpared(session: Session, accepted: readonly Consent[], client: RpcClient = session.client): Promise<void> {
+  const { io, limits, waitMs } = session;
+  const fetchNode = async (): Promise<Node__Output | null> => {
+    // A node must be able to stop without quorum.
+    const consistency = "CONSISTENCY_STALE";
+    const { read } = await client.call("NodeService", "ListNodes", { pageSize: 1, consistency }, limits);
+    return (await client.call("NodeService", "GetNode", { node: read?.nodeId ?? "", consistency }, limits)).node;
+  };
+  const endMs = io.nowMs() + waitMs;
+  const report = printChanges(io);
+  // Not a timeout: a node that is only slow would then stop unchecked.
+  const first = await fetchNode().catch(ignore(["unavailable", "denied", "not-found", "precondition"], null));
+  for (let node = first; node !== null; node = await fetchNode()) {
+    const costs = applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
+    const obstacle = findObstacle(costs);
+    if (obstacle === undefined || isDryRun(io)) return printWarnings(io, explainCosts(costs));
+    if (obstacle.status === "refused" || io.nowMs() > endMs || io.signal.aborted) {
+      const hint = `try again later, wait longer with \`--timeout\`, or pass \`--accept ${obstacle.cause}\``;
+      throw precondition("disruption-refused", `${node.name} cannot stop now: ${describeCost(obstacle)}`, hint);
+    }
+    report(`${node.name}: waiting, because ${describeCost(obstacle)}`);
+    await sleep(POLL_MS);
+  }
+}

@@ -1,0 +1,102 @@
+/** What a drain of a node would do with each of its VMs. The leader follows this plan, and dry runs print it. Pure. */
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { type Cost, explainCost, findObstacle, isObstacle } from "../../model/disruption/cost.ts";
+import { canRestartElsewhere } from "../../model/disruption/vms.ts";
+import type { Drain, Node } from "../../model/node/node.ts";
+import { findSourceBlocker, isLiveMigratable } from "../../model/placement/migration-blockers.ts";
+import type { View } from "../../model/view.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
+import { localPoolHint } from "../../model/volume/disk-move.ts";
+import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
+import { planMigrations, type PlannedMigration } from "../placement/migration-plan.ts";
+
+export interface DrainStep {
+  vm: Vm;
+  /**
+   * - `restart`: it is shut down, and starts on another node.
+   * - `stop`: it is shut down, and starts when its node is back in service.
+   * - `wait`: it is already migrating, or its state will settle soon.
+   */
+  action: "migrate" | "restart" | "stop" | "wait" | "blocked";
+  /** Set if it has a target, even if a cost blocks the migration. */
+  move: PlannedMigration | null;
+  /** Why it is not live-migrated. */
+  reasons: string[];
+  /** The action is taken once none of these is an obstacle. */
+  costs: Cost[];
+}
+
+/** `keepsDisks`: VMs with local disks are not migrated. */
+export type DrainOptions = Pick<Drain, "allowRestart" | "accepted"> & { keepsDisks?: boolean };
+
+/** Returns the steps in the order of the VMs' names. */
+export function planDrain(view: View, node: Node, options: DrainOptions): DrainStep[] {
+  const vms = listClaimedVms(view, node.id)
+    .filter((vm) => vm.claim?.nodeId === node.id)
+    .toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+  const settledIds = vms.filter(isSettled).map(({ id }) => id);
+  // No VM is planned onto the drained node, because a migration never ends on the node that it leaves.
+  const { moves, blocked } = planMigrations(view, settledIds, { seed: node.id, keepsDisks: options.keepsDisks === true });
+  const moveByVm = new Map(moves.map((move) => [move.vmId, move]));
+  const reasonsByVm = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
+  const evicted: Vm[] = [];
+  return vms.map((vm) => {
+    const move = moveByVm.get(vm.id);
+    if (move !== undefined) return planMigration(view, vm, move, options);
+    const reasons = reasonsByVm.get(vm.id);
+    if (reasons === undefined) return planUnsettled(node, vm);
+    const step = planEviction(view, vm, reasons, evicted, options);
+    if (step.action !== "blocked") evicted.push(vm);
+    return step;
+  });
+}
+
+/** Everything that keeps the VM on its node now, and what to do about it. */
+export function listBlockers({ reasons, costs }: DrainStep): string[] {
+  return [...reasons, ...costs.filter(isObstacle).map(explainCost)];
+}
+
+function isSettled(vm: Vm): boolean {
+  const isBusy = (vm.migration ?? vm.diskMove ?? vm.reservedDefinition) !== undefined;
+  return isLiveMigratable(vm) && !isBusy && vm.desired.power === "on" && !vm.desired.deleted;
+}
+
+function isRefused(costs: readonly Cost[]): boolean {
+  return findObstacle(costs)?.status === "refused";
+}
+
+function planMigration(view: View, vm: Vm, move: PlannedMigration, { accepted }: DrainOptions): DrainStep {
+  const costs = assessDisruption(view, { kind: "migrate-vm", vm, target: view.nodes.get(move.nodeId)! }, accepted);
+  return { vm, action: isRefused(costs) ? "blocked" : "migrate", move, reasons: [], costs };
+}
+
+function planUnsettled({ name, info }: Node, vm: Vm): DrainStep {
+  const step = { vm, move: null, costs: [] };
+  if (vm.state === "unknown" && info?.notReady?.blind === true) {
+    const how = `it cannot be migrated from ${name}; to kill it and restart it on another node, run \`roost node fence ${name} --confirmed\``;
+    return { ...step, action: "blocked", reasons: [`${info.notReady.why}, so ${how}`] };
+  }
+  const busy =
+    (vm.diskMove && "its disks are being moved") ??
+    (vm.reservedDefinition && "its disks are being replaced") ??
+    `it is ${formatVmState(vm.state)}`;
+  return { ...step, action: "wait", reasons: [busy] };
+}
+
+/**
+ * @param reasons why the VM cannot be live-migrated
+ * @param after the VMs that this plan evicts before it
+ */
+function planEviction(view: View, vm: Vm, reasons: string[], after: readonly Vm[], { allowRestart, accepted }: DrainOptions): DrainStep {
+  const step = { vm, move: null, reasons, costs: [] };
+  // A paused guest cannot shut down, and one that is being restored or suspended must not.
+  if (vm.state !== "running" || findSourceBlocker(view, vm)?.code === "under-way") return { ...step, action: "blocked" };
+  const canRestart = canRestartElsewhere(view, vm, after);
+  if (canRestart && !allowRestart)
+    return { ...step, action: "blocked", reasons: [...reasons, "`--allow-restart` would restart it on another node"] };
+  const costs = assessDisruption(view, { kind: "evict-vm", vm, after }, accepted);
+  if (!isRefused(costs)) return { ...step, action: canRestart ? "restart" : "stop", costs };
+  const hints = findCopyBlocker(view, vm) === null ? [] : [localPoolHint(view, vm.definition, true)];
+  return { ...step, action: "blocked", reasons: [...reasons, ...hints], costs };
+}
