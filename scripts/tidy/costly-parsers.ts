@@ -73,7 +73,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "storage/backup/backends/s3.ts": 1,
   },
   "The pattern is built from constants, or from words that cannot contain operators.": {
-    "agent/usage/host.ts": 1,
+    "agent/usage/memory.ts": 2,
     "base/rpc/method-rules.ts": 1,
     "base/text/sanitize.ts": 1,
     "cluster/secrets/recovery-key.ts": 1,

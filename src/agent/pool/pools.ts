@@ -1,4 +1,5 @@
 /** Keeps the pools that the state lists open on this node. */
+import { backoffMs } from "../../base/backoff.ts";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, notFound, unavailable } from "../../base/errors.ts";
@@ -320,7 +321,7 @@ export class PoolManager {
     };
     const retryLater = (error: unknown): void => {
       release.state = "due";
-      release.dueAtMs = this.#clock.monotonicMs() + Math.min(RETRY_MS.old * 2 ** release.failures++, MAX_RELEASE_RETRY_MS);
+      release.dueAtMs = this.#clock.monotonicMs() + backoffMs(release.failures++, RETRY_MS.old, MAX_RELEASE_RETRY_MS);
       logFailure(this.#log, "failed to clean up after a pool", { pool: pool?.name ?? id })(error);
     };
     release.state = "running";

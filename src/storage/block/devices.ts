@@ -320,7 +320,7 @@ export class Devices {
     });
   }
 
-  /** Has the next call open the store again, because an operator may replace a local one that has failed, or take back a shared one. */
+  /** Has the next call open the store again, because an operator may replace a local one that has failed, or reattach a shared one. */
   reopen(): void {
     if (!this.#isOpen || (this.store.sharing !== undefined && this.ownership.problem === null)) return;
     // That consent was for the storage as it was.

@@ -9,7 +9,7 @@ export interface Lun extends Reservations {
   readonly path: string;
   /** Stored with this node's flag, where others can still read it after an eviction. */
   readonly signature?: string;
-  /** Changes nothing. Returns a device through which the LUN can be read before `connect`. Throws if there is none, or the LUN is unusable. */
+  /** Changes nothing. Returns a device through which the LUN can be read before `connect`. Throws if the LUN has no path, or is unusable. */
   locate(): Promise<string>;
   /** Absent if the host needs no settings for `path` to exist. */
   connect?(): Promise<void>;

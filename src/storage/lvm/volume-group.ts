@@ -16,7 +16,7 @@ export interface LvmOptions {
   args?: readonly string[];
   /** A command that runs the rest of its arguments. */
   wrapper?: readonly string[];
-  /** For all commands but reports. */
+  /** For all commands but reports. Any of them may have to activate a thin pool first, and so wait for `thin_check`. */
   changeTimeoutMs?: number;
 }
 
