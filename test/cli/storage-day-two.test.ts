@@ -20,11 +20,11 @@ await t.test("`down` and `upgrade` wait until the storage can spare the node", a
     void report();
   };
   t.match(await host.run(["upgrade", "/roost"], { err: onWait }), { code: 0 });
-  t.same(lines, ["0 n1: waiting for storage: the cluster storage is restoring replicas (1 GiB left)\n"]);
+  t.same(lines, ["0 n1: waiting, because VMs would risk blocked I/O without n1: the cluster storage is restoring replicas (1 GiB left)\n"]);
 
   await report(busy);
   let nowMs = 0;
-  t.match(await host.run(["down"], { nowMs: () => (nowMs += 3_600_000) }), { err: /n1 cannot stop now.*\n.*--force/ });
+  t.match(await host.run(["down"], { nowMs: () => (nowMs += 3_600_000) }), { err: /n1 cannot stop now.*\n.*--accept storage/ });
   t.equal(stops.length, 0);
   t.match(await run("down --accept storage"), { code: 0 });
 });

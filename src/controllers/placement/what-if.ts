@@ -306,9 +306,9 @@ class Simulation {
     const blocked = steps.map((step) => ({ vmId: step.vm.id, name: step.vm.definition.name, reasons: listBlockers(step) }));
     const obstacles = assessDisruption(this.state, { kind: "drain-node", node: this.state.nodes.get(node.id)! }).filter(isObstacle);
     this.#apply({ type: "node.drain-report", nodeId: node.id, done: blocked.length + obstacles.length === 0, blocked, restarted: [] });
-    for (const cost of obstacles) this.#notes.push(`${node.name} cannot be stopped yet: ${describeCost(cost)}`);
     for (const { name, reasons } of blocked) this.#notes.push(`${name} cannot be migrated: ${reasons.join("; ")}`);
     if (blocked.length > 0) this.#notes.push(`${node.name}: ${formatCount(blocked.length, "VM")} out of ${size} cannot be migrated`);
+    for (const cost of obstacles) this.#notes.push(`${node.name} cannot be stopped yet: ${describeCost(cost)}`);
   }
 
   /** Simulates a live migration: the leader's command, then both agents' reports. @returns false if it was rejected. */

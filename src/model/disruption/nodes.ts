@@ -1,5 +1,5 @@
 /** What it costs to stop a node's agent or its host. See assess.ts. Pure. */
-import { formatCount, formatList } from "../../base/text/words.ts";
+import { formatList } from "../../base/text/words.ts";
 import { checkStorageCanSpare, checkStorageComplete } from "../ceph/safety.ts";
 import { REBOOT_STEP_LABELS } from "../cluster/reboot-text.ts";
 import { formatEdge, listNodeEdges } from "../edge/edge.ts";
@@ -33,7 +33,8 @@ export function listQuorumCosts({ nodes }: View, { kind, node }: NodeDisruption)
   const left = voters.filter((voter) => voter.id !== node.id).length - away.length;
   if (!voters.some(({ id }) => id === node.id) || isQuorum(left, voters.length)) return [];
   const absent = away.length === 0 ? "" : `, because ${formatNames(away)} ${away.length === 1 ? "is" : "are"} away`;
-  const effect = `lose quorum without ${node.name}: only ${left} of ${formatCount(voters.length, "voter")} would be up${absent}`;
+  const why = voters.length === 1 ? "it is the only voter" : `only ${left} of ${voters.length} voters would be up${absent}`;
+  const effect = `lose quorum without ${node.name}: ${why}`;
   const cost = { cause: "quorum", subject: "the cluster", effect } as const;
   if (isQuorum(voters.length - 1, voters.length)) return [{ ...cost, status: "waiting" }];
   // With fewer than three voters, no time is better than another. But roost cannot drive a procedure through that outage.

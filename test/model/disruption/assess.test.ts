@@ -42,7 +42,7 @@ t.test("consent covers every cause but quorum", async (t) => {
   const node = Object.assign(state.nodes.get("n1")!, { role: "voter" });
   node.info!.foreign = ["a", "b"].map((name) => ({ id: name, name, isRunning: true, memoryMib: 1, cpus: 1 }));
   t.same(explainCosts(assessDisruption(state, { kind: "reboot-host", node, by: "self-test" }, CONSENT_NAMES)), [
-    "the cluster would lose quorum without n1: only 0 of 1 voter would be up",
+    "the cluster would lose quorum without n1: it is the only voter",
     "a, b would stop with n1, because roost cannot move VMs that it does not manage (accepted)",
   ]);
   t.throws(() => parseConsents("--accept", ["quorum"]), /cannot be accepted/);
