@@ -1,7 +1,7 @@
 /** What a drain of a node would do with each of its VMs. The leader follows this plan, and dry runs print it. Pure. */
 import { assessDisruption } from "../../model/disruption/assess.ts";
 import { type Cost, explainCost, findObstacle, isObstacle } from "../../model/disruption/cost.ts";
-import { canRestartElsewhere } from "../../model/disruption/vms.ts";
+import { Evictions } from "../../model/disruption/evictions.ts";
 import type { Drain, Node } from "../../model/node/node.ts";
 import { findSourceBlocker, isLiveMigratable } from "../../model/placement/migration-blockers.ts";
 import type { View } from "../../model/view.ts";
@@ -40,14 +40,14 @@ export function planDrain(view: View, node: Node, options: DrainOptions): DrainS
   const { moves, blocked } = planMigrations(view, settledIds, { seed: node.id, keepsDisks: options.keepsDisks === true });
   const moveByVm = new Map(moves.map((move) => [move.vmId, move]));
   const reasonsByVm = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
-  const evicted: Vm[] = [];
+  const evictions = new Evictions(view, moves);
   return vms.map((vm) => {
     const move = moveByVm.get(vm.id);
     if (move !== undefined) return planMigration(view, vm, move, options);
     const reasons = reasonsByVm.get(vm.id);
     if (reasons === undefined) return planUnsettled(node, vm);
-    const step = planEviction(view, vm, reasons, evicted, options);
-    if (step.action !== "blocked") evicted.push(vm);
+    const step = planEviction(view, vm, reasons, evictions, options);
+    if (step.action !== "blocked") evictions.add(vm);
     return step;
   });
 }
@@ -84,18 +84,19 @@ function planUnsettled({ name, info }: Node, vm: Vm): DrainStep {
   return { ...step, action: "wait", reasons: [busy] };
 }
 
-/**
- * @param reasons why the VM cannot be live-migrated
- * @param after the VMs that this plan evicts before it
- */
-function planEviction(view: View, vm: Vm, reasons: string[], after: readonly Vm[], { allowRestart, accepted }: DrainOptions): DrainStep {
+/** @param reasons why the VM cannot be live-migrated */
+function planEviction(view: View, vm: Vm, reasons: string[], evictions: Evictions, { allowRestart, accepted }: DrainOptions): DrainStep {
   const step = { vm, move: null, reasons, costs: [] };
   // A paused guest cannot shut down, and one that is being restored or suspended must not.
   if (vm.state !== "running" || findSourceBlocker(view, vm)?.code === "under-way") return { ...step, action: "blocked" };
-  const canRestart = canRestartElsewhere(view, vm, after);
+  if (evictions.has(vm)) {
+    const todo = `shut it down from inside, or run \`roost vm stop ${vm.definition.name} --force\` and start it again`;
+    return { ...step, action: "blocked", reasons: [...reasons, `its guest has ignored the request to shut down; ${todo}`] };
+  }
+  const canRestart = evictions.canRestart(vm);
   if (canRestart && !allowRestart)
     return { ...step, action: "blocked", reasons: [...reasons, "`--allow-restart` would restart it on another node"] };
-  const costs = assessDisruption(view, { kind: "evict-vm", vm, after }, accepted);
+  const costs = assessDisruption(view, { kind: "evict-vm", vm, evictions }, accepted);
   if (!isRefused(costs)) return { ...step, action: canRestart ? "restart" : "stop", costs };
   const hints = findCopyBlocker(view, vm) === null ? [] : [localPoolHint(view, vm.definition, true)];
   return { ...step, action: "blocked", reasons: [...reasons, ...hints], costs };

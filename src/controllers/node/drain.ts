@@ -59,16 +59,18 @@ class Drainer {
     for (const node of nodes.values()) {
       const restarted = await this.#startEvictedVms(node);
       if (restarted.length > 0) await this.#report(node, { restarted });
-      else if (node.drain !== undefined) await this.#drain(node, node.drain);
       else if (isResponsive(node) && node.info?.notReady?.leaving === true) await this.#evacuate(node);
+      else if (node.drain !== undefined) await this.#drain(node, node.drain);
     }
   }
 
   /** Returns the VMs that need no start any more. One that only its own node can run is pending until that is back in service. */
-  async #startEvictedVms({ drain, restarting = [] }: Node): Promise<string[]> {
+  async #startEvictedVms({ id, drain, restarting = [] }: Node): Promise<string[]> {
     const restarted: string[] = [];
     for (const vmId of [...restarting, ...(drain?.restarting ?? [])]) {
       const vm = this.#store.view().vms.get(vmId);
+      // Its guest has not shut down in time, but may still do so.
+      if (vm?.mayStillObey === true && vm.claim?.nodeId === id) continue;
       const needsStart = vm !== undefined && !vm.desired.deleted && vm.desired.power === "off";
       const start = { type: "vm.desire", vmId, action: "start", nodeId: null } as const;
       if (!needsStart || (vm.claim === null && (await this.#propose(start)) === null)) restarted.push(vmId);
@@ -84,7 +86,7 @@ class Drainer {
     if (!drain.done && isOverdue) return await this.#giveUp(node, drain);
     this.#collectMigrations(node);
     const steps = planDrain(this.#store.view(), node, drain);
-    await this.#takeSteps(node, steps, drain.parallel);
+    await this.#takeSteps(node, steps, drain);
     const blocked = steps.flatMap((step) => this.#findBlock(step) ?? []);
     const done = steps.length === 0 && this.#isDone(node, drain);
     if (JSON.stringify([done, blocked]) !== JSON.stringify([drain.done, drain.blocked])) await this.#report(node, { done, blocked });
@@ -113,11 +115,13 @@ class Drainer {
     }
   }
 
-  /** Migrations go first, so that they do not take the capacity that an evicted VM counts on. */
-  async #takeSteps(node: Node, steps: readonly DrainStep[], parallel: number): Promise<void> {
+  async #takeSteps(node: Node, steps: readonly DrainStep[], { parallel, restarting }: Drain): Promise<void> {
     const due = steps.filter(({ vm, costs }) => findObstacle(costs) === undefined && this.#findBackoff(vm) === null);
     const migrations = due.filter(({ action }) => action === "migrate");
-    const evictions = due.filter(({ action }) => action === "restart" || action === "stop");
+    // A later migration could take the capacity that an evicted VM counts on.
+    const mayMigrateLater = ({ vm, action }: DrainStep): boolean =>
+      action === "migrate" || (action === "wait" && vm.migration?.phase !== "incoming" && !restarting.includes(vm.id));
+    const evictions = steps.some(mayMigrateLater) ? [] : due.filter(({ action }) => action === "restart" || action === "stop");
     const free = Math.max(0, parallel - steps.filter(({ action }) => action === "wait").length);
     for (const { vm, move } of [...migrations, ...evictions].slice(0, free)) {
       const refusal = await this.#propose(

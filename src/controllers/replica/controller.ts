@@ -7,7 +7,13 @@ import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { canHoldReplica, findWantedReplicaNode, listReplicaCandidates } from "../../model/replica/placement.ts";
+import {
+  canHoldReplica,
+  findWantedReplicaNode,
+  listDrainTargets,
+  listReplicaCandidates,
+  listReplicaNodeIds,
+} from "../../model/replica/placement.ts";
 import { checkAutomaticFailover, computeLossMs, type DiskReplica, findLostPool, getFailoverTime } from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
 import { getVmSize, type Vm } from "../../model/vm/vm.ts";
@@ -58,6 +64,13 @@ export function planReplication(view: View, nowMs: number): Command[] {
       counts.set(nodeId, (counts.get(nodeId) ?? 0) + 1);
     }
     const isDue = isWaiting(vm) && replica.failover === undefined && (getFailoverTime(view, vm, replica) ?? Infinity) <= nowMs;
+    const drained = isDue ? findBlockingDrain(view, vm, replica, nowMs) : undefined;
+    if (drained !== undefined)
+      commands.push({
+        type: "node.undrain",
+        nodeId: drained.id,
+        why: `VM ${vm.definition.name} must fail over to its replica on this node`,
+      });
     if (!isDue || point === null || checkAutomaticFailover(view, vm, replica, nowMs, { inFlight }) !== null) continue;
     commands.push({ type: "replica.fail-over", vmId, acceptLoss: false });
     reserve(point.nodeId, vm);
@@ -69,7 +82,7 @@ function isWaiting({ state, desired }: Vm): boolean {
   return (state === "recovering" || state === "pending") && !desired.hold;
 }
 
-/** Returns nothing if the replica should stay where it is, or if no node can take it. */
+/** Returns nothing if no node can take the replica, or if nothing can be copied. */
 function chooseTarget(
   view: View,
   vm: Vm,
@@ -80,15 +93,28 @@ function chooseTarget(
   if (home === undefined || !isResponsive(home)) return undefined;
   const wanted = findWantedReplicaNode(view, vm);
   if (wanted !== undefined) return wanted;
-  const current = view.nodes.get(replica.nodeId ?? "");
-  if (current !== undefined && canHoldReplica(vm, current) && !mustLeave(view, vm, replica, current, plan.nowMs)) return undefined;
-  return listReplicaCandidates(view, vm, plan.counts)[0];
+  // The node of the last sync comes first, so that a move which is no longer needed ends.
+  const holders = listReplicaNodeIds(view, vm.id).flatMap((id) => view.nodes.get(id) ?? []);
+  const usable = holders.filter((node) => canHoldReplica(vm, node) && !isUnfit(view, vm, replica, node, plan.nowMs));
+  const staying = usable.find(({ drain }) => drain === undefined || drain.accepted.includes("failover") || vm.desired.power === "off");
+  if (staying !== undefined) return staying;
+  const [drained] = usable;
+  return (
+    (drained === undefined ? listReplicaCandidates(view, vm, plan.counts) : listDrainTargets(view, vm, drained, plan.counts))[0] ?? drained
+  );
 }
 
 /** Another node would need a full copy, which a short absence does not justify. */
-function mustLeave(view: View, vm: Vm, replica: DiskReplica, node: Node, nowMs: number): boolean {
-  const isUseless = (replica.point === null || replica.isBehind === true) && findLostPool(view, vm, node.id) !== null;
-  // The last sync stays on this node until the next one is complete, so the VM can fail over throughout.
-  const isDrained = node.drain !== undefined && !node.drain.accepted.includes("failover") && vm.desired.power === "on";
-  return isUseless || isDrained || (!isResponsive(node) && nowMs - node.stateSinceMs >= getSettings(view)["ha.replicaAfterMs"]);
+function isUnfit(view: View, vm: Vm, replica: DiskReplica, node: Node, nowMs: number): boolean {
+  const hasLeft = node.id !== replica.nodeId;
+  const isUseless = (replica.point === null || replica.isBehind === true || hasLeft) && findLostPool(view, vm, node.id) !== null;
+  return isUseless || (!isResponsive(node) && (hasLeft || nowMs - node.stateSinceMs >= getSettings(view)["ha.replicaAfterMs"]));
+}
+
+/** The drain of the replica's node, if that alone prevents the failover. It waits for a copy that the failed node can no longer make. */
+function findBlockingDrain(view: View, vm: Vm, replica: DiskReplica, nowMs: number): Node | undefined {
+  const node = view.nodes.get(replica.point?.nodeId ?? "");
+  if (node?.state !== "draining" || node.disabled === true) return undefined;
+  const nodes = new Map(view.nodes).set(node.id, { ...node, state: "ready" });
+  return checkAutomaticFailover({ ...view, nodes }, vm, replica, nowMs) === null ? node : undefined;
 }

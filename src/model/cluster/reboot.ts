@@ -8,6 +8,7 @@ import { assessDisruption } from "../disruption/assess.ts";
 import { applyConsent, type Consent, type Cost, explainCost, findObstacle } from "../disruption/cost.ts";
 import { findWaitingGroup } from "../disruption/members.ts";
 import type { Finding } from "../health/finding.ts";
+import { formatText } from "../messages/format.ts";
 import { formatNodeState, isAway, isResponsive, type Node } from "../node/node.ts";
 import { isPoolAllowedOn } from "../pool/pool.ts";
 import { checkLossAllowed, checkReplicable, checkReplicaAvailable } from "../replica/replica.ts";
@@ -163,13 +164,26 @@ export function listAbsentVms(view: View, { vmIds, evictedVmIds }: RollingReboot
 
 /** The next host goes down only when this one's VMs are as they were: running, ready, and able to fail over. */
 function findUnhealedVm(view: View, { vmIds, evictedVmIds, accepted }: RollingReboot): Obstacle | null {
-  const vms = vmIds.flatMap((id) => view.vms.get(id) ?? []).filter(({ desired }) => desired.power === "on" && !desired.deleted);
-  const down = vms.find(({ state }) => DOWN_STATES.has(state));
-  if (down !== undefined) return { reason: `${down.definition.name} is not running`, isProblem: down.state === "failed" };
-  const restarted = accepted.includes("unready-member") ? [] : vms.filter(({ id }) => evictedVmIds.includes(id));
-  const replicated = accepted.includes("failover") ? [] : vms;
+  const vms = vmIds
+    .flatMap((id) => view.vms.get(id) ?? [])
+    .filter(({ state, desired }) => !desired.deleted && (desired.power === "on" || state === "failed"));
+  const stuck = vms.flatMap((vm) => findStartCost(vm) ?? []);
+  const obstacle = toObstacle(applyConsent(stuck, accepted));
+  if (obstacle !== null) return obstacle;
+  const starting = vms.find((vm) => DOWN_STATES.has(vm.state) && findStartCost(vm) === null);
+  if (starting !== undefined) return delay(`${starting.definition.name} is not running yet`);
+  const up = vms.filter(({ state }) => !DOWN_STATES.has(state));
+  const restarted = accepted.includes("unready-member") ? [] : up.filter(({ id }) => evictedVmIds.includes(id));
+  const replicated = accepted.includes("failover") ? [] : up;
   const reasons = [...restarted.map((vm) => checkReady(view, vm)), ...replicated.map((vm) => checkReplicaUsable(view, vm))];
   return delay(reasons.find((reason) => reason !== null) ?? null);
+}
+
+/** Null unless the VM has failed, or fits nowhere. */
+function findStartCost({ state, reason, pendingReasons, definition }: Vm): Cost | null {
+  if (state !== "failed" && !(DOWN_STATES.has(state) && pendingReasons.length > 0)) return null;
+  const why = pendingReasons.map(({ detail }) => formatText(detail)).join("; ") || formatText(reason) || "it has failed";
+  return { cause: "no-return", status: "refused", subject: definition.name, effect: `stay down, because it cannot start again: ${why}` };
 }
 
 function checkReady(view: View, vm: Vm): string | null {

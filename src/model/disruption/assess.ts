@@ -8,6 +8,7 @@ import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { applyConsent, type Consent, type Cost } from "./cost.ts";
+import { Evictions } from "./evictions.ts";
 import { listMemberCosts } from "./members.ts";
 import {
   listEdgeCosts,
@@ -24,8 +25,8 @@ import { listBackupCosts, listConnectionCosts, listDowntimeCosts, listReplicaTar
 export type Disruption =
   /** A live migration. The guest keeps running, so its service keeps a member. */
   | { kind: "migrate-vm"; vm: Vm; target: Node }
-  /** A drain shuts the VM down, and starts it wherever it can run. `after`: VMs that go first, and that the state does not show yet. */
-  | { kind: "evict-vm"; vm: Vm; after?: readonly Vm[] }
+  /** A drain shuts the VM down, and starts it wherever it can run. `evictions`: what its plan does first, beyond what the state shows. */
+  | { kind: "evict-vm"; vm: Vm; evictions?: Evictions }
   /** A service update removes the VM for good. */
   | { kind: "replace-member"; vm: Vm }
   | NodeDisruption;
@@ -46,11 +47,11 @@ function listCosts(view: View, disruption: Disruption): Cost[] {
       return [...listBackupCosts(view, vm), ...listReplicaTargetCosts(view, vm, target), ...listConnectionCosts(view, vm)];
     }
     case "evict-vm": {
-      const { vm, after = [] } = disruption;
-      return [...listDowntimeCosts(view, vm, after), ...listMemberCosts(view, vm, after), ...listBackupCosts(view, vm)];
+      const { vm, evictions = new Evictions(view) } = disruption;
+      return [...listDowntimeCosts(view, vm, evictions), ...listMemberCosts(view, vm, evictions), ...listBackupCosts(view, vm)];
     }
     case "replace-member":
-      return [...listMemberCosts(view, disruption.vm, []), ...listBackupCosts(view, disruption.vm)];
+      return [...listMemberCosts(view, disruption.vm, new Evictions(view)), ...listBackupCosts(view, disruption.vm)];
     case "restart-agent":
       // VMs, edges and replicas do without the agent for a while, and its jobs are sent again.
       return [

@@ -7,7 +7,7 @@ import { findRole, isReady, isStaying, listMembers } from "../service/service.ts
 import type { View } from "../view.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 import type { Cost } from "./cost.ts";
-import { canRestartElsewhere, listEvictedVms } from "./vms.ts";
+import type { Evictions } from "./evictions.ts";
 
 /** VMs that stand in for each other: a role of a service, or the members of a load balancer. */
 interface Group {
@@ -19,18 +19,14 @@ interface Group {
 
 const UP_STATES: ReadonlySet<VmState> = new Set(["prolog", "boot", "running", "migrating"]);
 
-/**
- * The members of a group are stopped one at a time, and the last ready one only with consent. A member that is not serving is not missed.
- * @param after VMs that are evicted first, and that the state does not show yet
- */
-export function listMemberCosts(view: View, vm: Vm, after: readonly Vm[]): Cost[] {
+/** The members of a group are stopped one at a time, and the last ready one only with consent. A member that is not serving is not missed. */
+export function listMemberCosts(view: View, vm: Vm, evictions: Evictions): Cost[] {
   const groups = listGroups(view, vm).filter(({ getReadiness }) => getReadiness(vm) !== "unready");
   if (groups.length === 0) return [];
-  const evictedIds = new Set([...listEvictedVms(view), ...after].map(({ id }) => id));
-  const isExpectedBack = (other: Vm): boolean => (evictedIds.has(other.id) ? canRestartElsewhere(view, other, after) : isComingUp(other));
+  const isExpectedBack = (other: Vm): boolean => (evictions.has(other) ? evictions.canRestart(other) : isComingUp(other));
   return groups.flatMap(({ name: subject, members, getReadiness }): Cost[] => {
     const others = members.filter(({ id }) => id !== vm.id);
-    const ready = others.filter((other) => !evictedIds.has(other.id) && getReadiness(other) === "ready");
+    const ready = others.filter((other) => !evictions.has(other) && getReadiness(other) === "ready");
     const expected = others.filter((other) => !ready.includes(other) && isExpectedBack(other));
     const { name } = vm.definition;
     const costs: Cost[] = [];

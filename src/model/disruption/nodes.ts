@@ -8,7 +8,7 @@ import { listNodes } from "../node/choose.ts";
 import { isAway, type Node } from "../node/node.ts";
 import { nodeName } from "../placement/constraints.ts";
 import { checkPoolsServed } from "../pool/backing.ts";
-import { canReplicaLeave, listReplicaNodeIds } from "../replica/placement.ts";
+import { findWantedReplicaNode, listDrainTargets, listReplicaNodeIds } from "../replica/placement.ts";
 import { type DiskReplica, needsSync } from "../replica/replica.ts";
 import { isDispatched } from "../task/task.ts";
 import { isWorkerJob } from "../task/worker-jobs.ts";
@@ -74,18 +74,19 @@ interface Turn {
   hasStopped: boolean;
 }
 
-function listTurns({ cluster, selfTests }: View): Turn[] {
+function listTurns({ cluster, nodes, selfTests }: View): Turn[] {
   const turns: Turn[] = [];
   const reboot = cluster?.reboot;
   if ((reboot?.state === "running" || reboot?.state === "stopped") && reboot.step !== "check") {
     const hasStopped = reboot.state === "stopped";
-    const doing = `${hasStopped ? "stopped while " : ""}${REBOOT_STEP_LABELS[reboot.step]}`;
+    const label = REBOOT_STEP_LABELS[reboot.step];
+    const doing = hasStopped ? `stopped while ${label}; \`roost cluster reboot --cancel\` ends it` : label;
     turns.push({ procedure: "rolling reboot", nodeId: reboot.nodeIds[reboot.position] ?? "", doing, hasStopped });
   }
   const test = selfTests.get("self");
   if (test?.end === null && test.disruptiveNodeId !== null)
     turns.push({ procedure: "self-test", nodeId: test.disruptiveNodeId, doing: "testing its watchdog", hasStopped: false });
-  return turns;
+  return turns.filter(({ nodeId }) => nodes.get(nodeId)?.state !== "removed");
 }
 
 /** Voters in maintenance still vote, but their operators have been told that they may power them off. */
@@ -119,25 +120,15 @@ export function listReplicaCosts(view: View, node: Node): Cost[] {
 function findReplicaCost(view: View, node: Node, vm: Vm, replica: DiskReplica): Cost | null {
   if (vm.desired.power !== "on" || vm.desired.deleted) return null;
   const cost = { cause: "failover", subject: vm.definition.name } as const;
-  if (vm.homeNodeId === node.id) {
-    // It has been shut down for the drain, and would fail over if the host stayed away.
-    const isUnsynced = vm.claim === null && replica.point !== null && needsSync(replica);
-    return isUnsynced
-      ? { ...cost, status: "waiting", effect: "lose its last writes in a failover, because they are not replicated yet" }
-      : null;
-  }
+  const failure = replica.failure === undefined ? "" : ` (its last sync has failed: ${replica.failure.message})`;
+  const until = (what: string): Cost => ({ ...cost, status: "waiting", effect: `be unable to fail over until ${what}${failure}` });
+  // It has been shut down for the drain.
+  if (vm.homeNodeId === node.id) return vm.claim === null && needsSync(replica) ? until("its last writes have been replicated") : null;
   if (!listReplicaNodeIds(view, vm.id).includes(node.id)) return null;
-  if (canReplicaLeave(view, vm, node))
-    return {
-      ...cost,
-      status: "waiting",
-      effect: `be unable to fail over until its disk replica has been copied from ${node.name} to another node`,
-    };
-  return {
-    ...cost,
-    status: "refused",
-    effect: `be unable to fail over while ${node.name} is down, because no other node can hold its disk replica`,
-  };
+  if (listDrainTargets(view, vm, node).length > 0) return until(`its disk replica has been copied from ${node.name} to another node`);
+  const isPinned = findWantedReplicaNode(view, vm)?.id === node.id;
+  const why = isPinned ? "its `replica-node` keeps its disk replica there" : "no other node can hold its disk replica";
+  return { ...cost, status: "refused", effect: `be unable to fail over while ${node.name} is down, because ${why}` };
 }
 
 /** The backups, restores and copies that the node is working on, for any VM. */

@@ -46,8 +46,9 @@ export function listReplicaCandidates(view: View, vm: Vm, counts?: ReadonlyMap<s
   });
 }
 
-/** True if a drain of the node would find another one for the VM's replica. */
-export function canReplicaLeave(view: View, vm: Vm, { id }: Node): boolean {
+/** Where a drain of the node would copy the VM's replica, best first. That ends the syncs to the old copy, so a full pool will not do. */
+export function listDrainTargets(view: View, vm: Vm, { id }: Node, counts?: ReadonlyMap<string | null, number>): Node[] {
   const wanted = findWantedReplicaNode(view, vm);
-  return (wanted === undefined ? listReplicaCandidates(view, vm) : [wanted]).some((other) => other.id !== id);
+  const candidates = wanted === undefined ? listReplicaCandidates(view, vm, counts) : [wanted];
+  return candidates.filter((other) => other.id !== id && findPoolWithoutSpace(view, vm, other, "any") === undefined);
 }

@@ -140,6 +140,9 @@ export function checkAutomaticFailover(
   options?: PlacementOptions,
 ): string | null {
   if (!vm.underHa) return "HA is disabled for this VM";
+  // The host is off as planned, and its operator expects to lose nothing by that.
+  if (vm.state === "pending" && view.nodes.get(vm.homeNodeId ?? "")?.drain !== undefined && needsSync(replica))
+    return "it was shut down for maintenance, and its replica lacks its last writes";
   const problem = checkReplicaAvailable(view, replica) ?? checkLossAllowed(view, vm, replica, nowMs);
   if (problem !== null) return problem;
   // Otherwise it would lose data, and still not run.

@@ -3,12 +3,12 @@ import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import { assessDisruption } from "../../model/disruption/assess.ts";
 import { describeCost, findObstacle } from "../../model/disruption/cost.ts";
-import { canRestartElsewhere } from "../../model/disruption/vms.ts";
+import { Evictions } from "../../model/disruption/evictions.ts";
 import { type DrainBlock, isResponsive, type Node } from "../../model/node/node.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { transitionNode, reachableState } from "./transitions.ts";
+import { reachableState, transitionNode, withoutRestarts } from "./transitions.ts";
 import { cancelMigration } from "../vm/migration.ts";
 import { setDesired } from "../vm/vm.ts";
 import type { Command } from "../commands.ts";
@@ -29,8 +29,12 @@ export function drain(tx: Transaction, command: Command<"node.drain">): CommandR
       node.removing === undefined ? "only a reachable node can be drained; see the state of its VMs with `roost ha show`" : undefined,
     );
   const others = tx.rows("nodes", (other) => other.id !== node.id && other.state === "ready" && other.witness !== true);
-  if (others.length === 0 && tx.listNodeVms(node.id).length > 0)
-    throw precondition("no-other-node", `no other node is ready to take over the VMs on ${node.name}`);
+  if (others.length === 0 && tx.listNodeVms(node.id).length > 0 && !accepted.includes("downtime"))
+    throw precondition(
+      "no-other-node",
+      `no other node is ready to take over the VMs on ${node.name}`,
+      "to stop them instead, pass `--accept downtime`",
+    );
   const { actor } = tx.envelope;
   const wishes = { limitMs, allowRestart, accepted, parallel };
   const fresh = { actor, beganMs: tx.atMs, done: false, blocked: [], evicted: [], restarting: [] };
@@ -62,23 +66,22 @@ export function evict(tx: Transaction, { nodeId, vmId }: Command<"node.evict">):
   const node = tx.requireNode(nodeId);
   const vm = tx.requireVm(vmId);
   const { drain } = node;
+  const evictions = new Evictions(tx.state);
   const isRunningThere = vm.claim?.nodeId === nodeId && vm.state === "running" && vm.desired.power === "on";
-  if (drain === undefined || !isRunningThere || (!drain.allowRestart && canRestartElsewhere(tx.state, vm, [])))
+  if (drain === undefined || !isRunningThere || (!drain.allowRestart && evictions.canRestart(vm)))
     throw conflict("drain-changed", `the drain of ${node.name} or VM ${vm.definition.name} has changed`);
-  const obstacle = findObstacle(assessDisruption(tx.state, { kind: "evict-vm", vm }, drain.accepted));
+  const obstacle = findObstacle(assessDisruption(tx.state, { kind: "evict-vm", vm, evictions }, drain.accepted));
   if (obstacle !== undefined) throw conflict("disruption-refused", describeCost(obstacle));
+  const result = setDesired(tx, { type: "vm.desire", vmId, action: "shutdown", nodeId: null });
   const add = (ids: readonly string[]): string[] => [...new Set([...ids, vmId])];
-  tx.putNode({ ...node, drain: { ...drain, evicted: add(drain.evicted), restarting: add(drain.restarting) } });
-  return setDesired(tx, { type: "vm.desire", vmId, action: "shutdown", nodeId: null });
+  tx.putNode({ ...tx.requireNode(nodeId), drain: { ...drain, evicted: add(drain.evicted), restarting: add(drain.restarting) } });
+  return result;
 }
 
 export function report(tx: Transaction, { nodeId, done, blocked, restarted }: Command<"node.drain-report">): CommandResult {
   const node = tx.requireNode(nodeId);
-  const withoutRestarted = (ids: readonly string[]): string[] => ids.filter((id) => !restarted.includes(id));
-  const { restarting: earlier = [], ...rest } = node;
-  const left = withoutRestarted(earlier);
-  const updated: Node = { ...rest, ...(left.length > 0 && { restarting: left }) };
-  if (node.drain === undefined) {
+  const updated = withoutRestarts(node, restarted);
+  if (node.drain === undefined || updated.drain === undefined) {
     tx.putNode(updated);
     return { ids: [node.id] };
   }
@@ -91,7 +94,7 @@ export function report(tx: Transaction, { nodeId, done, blocked, restarted }: Co
   const known = new Set(node.drain.blocked.filter(isStuck).map(({ vmId }) => vmId));
   for (const { vmId, name, reasons } of blocked.filter(isStuck))
     if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, msg("drain-blocked", { name, reasons }), node.id);
-  const row: Node = { ...updated, drain: { ...node.drain, done, blocked, restarting: withoutRestarted(node.drain.restarting) } };
+  const row: Node = { ...updated, drain: { ...updated.drain, done, blocked } };
   tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), done ? msg("drained") : node.stateWhy) : row);
   return { ids: [node.id] };
 }

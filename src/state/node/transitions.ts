@@ -84,3 +84,21 @@ export function requireOwnNode(tx: Transaction, nodeId: string): Node {
 export function isNodeLost({ state }: Node): boolean {
   return state === "fenced" || state === "removed";
 }
+
+/** The node's row once its drains need not start these VMs any more. */
+export function withoutRestarts({ restarting: earlier = [], drain, ...node }: Node, vmIds: readonly string[]): Node {
+  const keep = (ids: readonly string[]): string[] => ids.filter((id) => !vmIds.includes(id));
+  const restarting = keep(earlier);
+  return {
+    ...node,
+    ...(restarting.length > 0 && { restarting }),
+    ...(drain && { drain: { ...drain, restarting: keep(drain.restarting) } }),
+  };
+}
+
+/** A VM that somebody stops stays stopped, even if a drain was about to start it again. */
+export function cancelDrainRestart(tx: Transaction, vmId: string): void {
+  const isListed = ({ restarting, drain }: Node): boolean =>
+    restarting?.includes(vmId) === true || drain?.restarting.includes(vmId) === true;
+  for (const node of tx.rows("nodes", isListed)) tx.putNode(withoutRestarts(node, [vmId]));
+}

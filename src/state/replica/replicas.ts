@@ -259,9 +259,11 @@ function getStopTime(tx: Transaction, { id, failover }: Vm): number {
 function planDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, { nodeId, disks, point }: DiskReplica): ReplicaDisk {
   const wanted = toSource(tx, vm, disk);
   if (nodeId === null) return { ...wanted, volumeId: "" };
-  const existing = tx.get("volumes", disks.find((one) => isSameSource(one, wanted))?.volumeId ?? "");
+  // A move to another node may be given up, and the files of the last sync are then still there.
+  const copies = [...disks, ...(point?.disks ?? [])].filter((one) => isSameSource(one, wanted));
+  const existing = copies.map(({ volumeId }) => tx.get("volumes", volumeId)).find((copy) => copy?.nodeId === nodeId);
   const isFrozen = point?.isOnlyCopy === true && point.disks.some(({ volumeId }) => volumeId === existing?.id);
-  if (existing?.nodeId === nodeId && !isFrozen && !mayHaveFailedOver(tx, existing)) return { ...wanted, volumeId: existing.id };
+  if (existing !== undefined && !isFrozen && !mayHaveFailedOver(tx, existing)) return { ...wanted, volumeId: existing.id };
   const id = newVolumeId(tx, `${wanted.sourceId}/replica`);
   const { pool, format } = disk;
   // Like the copies in the cluster storage, it does not count toward quotas, so it has no size.

@@ -17,6 +17,7 @@ import type { Task } from "../../model/task/task.ts";
 import { getVmSize, type Claim, type Vm } from "../../model/vm/vm.ts";
 import { type AddressCursors, allocateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
+import { cancelDrainRestart } from "../node/transitions.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
 import { listTaskDevices } from "../task/devices.ts";
@@ -96,6 +97,7 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
     skipStartQueue(tx, vm);
   }
   if (command.action === "delete" && command.keepVolumes === true) keepVolumes(tx, vm);
+  if (STOP_ACTIONS.has(command.action)) cancelDrainRestart(tx, vm.id);
   const legal = allowedActions(vm.state);
   if (!legal.includes(command.action)) {
     // If the wanted state is reached already, or on its way, this is no error, because scripts repeat requests.

@@ -173,7 +173,7 @@ t.test("no host reboots with a VM that roost does not manage, or while one of th
   await down.hello("n2", { bootId: "new" });
   down.log.state.write({ table: "vms", key: "web", row: { ...down.log.vm("web"), state: "failed", claim: null } });
   await down.run(SETTLE_MS);
-  t.match(await down.run(SETTLE_MS), "stopped: web is not running");
+  t.match(await down.run(SETTLE_MS), "stopped: web would stay down, because it cannot start again");
 });
 
 t.test("a host that comes back without a CPU feature that a guest uses stops it, until that is accepted", async (t) => {

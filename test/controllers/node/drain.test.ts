@@ -6,7 +6,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import type { VmObservation } from "../../../src/state/vm/commands.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
-import { CommandLog, diskIn, pool } from "../../state/log.ts";
+import { CommandLog, diskIn, INFO, pool } from "../../state/log.ts";
 
 /** VMs v0, v1, … run on n1 of three nodes. */
 function cluster(vms: number) {
@@ -204,4 +204,45 @@ t.test("with clocks an hour apart, a leader counts a drain's timeout from when i
     await reconcileAll(next, 2);
     t.equal(node().drain, undefined, "what it may take was made less, and is over");
   }
+});
+
+/** The VM `nvme` cannot be live-migrated. */
+async function evictOne(prepare: (log: CommandLog) => void = () => {}) {
+  const all = cluster(0);
+  all.log.ok(pool("nas", true));
+  for (const nodeId of ["n1", "n2", "n3"]) all.log.hello(nodeId, { actions: ["migrate"], pools: [{ ...INFO.pools[0]!, poolId: "p-nas" }] });
+  all.log.running("nvme", "n1", { memoryMib: 64, disks: [{ ...diskIn("nas"), bus: "nvme" }] });
+  prepare(all.log);
+  await all.drain({ allowRestart: true });
+  await reconcileAll(all.leader(), 1);
+  return all;
+}
+
+t.test("a VM that its owner stops during its eviction stays stopped", async (t) => {
+  const { log, leader, vm, say } = await evictOne();
+  await say("n1", { type: "vm.desire", vmId: "nvme", action: "shutdown", nodeId: null });
+  log.done("nvme", "wait-for-power-off");
+  await reconcileAll(leader(), 1);
+  t.equal(vm("nvme").state, "stopped");
+});
+
+t.test("a guest that ignores the shutdown blocks the drain, and starts again if it obeys later", async (t) => {
+  const { log, leader, vm, node, report } = await evictOne();
+  log.done("nvme", "shutdown");
+  log.send("nvme");
+  log.fails("nvme", "timeout");
+  for (const _ of [1, 2]) await reconcileAll(leader(), 1);
+  t.match(node().drain?.blocked, [{ reasons: { 1: /has ignored the request to shut down/ } }]);
+  await report("nvme", { kind: "gone", cause: "shutdown", detail: "" });
+  await reconcileAll(leader(), 1);
+  t.equal(vm("nvme").state, "pending");
+});
+
+t.test("no VM is evicted while another may still take its capacity, or while nothing would place it", async (t) => {
+  const booting = await evictOne((log) => {
+    log.create("late");
+    log.place("late", "n1");
+  });
+  const unscheduled = await evictOne((log) => void log.ok({ type: "setting.update", key: "scheduler.enabled", value: "off" }));
+  for (const { vm } of [booting, unscheduled]) t.equal(vm("nvme").desired.power, "on");
 });

@@ -35,6 +35,7 @@ const NODE: Parameters<CommandLog["hello"]>[1] = {
 const [GIB, MINUTE_MS] = [2 ** 30, 60_000];
 const HA = { enabled: null, priority: 0, onQuorumLoss: "stop", maxLoss: "5m" } as const;
 const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes: GIB });
+const drain = (nodeId: string): Command => ({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
 const failOver = (acceptLoss = false): Command => ({ type: "replica.fail-over", vmId: "v", acceptLoss });
 
 /** The VM `v` is running on n2. Its replica is on n3, and has had one sync. */
@@ -505,11 +506,44 @@ t.test("a live migration keeps the replica, and a drain moves it before its node
   t.same(cluster.listCopies(), ["n3 ready", "n3 ready"], "no new copy is made");
 
   const finish: Command = { type: "node.drain-report", nodeId: "n3", done: true, blocked: [], restarted: [] };
-  log.ok({ type: "node.drain", nodeId: "n3", limitMs: 0, allowRestart: false, parallel: 1 });
+  log.ok(drain("n3"));
   t.same([cluster.plan(), cluster.replica.nodeId], [["replica.assign"], "n2"]);
   t.match(log.refused(finish), { reason: /v would be unable to fail over until its disk replica has been copied from n3/ });
   cluster.sync();
   log.ok(finish);
   const [step] = planDrain(log.state, log.state.nodes.get("n1")!, { allowRestart: false, accepted: [] }).filter(({ vm }) => vm.id === "v");
   t.match(step, { action: "blocked", costs: [{ cause: "failover", status: "refused" }] }, "only the replica's node is left");
+});
+
+t.test("a replica does not leave for a full pool, and returns to its old files when the drain is cancelled", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.change({ ha: HA });
+  const { disks } = cluster.replica;
+  log.hello("n1", { ...NODE, pools: POOLS.map((one) => ({ ...one, freeBytes: 0 })) });
+  log.ok(drain("n3"));
+  t.same(cluster.plan(), []);
+  log.hello("n1", NODE);
+  t.same([cluster.plan(), cluster.replica.nodeId], [["replica.assign"], "n1"]);
+  log.ok({ type: "node.undrain", nodeId: "n3", why: "" });
+  cluster.plan();
+  t.match(cluster.replica, { nodeId: "n3", disks });
+});
+
+t.test("a drain of the replica's node gives way to the failover", async (t) => {
+  const cluster = new Cluster();
+  cluster.log.ok(drain("n3"));
+  cluster.fail("n2", 1_000);
+  t.same([cluster.plan(60 * MINUTE_MS), cluster.plan()], [["node.undrain"], ["replica.fail-over"]]);
+});
+
+t.test("a VM that a drain has stopped does not fail over without its last writes", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  log.ok({ ...drain("n2"), accepted: ["downtime", "failover"] } as Command);
+  log.ok({ type: "node.evict", nodeId: "n2", vmId: "v" });
+  log.done("v", "wait-for-power-off");
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  cluster.fail("n2", 1_000);
+  t.same(cluster.plan(60 * MINUTE_MS), []);
 });

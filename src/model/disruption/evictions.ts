@@ -1,0 +1,58 @@
+/** Where the VMs that drains shut down could start again. They hold no capacity meanwhile, so each counts on what the earlier ones leave. Pure. */
+import { listNodes } from "../node/choose.ts";
+import type { Node } from "../node/node.ts";
+import type { Reservation } from "../placement/capacity.ts";
+import { checkPlacement, findLocalPool, getSettings } from "../placement/constraints.ts";
+import type { View } from "../view.ts";
+import { getVmSize, type Vm } from "../vm/vm.ts";
+
+export class Evictions {
+  readonly #view: View;
+  readonly #targets: Node[];
+  /** By node. */
+  readonly #reserved = new Map<string, Reservation>();
+  /** By evicted VM, whether another node takes it. */
+  readonly #restarts = new Map<string, boolean>();
+
+  /**
+   * Starts with the VMs that drains have shut down, and have not started again yet.
+   * @param migrations those that are planned, and that the state does not show yet
+   */
+  constructor(view: View, migrations: readonly { vmId: string; nodeId: string }[] = []) {
+    this.#view = view;
+    this.#targets = getSettings(view)["scheduler.enabled"] === "on" ? listNodes(view.nodes.values(), { state: "ready" }) : [];
+    for (const { vmId, nodeId } of migrations) this.#reserve(view.vms.get(vmId)!, nodeId);
+    for (const { drain, restarting = [] } of listNodes(view.nodes.values(), { state: "member" }))
+      for (const vm of [...(drain?.restarting ?? []), ...restarting].flatMap((id) => view.vms.get(id) ?? [])) this.add(vm);
+  }
+
+  has({ id }: Vm): boolean {
+    return this.#restarts.has(id);
+  }
+
+  /** True if another node would start the VM after a shutdown. */
+  canRestart(vm: Vm): boolean {
+    return this.#restarts.get(vm.id) ?? this.#findTarget(vm) !== undefined;
+  }
+
+  add(vm: Vm): void {
+    if (this.has(vm)) return;
+    const target = this.#findTarget(vm);
+    this.#restarts.set(vm.id, target !== undefined);
+    if (target !== undefined) this.#reserve(vm, target.id);
+  }
+
+  #findTarget(vm: Vm): Node | undefined {
+    const view = this.#view;
+    if (findLocalPool(view, vm.definition) !== null) return undefined;
+    const stopped = { ...vm, claim: null, desired: { ...vm.desired, nodeId: null } };
+    const options = { usage: view.usage, inFlight: this.#reserved };
+    return this.#targets.find((node) => node.id !== vm.claim?.nodeId && checkPlacement(view, stopped, node, options) === null);
+  }
+
+  #reserve(vm: Vm, nodeId: string): void {
+    const size = getVmSize(vm);
+    const { memoryMib = 0, cpus = 0 } = this.#reserved.get(nodeId) ?? {};
+    this.#reserved.set(nodeId, { memoryMib: memoryMib + size.memoryMib, cpus: cpus + size.cpus });
+  }
+}
