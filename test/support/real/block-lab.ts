@@ -11,11 +11,11 @@ import { Cluster, type VmRow } from "./e2e.ts";
 import { buildKvmDisk, KvmHost, SLOW_HOST_SETTINGS } from "./kvm-hosts.ts";
 import { STORAGE_ROOT } from "./storage-host.ts";
 
-const STEP_MS = 600_000;
+export const STEP_MS = 600_000;
 /** Raft's heartbeats would take a fifth of an emulated host's CPU. */
-const SLOW_RAFT = "--raft-tick-ms=1000";
+export const SLOW_RAFT = "--raft-tick-ms=1000";
 /** libvirt would compile a profile for each disk, and not respond for longer than the agent waits. */
-const NO_APPARMOR = { "etc/libvirt/qemu.conf": 'security_driver = "none"\n' };
+export const NO_APPARMOR = { "etc/libvirt/qemu.conf": 'security_driver = "none"\n' };
 /** Several of ZFS's threads would have the lowest priority, and starve on a host whose only CPU is busy with a guest. */
 const NO_IDLE_THREADS = { "etc/modprobe.d/spl.conf": "options spl spl_taskq_thread_priority=0\n" };
 /** Prints the number of blocks on a disk, or fails at a gap. */
@@ -42,7 +42,7 @@ journalctl --no-pager -o short -n40 -u 'roost*' | cut -c1-200
 `;
 
 /** Not `t.comment`, which waits for the end of a step. */
-const say = (text: string): void => console.log(`${Math.round(process.uptime())}s ${text.trim()}`.replaceAll(/^/gm, "# "));
+export const say = (text: string): void => console.log(`${Math.round(process.uptime())}s ${text.trim()}`.replaceAll(/^/gm, "# "));
 
 export const until = (what: string, isSo: () => unknown): Promise<unknown> => waitFor(what, isSo, STEP_MS, { everyMs: 3_000 });
 
