@@ -1,7 +1,8 @@
 /** What an emulated Debian 13 machine needs for NVMe over Fabrics. The packages are unpacked once, in `.lab`. */
 import { existsSync } from "node:fs";
-import { readdir, rename, rm } from "node:fs/promises";
+import { chmod, mkdtemp, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { ignore } from "../../src/base/failures.ts";
 import { findDebianMirror } from "../packages.ts";
 import { CHECKOUT } from "./paths.ts";
 import { run } from "./run.ts";
@@ -21,16 +22,18 @@ export async function ensureNvmeTargetKernel(): Promise<string> {
 async function ensureUnpacked(name: string, suite: string, packages: string): Promise<string> {
   const files = join(CHECKOUT, ".lab", name);
   if (existsSync(files)) return files;
-  const work = `${files}.${process.pid}`;
+  // Two hosts of one test may both ask for it.
+  const work = await mkdtemp(`${files}.`);
   const unpack = [
     'cd "$1" && export APT_CONFIG="$MMDEBSTRAP_APT_CONFIG"',
     `apt-get -o APT::Sandbox::User=root download ${packages}`,
     "for package in *.deb; do dpkg-deb -x $package out || exit; done",
   ].join(" && ");
   try {
+    await chmod(work, 0o755);
     const source = `deb ${await findDebianMirror()} ${suite} main`;
     await run(["mmdebstrap", "--variant=extract", "--format=dir", `--extract-hook=${unpack}`, suite, work, source], { timeoutMs: 900_000 });
-    if (!existsSync(files)) await rename(join(work, "out"), files);
+    await rename(join(work, "out"), files).catch(ignore("ENOTEMPTY"));
   } finally {
     await rm(work, { recursive: true, force: true });
   }
