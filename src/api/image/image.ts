@@ -7,7 +7,7 @@ import type { Image } from "../../gen/roost/v1/image.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { imageFileName, groupImageCopies, requireImageNameFree } from "../../model/image/image.ts";
-import { findPoolByName, hasFiles, preferredPool } from "../../model/pool/pool.ts";
+import { findPoolByName, hasFiles, requirePreferredPool } from "../../model/pool/pool.ts";
 import {
   describeSource,
   findAttachedVolume,
@@ -81,20 +81,6 @@ export function findImage(view: View, name: string): Volume[] {
   throw notFound("image", name, hint);
 }
 
-/** The pool to use when the request names none. */
-function defaultImagePool(view: View): string {
-  const usual = preferredPool(view);
-  if (usual !== null) return usual;
-  const names = [...view.poolIdByName.keys()].toSorted();
-  throw names.length === 0
-    ? invalid("pool", "no storage pool exists yet", "create one with `roost pool create`")
-    : invalid(
-        "pool",
-        `expected one of ${names.join(", ")}`,
-        "choose one with `--pool`; an image in a shared pool is available to all nodes",
-      );
-}
-
 /** Nodes that can read this copy. */
 function listCopyLocations(view: View, volume: Volume): { volume: Volume; node: Node }[] {
   const pool = view.pools.get(view.poolIdByName.get(volume.pool) ?? "");
@@ -107,7 +93,7 @@ function listCopyLocations(view: View, volume: Volume): { volume: Volume; node: 
 
 /** Picks a node that can access both the volume and the image's pool, preferring the serving node. */
 function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): { pool: string; nodeId: string } {
-  const name = pool === "" ? defaultImagePool(view) : pool;
+  const name = pool || requirePreferredPool(view);
   const home = volumeNodeId(view, from);
   const here = listPoolNodes(view, name);
   const isShared = findPoolByName(view, name)?.shared === true;
@@ -148,7 +134,7 @@ export function chooseImportTarget(
   { pool, node }: { pool: string; node: string },
   ownId: string,
 ): { pool: string; nodeId: string } {
-  const name = pool === "" ? defaultImagePool(view) : pool;
+  const name = pool || requirePreferredPool(view);
   if (node !== "") return { pool: name, nodeId: findNode(view, node).id };
   const able = listPoolNodes(view, name);
   return { pool: name, nodeId: able.includes(ownId) ? ownId : (able[0] ?? ownId) };

@@ -7,7 +7,7 @@ import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
 import type { VmImportPlan } from "../../model/import/request.ts";
 import { networkBridgeName } from "../../model/network/network.ts";
 import { canUseNetwork } from "../../model/network/tenancy.ts";
-import { preferredPool } from "../../model/pool/pool.ts";
+import { requirePreferredPool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
@@ -77,7 +77,7 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
   const { planVms, toBlocker } = await import("../../model/import/request.ts");
   // A path or a disk without a node must not be looked up on another node, where it is another one.
   const node = request.node || (request.inPlace || request.files[0]?.source.startsWith("/") === true ? context.nodeId : "");
-  const place = chooseImportTarget(view, { pool: request.pool || (preferredPool(view, vdc) ?? ""), node }, context.nodeId);
+  const place = chooseImportTarget(view, { pool: request.pool || requirePreferredPool(view, vdc), node }, context.nodeId);
   const candidates = await listCandidates(context, view, request, place, moving);
   const bridges = [...view.nodes.values()].flatMap(({ state, info }) => (state === "removed" ? [] : (info?.bridges ?? [])));
   const managed = new Set([...view.networks.values()].map(networkBridgeName));

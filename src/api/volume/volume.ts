@@ -4,7 +4,7 @@ import { DEFAULT_REPLICAS, hasPolicies, toStoragePolicy } from "../../model/pool
 import { invalid } from "../../base/errors.ts";
 import type { Volume as VolumeMessage } from "../../gen/roost/v1/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { preferredPool } from "../../model/pool/pool.ts";
+import { requirePreferredPool } from "../../model/pool/pool.ts";
 import { VOLUME_ACTIONS } from "../../model/volume/actions.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
 import {
@@ -114,8 +114,7 @@ export const volumeService: ApiHandlers<"VolumeService"> = {
     changeVolume(context, requestId, (view) => {
       if (name.includes("/"))
         throw invalid("name", "cannot contain a slash", "choose the pool with `--pool`, or use `roost volume import`");
-      const pool = poolName || preferredPool(view, vdc);
-      if (pool === null) throw invalid("pool", "is required, because the cluster has several pools", "list them with `roost pool list`");
+      const pool = poolName || requirePreferredPool(view, vdc);
       const nodeId = node === "" ? null : findNode(view, node).id;
       const fields = { id: context.newId(), name, vdc: vdc || DEFAULT_VDC, pool, nodeId, sizeBytes: Math.max(0, sizeBytes) };
       return { type: "volume.create", ...fields, ...toStoragePolicy(policy), format: parseChoice("format", format, ["qcow2", "raw"]) };

@@ -50,17 +50,40 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
   return { id, name: DEFAULT_POOL, kind: DEFAULT_POOL_KIND, shared: false };
 }
 
+type PoolView = Pick<View, "pools"> & Partial<Pick<View, "vdcs">>;
+
 /** The pool to use when none is specified: the cluster storage or the shared one, because they allow failover, or else `default`. Null if that is ambiguous. */
-export function preferredPool({ pools, vdcs }: Pick<View, "pools"> & Partial<Pick<View, "vdcs">>, vdc = ""): string | null {
+export function preferredPool(view: PoolView, vdc = ""): string | null {
+  const [first, second] = listPreferredPools(view, vdc);
+  return first !== undefined && second === undefined ? first.name : null;
+}
+
+/** @throws RoostError `invalid` for the field `pool`, which says why there is no preferred pool */
+export function requirePreferredPool(view: PoolView, vdc = ""): string {
+  const pools = listPreferredPools(view, vdc);
+  const [first, second] = pools;
+  if (first === undefined && view.pools.size === 0)
+    throw invalid("pool", "no storage pool exists yet", "create one with `roost pool create`");
+  if (first === undefined)
+    throw invalid("pool", "is required, because no pool is used by default", "list the pools with `roost pool list`");
+  if (second === undefined) return first.name;
+  const names = pools.map(({ name }) => name).toSorted();
+  const reason = `is required, because there is more than one ${first.shared ? "shared " : ""}pool: ${names.join(", ")}`;
+  throw invalid("pool", reason, `choose where to store the data, for example with \`--pool ${names[0]}\``);
+}
+
+/** The pools that are equally good as a default. */
+function listPreferredPools({ pools, vdcs }: PoolView, vdc: string): Pool[] {
   const usable = [...pools.values()].filter((pool) => !getPoolDriver(pool).hasForeignVolumes);
   const granted = usable.filter(({ name }) => isGranted(vdcs?.get(vdc || DEFAULT_VDC)?.pools, name));
   // Without any grant, the refusal names the pool to ask for.
   const all = granted.length > 0 ? granted : usable;
   const managed = all.find((pool) => pool.managed === true);
-  if (managed !== undefined) return managed.name;
+  if (managed !== undefined) return [managed];
   const shared = all.filter((pool) => pool.shared);
-  if (shared.length > 0) return shared.length === 1 ? shared[0]!.name : null;
-  return all.length === 1 ? all[0]!.name : (all.find(({ name }) => name === DEFAULT_POOL)?.name ?? null);
+  if (shared.length > 0) return shared;
+  const usual = all.find(({ name }) => name === DEFAULT_POOL);
+  return usual === undefined ? all : [usual];
 }
 
 export function isPoolAllowedOn({ nodeIds }: Pick<Pool, "nodeIds">, nodeId: string): boolean {
