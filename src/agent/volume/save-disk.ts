@@ -1,16 +1,18 @@
 /** Copies a disk of a VM that is being deleted to the file that its `save` names. The file is replaced in one step, or not at all. */
+import { deferAsync } from "../../base/defer.ts";
 import { precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { checkSave, listFileRows, listNeededFiles } from "../../model/volume/save.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
+import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { diskFileName, listVmsWithTrashed } from "../../model/volume/volume.ts";
+import { diskFileName, findAttachedVolume, listVmsWithTrashed, volumeNodeId } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import { requirePool } from "../vm/disks/disks.ts";
-import { type JobHandler, requireVm } from "../jobs/handler.ts";
+import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { formatFromName } from "./jobs.ts";
 import { compareVolumes } from "../../storage/copy/copy-volume.ts";
 import { toCreateOptions } from "./new-file.ts";
@@ -25,8 +27,9 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
     if (disk === undefined || vm.claim !== null) throw precondition("vm-changed", "the VM has changed since it was deleted");
     const { pool: poolName, file } = parseVolumeReference(to);
     const pool = requirePool(pools, poolName, to);
-    const own = requirePool(pools, disk.pool, target);
-    const from = await own.attach(diskFileName(view(), vm.id, disk), { format: disk.format, exclusive: true }, context);
+    const source = await openDisk(context, vm, disk);
+    await using _ = deferAsync(() => source.close());
+    const from = source.location;
     const old = await pool.stat(file);
     const replace = old !== null && to === disk.source;
     const requireAllowed = async (): Promise<void> => {
@@ -65,6 +68,17 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
   },
   undo: null,
 };
+
+/** A VM that has migrated has left the file to replace behind, so its local disk is read over the network. */
+async function openDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<Pick<OpenDisk, "location" | "close">> {
+  const view = context.view();
+  const volume = findAttachedVolume(view, vm.id, disk);
+  if (volume !== undefined && (volumeNodeId(view, volume) ?? context.job.nodeId) !== context.job.nodeId)
+    return await context.openVolume(volume, context.signal);
+  const pool = requirePool(context.pools, disk.pool, disk.target);
+  const location = await pool.attach(diskFileName(view, vm.id, disk), { format: disk.format, exclusive: true }, context);
+  return { location, close: () => Promise.resolve() };
+}
 
 /** The cluster compares names. Only this node sees that a symbolic link gives the file a second one, under which it may be another VM's disk. */
 async function rejectAliases(view: View, saver: Vm, pool: StoragePool, file: string): Promise<void> {

@@ -7,6 +7,7 @@ import type { Job, Task } from "./task.ts";
 import type { View } from "../view.ts";
 import { isResponsive } from "../node/node.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
+import type { JobParams } from "./worker-jobs.ts";
 
 /** In these states a VM has no node yet, or its disks may not be ready there. */
 const STARTING: ReadonlySet<VmState> = new Set<VmState>(["pending", "recovering", "prolog", "boot"]);
@@ -33,6 +34,8 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   // Both nodes must have the same devices until the migration finishes.
   if ((vm.state === "migrating" || vm.diskMove !== undefined) && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
+  const saveNodeId = job.name === "save-disk" ? (job.params as JobParams<"save-disk">).nodeId : undefined;
+  if (saveNodeId !== undefined) return { nodeId: saveNodeId, generation: vm.generation };
   if (vm.instance !== undefined && (job.name === "unconfigure" || job.name in CLOUD_JOBS))
     return { nodeId: vm.instance.cloudId, generation: vm.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };

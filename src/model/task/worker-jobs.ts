@@ -219,7 +219,8 @@ export const WORKER_JOBS = {
   "save-disk": {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
-    params: object({ target: text, to: text }),
+    /** `nodeId`: the node that has the file to replace. Absent: the VM's own node saves the disk. */
+    params: object({ target: text, to: text, nodeId: optional(text) }),
     result: object({ volume: volumeMetadataSchema }),
   },
   "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },

@@ -1,5 +1,5 @@
 /** Which node may read a volume that is stored on another. A node that is compromised must not get every disk in the cluster. Pure. */
-import type { Task } from "../task/task.ts";
+import type { Job, Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { Volume } from "./volume.ts";
 
@@ -8,6 +8,9 @@ export function mayReadVolume(view: Pick<View, "tasks" | "tasksByNode" | "volume
   const readsVolume = ({ action, object, uses = [] }: Task): boolean =>
     uses.some(({ kind, id, access }) => kind === "volume" && id === volume.id && access === "shared") ||
     (action === "copy-image" && volume.image !== undefined && view.volumes.get(object.id)?.image === volume.image);
+  const savesVolume = ({ object }: Task, { name }: Job): boolean => name === "save-disk" && volume.vmId === object.id;
   const tasks = [...(view.tasksByNode.get(nodeId) ?? [])].flatMap((id) => view.tasks.get(id) ?? []);
-  return tasks.some((task) => readsVolume(task) && task.jobs.some((job) => job.state === "sent" && job.nodeId === nodeId));
+  return tasks.some((task) =>
+    task.jobs.some((job) => job.state === "sent" && job.nodeId === nodeId && (readsVolume(task) || savesVolume(task, job))),
+  );
 }

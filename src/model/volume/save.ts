@@ -26,6 +26,20 @@ export function checkSave(view: View, vm: Vm, disk: DiskDefinition, nodeId: stri
   return why === null ? null : precondition("save-refused", `cannot save disk ${target} of VM ${name} to ${reference}: ${why}`, hint);
 }
 
+/**
+ * The node that has the file which the disk is saved over, and so must do the saving, wherever the VM is by then. Null if any node can: the pool is
+ * shared, the file is new, or it is an image, which has copies.
+ */
+export function findSaveNodeId(view: View, vm: Vm, disk: DiskDefinition): string | null {
+  const { save: reference = "" } = disk;
+  if (findPoolByName(view, splitReference(reference)?.pool ?? "")?.shared !== false) return null;
+  const rows = listFileRows(view, reference);
+  if (rows.some(({ image }) => image !== undefined)) return null;
+  if (rows.length > 0) return (rows.find(({ nodeId }) => nodeId === vm.homeNodeId) ?? rows[0]!).nodeId;
+  // A file that was put there by hand has no row. One with the same name on another node is a different file.
+  return reference === disk.source ? (findAttachedVolume(view, vm.id, disk)?.sourceNodeId ?? vm.homeNodeId) : null;
+}
+
 /** The files that `saver` must not overwrite, because the VM boots them, uses them in place or will save to them. */
 export function listNeededFiles(vm: Vm, saver: Vm): string[] {
   return listDefinitions(vm).flatMap(({ boot, disks }) =>
@@ -56,11 +70,8 @@ function findObstacle(view: View, vm: Vm, disk: DiskDefinition, nodeId: string |
   if (users.length > 0)
     return `it is used in place, or saved to, by ${formatList(users.map(({ definition }) => definition.name).toSorted())}`;
   if (nodeId === null) return null;
-  // A file that was put there by hand has no row. One with the same name on another node is a different file.
-  const sourceNodeId = findAttachedVolume(view, vm.id, disk)?.sourceNodeId ?? vm.homeNodeId ?? nodeId;
-  if (reference === source && rows.length === 0 && !pool.shared && sourceNodeId !== nodeId)
-    return `it is stored on node ${view.nodes.get(sourceNodeId)?.name ?? sourceNodeId}, which the VM has left`;
+  const fileNodeId = findSaveNodeId(view, vm, disk) ?? nodeId;
+  if (fileNodeId !== nodeId) return `it is stored on node ${view.nodes.get(fileNodeId)?.name ?? fileNodeId}, which the VM has left`;
   const here = rows.filter((row) => (row.nodeId ?? nodeId) === nodeId);
-  if (here.some(({ state }) => state !== "ready")) return "it is being copied or deleted";
-  return here.length === 0 && rows.length > 0 && rows.every(({ image }) => image === undefined) ? "it is stored on another node" : null;
+  return here.some(({ state }) => state !== "ready") ? "it is being copied or deleted" : null;
 }

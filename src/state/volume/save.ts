@@ -1,7 +1,7 @@
 /** The `save-disk` jobs of a VM's deletion. They run between its power-off and its cleanup, and a failure leaves the VM stopped. */
 import { precondition } from "../../base/errors.ts";
 import { findJob } from "../../model/task/flow.ts";
-import { checkSave, formatSaveHint, listFileRows } from "../../model/volume/save.ts";
+import { checkSave, findSaveNodeId, formatSaveHint, listFileRows } from "../../model/volume/save.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
 import { isWritten } from "../../model/volume/written-disks.ts";
 import type { Change } from "../settle.ts";
@@ -26,20 +26,26 @@ export function addSaveJobs(tx: Transaction, task: Task, vm: Vm): Task {
   const { disks } = vm.nextDefinition ?? vm.definition;
   const saves = disks.flatMap((disk): Job | [] => {
     if (disk.save === undefined || vm.homeNodeId === null || !mayHoldData(tx.state, vm, disk)) return [];
-    const refusal = checkSave(tx.state, vm, disk, vm.homeNodeId);
+    const nodeId = findSaveNodeId(tx.state, vm, disk);
+    const refusal = checkSave(tx.state, vm, disk, nodeId ?? vm.homeNodeId);
     if (refusal !== null) throw refusal;
     // The deletion could not be undone, and removing the node would complete it without the save.
-    if (!isReachable(tx, vm.homeNodeId) && !isRecoverable(tx, vm)) {
-      const { name, state } = tx.get("nodes", vm.homeNodeId)!;
-      const reason = `cannot save disk ${disk.target} of VM ${vm.definition.name}, because node ${name} is ${state}`;
-      throw precondition("node-unreachable", reason, formatSaveHint(vm.definition.name, disk.target));
-    }
-    return { ...newJob(disk.target, "save-disk", []), params: { target: disk.target, to: disk.save } };
+    if (!isRecoverable(tx, vm)) requireReachable(tx, vm.homeNodeId, vm, disk.target);
+    if (nodeId !== null) requireReachable(tx, nodeId, vm, disk.target);
+    const params = { target: disk.target, to: disk.save, ...(nodeId !== null && { nodeId }) };
+    return { ...newJob(disk.target, "save-disk", []), params };
   });
   if (saves.length === 0) return task;
   const row = { ...task, jobs: chainJobs(task.jobs.flatMap((job) => (job.name === "unconfigure" ? [...saves, job] : job))) };
   tx.put("tasks", row.id, row);
   return row;
+}
+
+function requireReachable(tx: Transaction, nodeId: string, { definition }: Vm, target: string): void {
+  if (isReachable(tx, nodeId)) return;
+  const { name = nodeId, state = "removed" } = tx.get("nodes", nodeId) ?? {};
+  const reason = `cannot save disk ${target} of VM ${definition.name}, because node ${name} is ${state}`;
+  throw precondition("node-unreachable", reason, formatSaveHint(definition.name, target));
 }
 
 /** Remembers where each disk was copied from its source, which is the only node on which a save may overwrite a file with that name. */
@@ -67,7 +73,11 @@ function findUnsavedJob(jobs: readonly Job[]): Job | undefined {
 }
 
 export function abandonSave(tx: Transaction, task: Task, nodeId: string, why: Message): void {
-  if (task.jobs.some((job) => isSave(job) && job.state === "sent" && job.nodeId === nodeId)) abandonTask(tx, task, why);
+  const isRunningThere = task.jobs.some((job) => isSave(job) && job.state === "sent" && job.nodeId === nodeId);
+  // No other node can replace that node's file, so the job would wait for it forever.
+  const next = task.jobs.find(({ state }) => state !== "done" && state !== "skipped");
+  const isWaitingForIt = next !== undefined && isSave(next) && (next.params as JobParams<"save-disk">).nodeId === nodeId;
+  if (isRunningThere || isWaitingForIt) abandonTask(tx, task, why);
 }
 
 /** Records the outcome of each save that has just ended. */

@@ -36,7 +36,7 @@ async function setUp(t: Test, save: string, prepare: (log: CommandLog) => void =
     progress() {},
   } as unknown as JobContext;
   const read = async (name: string): Promise<string> => (await readFile(inPool(name), "latin1")).slice(0, 3);
-  return { root, inPool, read, run: () => saveDiskJob.run(context, { target: "vda", to: save }) };
+  return { root, context, inPool, read, run: () => saveDiskJob.run(context, { target: "vda", to: save }) };
 }
 
 t.test("over its source, or to a new file", async (t) => {
@@ -46,6 +46,25 @@ t.test("over its source, or to a new file", async (t) => {
       await run();
       t.equal(await read(file), "new");
     });
+});
+
+t.test("a disk that has migrated to another node's local pool is read from there", async (t) => {
+  const { root, context, read, run } = await setUp(t, "shared/images/disk.img");
+  const state = context.view();
+  const remote = join(root, "outside/disk.raw");
+  await writeFile(remote, toDisk("far"));
+  // The pool turns local, and the disk's row says that its file is on n2.
+  Object.assign(state.pools.get(state.poolIdByName.get("shared")!)!, { shared: false });
+  Object.assign(
+    [...state.volumes.values()].find(({ vmId }) => vmId === "v")!,
+    { nodeId: "n2" },
+  );
+  let isClosed = false;
+  const close = async (): Promise<void> => void (isClosed = true);
+  context.openVolume = async () => ({ location: { kind: "file", path: remote, format: "raw" }, sizeBytes: 2 ** 16, close });
+  await run();
+  t.equal(await read("images/disk.img"), "far");
+  t.ok(isClosed);
 });
 
 t.test("never through a link to a directory", async (t) => {

@@ -2,6 +2,7 @@
 import t from "tap";
 import { isPrivateFile } from "../../../src/api/auth/vdc-scope.ts";
 import { groupImageCopies, listMissingCopies } from "../../../src/model/image/image.ts";
+import { mayReadVolume } from "../../../src/model/volume/access.ts";
 import { checkSave } from "../../../src/model/volume/save.ts";
 import { STEPS } from "../../../src/model/task/definitions.ts";
 import { isDispatched } from "../../../src/model/task/task.ts";
@@ -119,18 +120,52 @@ t.test("a file that the node may have published before it failed is private, and
   t.equal(checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[0]!, "n1"), null);
 });
 
-t.test("a source that was put into a local pool by hand is replaced only on its own node", async (t) => {
+/** The VM has migrated from n1, which has the source of its disk, to n2. */
+function afterMigration(): CommandLog {
   const log = withImage();
   for (const nodeId of ["n1", "n2"]) log.hello(nodeId, { actions: ["migrate"] });
   const file = "local/etch/disk.img";
   log.running("v", "n1", { disks: [{ ...diskIn("shared"), source: file, sizeBytes: null, save: file }] });
-  const check = (nodeId: string) => checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[0]!, nodeId)?.message;
   const { generation } = log.vm("v");
   log.ok({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" });
   const observed = { kind: "handed-over", generation: log.vm("v").migration!.claim.generation } as const;
   log.ok({ type: "vm.report", vmId: "v", nodeId: "n1", generation, observed }, { origin: "n1" });
+  log.report("v", { kind: "running" });
+  return log;
+}
+
+t.test("a source that was put into a local pool by hand is replaced only on its own node", async (t) => {
+  const log = afterMigration();
+  const check = (nodeId: string) => checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[0]!, nodeId)?.message;
   t.match(check("n2"), /stored on node n1, which the VM has left/);
   t.equal(check("n1"), undefined);
+});
+
+t.test("after a migration, the node that has the source saves the disk, and may read it only meanwhile", async (t) => {
+  const log = afterMigration();
+  const listReaders = (): string[] => ["n1", "n3"].filter((nodeId) => mayReadVolume(log.state, nodeId, log.volume("v")));
+  t.same(listReaders(), []);
+  const taskId = deleteUntilSave(log, false);
+  t.match(log.head("v").jobs.find(isDispatched), { name: "save-disk", nodeId: "n1" });
+  t.same(listReaders(), ["n1"]);
+  t.notOk(mayReadVolume(log.state, "n1", { ...log.volume("v"), vmId: "other" }));
+  finishSave(log);
+  t.same(listReaders(), []);
+  log.done("v", "unconfigure");
+  t.equal(log.state.tasks.get(taskId)?.state, "done");
+});
+
+t.test("the VM is kept if the node that has the source is down, or fails before it gets the job", async (t) => {
+  const request = { type: "vm.desire", vmId: "v", action: "delete", nodeId: null } as const;
+  const early = afterMigration();
+  early.expire("n1");
+  t.match(early.refused(request), { code: "node-unreachable", reason: mentions("n1", "fenced") });
+
+  const late = afterMigration();
+  late.ok(request);
+  late.done("v", "power-off");
+  late.expire("n1");
+  t.match(late.vm("v"), { state: "stopped", desired: { deleted: false } });
 });
 
 t.test("a new file becomes a private volume", async (t) => {
