@@ -85,6 +85,8 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "model/import/leftovers.ts": 1,
     "model/import/verdicts.ts": 1,
     "model/import/vmware-settings.ts": 3,
+    "model/opennebula/expression.ts": 1,
+    "model/opennebula/variables.ts": 1,
     "storage/import/vmdk.ts": 1,
     "web/session.ts": 1,
   },

@@ -44,7 +44,7 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
     user: ann                  # gets passwordless sudo; default: the image's default user
     ssh-keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk7 ann@desk]
     password: $6$salt$hash     # a hash from \`openssl passwd -6\`
-    user-data: "#cloud-config" # up to 256 KiB, passed unchanged; also Ignition and Talos
+    user-data: "#cloud-config" # up to 256 KiB in any format; also Ignition and Talos
     # user-data-id: ID stands for large user data in the definition of an existing VM
     files: {/etc/motd: Welcome}
     format: nocloud            # or configdrive, for guests that only support OpenStack (roost docs guests)

@@ -324,7 +324,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Context.reruns": "Increase this to run cloud-init again at the next start. It never decreases.",
   "Context.sshKeys": "Public keys, in the format of ~/.ssh/id_ed25519.pub.",
   "Context.user": "The account that gets the keys, the password and sudo access. Defaults to the image's own user.",
-  "Context.userData": "Up to 256 KiB in any format, such as cloud-config, an Ignition config or a Talos machine config. The guest gets it unchanged, and\ncloud-init lets it take precedence over the other fields. Write binary data as `data:;base64,` followed by its base64 encoding.",
+  "Context.userData": "Up to 256 KiB in any format, such as cloud-config, an Ignition config or a Talos machine config. roost fills in only its placeholders, and\ncloud-init lets it take precedence over the other fields. Write binary data as `data:;base64,` followed by its base64 encoding.",
   "Context.userDataId": "Stands for `user_data` of more than 4 KiB in lists and watches; GetVm returns the data itself. Send it back unchanged to keep the data.",
   "CopyBackupsRequest.backups": "Required. Up to 200 backups. The name of a VM stands for its newest intact backup.",
   "CopyBackupsRequest.store": "Required. The store that gets the copies. They are kept until you delete them.",

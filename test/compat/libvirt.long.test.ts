@@ -68,7 +68,7 @@ async function setUp(t: Test) {
     await writeFile(editor, `#!/bin/sh\nexec sed -i ${shellQuote(script)} "$1"\n`, { mode: 0o755 });
     return await virsh(`edit ${name}`, undefined, { VISUAL: editor });
   };
-  return { host, flags, roost, virsh, edit, create, findVm, listVolumes };
+  return { host, socket, flags, roost, virsh, edit, create, findVm, listVolumes };
 }
 
 t.test("virsh shows VMs and changes their power", { skip }, async (t) => {
@@ -160,6 +160,20 @@ t.test("a UEFI domain gets a disk for its state, and keeps it", { skip }, async 
   t.match(before, { firmware: "uefi", machineType: "q35", disks: [{ clone: false }, { target: "vdy", clone: true }] });
   for (const again of [xml, await virsh("dumpxml desktop")]) t.equal(await virsh("define FILE", again), "");
   t.same(findVm("desktop")!.definition, before);
+});
+
+t.test("define warns of each device that it replaces, also in a log file", { skip }, async (t) => {
+  const { host, socket, flags, findVm } = await setUp(t);
+  const [file, log] = ["domain.xml", "log"].map((name) => join(host.folder, name)) as [string, string];
+  const nic = "<interface type='user'><model type='igb'/><address type='pci' bus='0' slot='0x04'/></interface>";
+  const xml = EXAMPLE.replace(/<interface[^]*<\/interface>/, `${nic}<controller type='scsi' model='lsilogic'/>`);
+  await writeFile(file, xml.replace("dev='vda' bus='virtio'", "dev='sda' bus='scsi'"));
+  flags.push("--warnings", log);
+  await tryRun(["sh", "-c", 'virsh -c "$0" define "$1" > "$2" 2>&1', `roost+unix:///?socket=${socket}`, file, log], { timeoutMs: 60_000 });
+  const output = await readFile(log, "utf8");
+  for (const warning of ["disk sda: it moves to SATA", "NIC 1: user-mode", "NIC 1: its name in Linux was ens4", "NIC 1: igb becomes e1000"])
+    t.match(output, `warning: changing ${warning}`);
+  t.match(findVm("web1")?.definition, { disks: [{ bus: "sata" }], nics: [{ model: "e1000" }] });
 });
 
 t.test("edit changes only what was edited, and never replaces a disk", { skip }, async (t) => {

@@ -1,5 +1,6 @@
 /** The API calls behind OpenNebula's templates and verbs. The CLI and the XML-RPC endpoint share them. */
 import { notFound, precondition } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import { fetchAllPages } from "../../base/pagination.ts";
 import type { Network__Output } from "../../gen/roost/v1/network.ts";
 import type { Node__Output } from "../../gen/roost/v1/node.ts";
@@ -29,16 +30,20 @@ export function fetchNetworks(call: Call): Promise<Network__Output[]> {
   );
 }
 
-export async function fetchCatalog(call: Call): Promise<Catalog> {
-  const [pools, networks, { images }] = await Promise.all([
+/** Fetches what the template can refer to. */
+export async function fetchCatalog(call: Call, template: string): Promise<Catalog> {
+  // Only expressions name hosts, and a tenant may not be allowed to list them.
+  const mayNameHosts = /REQUIREMENTS|RANK/i.test(template);
+  const [pools, networks, { images }, hosts] = await Promise.all([
     fetchAllPages(
       (pageToken) => call("ResourceService", "ListPools", { consistency, pageToken }),
       (page) => page.pools,
     ),
     fetchNetworks(call),
     call("ImageService", "ListImages", { consistency }),
+    mayNameHosts ? fetchHosts(call).catch(ignore("denied", [])) : [],
   ]);
-  return { pools, networks, images };
+  return { pools, networks, images, hosts };
 }
 
 /** Digits are always an ID, as in OpenNebula. */

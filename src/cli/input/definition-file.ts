@@ -50,7 +50,8 @@ export async function parseTemplateFile<T>(
   if (text.length > MAX_BYTES) throw invalid(name, "the file is larger than 4 MiB");
   const { readTemplate } = await import("../../model/opennebula/read.ts");
   const { fetchCatalog } = await import("../client/opennebula.ts");
-  const document = readTemplate(name, text, { kind, catalog: await fetchCatalog(call), userKeys: await readUserKeys(io) });
+  const [catalog, caller] = await Promise.all([fetchCatalog(call, text), call("UserService", "GetCaller", {})]);
+  const document = readTemplate(name, text, { kind, catalog, user: caller.name, userKeys: await readUserKeys(io) });
   printWarnings(
     io,
     document.warnings.map((warning) => `${name}: ${warning}`),

@@ -8,9 +8,9 @@ import { listResources } from "../../cli/resource.ts";
 import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import type { Disk, Disk__Output, VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
-import { type Domain, readDomain } from "../../model/import/libvirt.ts";
+import { adaptDevices, type Domain, readDomain } from "../../model/import/libvirt.ts";
 import { toRoostName } from "../../model/opennebula/names.ts";
-import { describeIgnored } from "../../model/import/verdicts.ts";
+import { describeJudgments } from "../../model/import/verdicts.ts";
 import { findKind } from "../../model/resources.ts";
 import { isQ35 } from "../../model/vm/machine-layout.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
@@ -21,10 +21,10 @@ const STATE_DISK = { target: "vdy", serial: "roost-state", sizeBytes: 2 ** 20 };
 
 export function readDomainXml({ io }: Session, text: string): Domain {
   if (text.length > MAX_XML_LENGTH) throw invalid("", "the XML is larger than 256 KiB");
-  const domain = readDomain(text);
+  const domain = adaptDevices(readDomain(text));
   const refused = new Map(domain.judgments.flatMap(({ verdict, subject, why }) => (verdict === "refused" ? [[subject, why]] : [])));
   throwIfInvalid([...refused].map(([field, message]) => ({ field, message })));
-  printWarnings(io, describeIgnored(domain.judgments));
+  printWarnings(io, describeJudgments(domain.judgments));
   return { ...domain, name: toRoostName(domain.name) };
 }
 
@@ -52,6 +52,8 @@ export async function toDefinition(session: Session, domain: Domain, present: Vm
     disks.push(present?.disks.find(({ serial }) => serial === STATE_DISK.serial) ?? { ...STATE_DISK, pool });
     printWarnings(session.io, [`the VM gets a blank disk ${STATE_DISK.target} of 1 MiB, with which roost stores its UEFI and TPM state`]);
   }
+  if (domain.tpm && present?.tpm !== true)
+    printWarnings(session.io, ["the VM gets an empty TPM; suspend BitLocker or other TPM-bound disk encryption first"]);
   const nics = domain.nics.map(({ mac, network, isBridge, model, limits }) => {
     const nic = { ...(isBridge ? { bridge: network } : { network }), mac: mac ?? "", model };
     const before = present?.nics.find((one) => one.mac === mac);
@@ -135,6 +137,7 @@ export async function formatDomainXml(session: Session, uuid: string, definition
     clock: { $offset: clock === "local" ? "localtime" : "utc" },
     devices: {
       disk,
+      controller: disks.some(({ bus }) => bus === "scsi") ? { $type: "scsi", $model: "virtio-scsi" } : undefined,
       interface: nics.map(({ network, bridge, mac, model }) => ({
         $type: network === "" ? "bridge" : "network",
         mac: { $address: mac },

@@ -1,5 +1,5 @@
 /** Serves libvirt's RPC protocol on standard input and output, one call at a time. */
-import { appendFileSync } from "node:fs";
+import { appendFileSync, statSync } from "node:fs";
 import { asRoostError, type ErrorInfo, invalid } from "../../base/errors.ts";
 import { ignoring } from "../../base/failures.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
@@ -25,15 +25,16 @@ const ERROR_CODES: Partial<Record<ErrorInfo["kind"], number>> = {
 
 export async function serveLibvirt(caller: Session, warningsPath?: string): Promise<void> {
   const { raw } = caller.io;
-  // A socket cannot be opened by its path, and a pipe may have no reader.
-  const warn = (text: string): void => ignoring(["ENXIO", "EACCES", "ENOENT", "EPIPE"], () => appendFileSync(warningsPath!, text));
-  const session = warningsPath === undefined ? caller : { ...caller, io: { ...caller.io, err: warn } };
+  const warnings = warningsPath === undefined ? undefined : openWarnings(warningsPath);
+  const session = warnings === undefined ? caller : { ...caller, io: { ...caller.io, err: warnings.write } };
   const reader = new FrameReader();
   try {
     for await (const chunk of raw.input())
       for (const frame of reader.push(chunk)) {
         // Keepalive messages and stream data have no reply.
         if (frame.type !== constants.VIR_NET_CALL && frame.type !== constants.VIR_NET_CALL_WITH_FDS) continue;
+        // libvirt ends this process as soon as it has the reply.
+        if (frame.procedure === calls.CONNECT_CLOSE.number) warnings?.flush();
         const result = await answer(session, frame).then(
           (payload) => ({ status: constants.VIR_NET_OK, payload }),
           (thrown: unknown) => ({ status: constants.VIR_NET_ERROR, payload: encodeError(thrown) }),
@@ -42,7 +43,24 @@ export async function serveLibvirt(caller: Session, warningsPath?: string): Prom
       }
   } catch (thrown) {
     throw thrown instanceof FrameError ? invalid("", `the input is not libvirt's protocol: ${thrown.message}`) : thrown;
+  } finally {
+    warnings?.flush();
   }
+}
+
+/**
+ * Opens the standard error of virsh by its path. In a regular file, virsh keeps its own offset, and would write over what is appended meanwhile. So
+ * there, the warnings wait until the connection closes.
+ */
+function openWarnings(path: string): { write: (text: string) => void; flush: () => void } {
+  // A socket cannot be opened by its path, and a pipe may have no reader.
+  const append = (text: string): void => ignoring(["ENXIO", "EACCES", "ENOENT", "EPIPE"], () => appendFileSync(path, text));
+  const isFile = ignoring(["EACCES", "ENOENT"], () => statSync(path).isFile()) === true;
+  const held: string[] = [];
+  return {
+    write: (text) => (isFile ? void held.push(text) : append(text)),
+    flush: () => held.splice(0).forEach(append),
+  };
 }
 
 async function answer(session: Session, { program, version, procedure, payload }: Frame): Promise<Uint8Array> {

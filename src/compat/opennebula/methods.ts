@@ -95,9 +95,11 @@ function requireValid<T>({ input, violations }: { input: T; violations: Violatio
   return input;
 }
 
-async function readVm({ call, vdc }: Caller, text: string): Promise<DefinitionInput> {
-  const { fields } = readTemplate("template", text, { kind: "vm", catalog: await fetchCatalog(call), sizesInMib: true });
-  return requireValid(readDefinition({ ...fields, vdc: fields["vdc"] ?? vdc }));
+/** @param isTemplate the VM's name may come from elsewhere */
+async function readVm({ call, user, vdc }: Caller, text: string, { isTemplate = false } = {}): Promise<DefinitionInput> {
+  const catalog = await fetchCatalog(call, text);
+  const { fields } = readTemplate("template", text, { kind: "vm", catalog, sizesInMib: true, isTemplate, user, vdc });
+  return requireValid(readDefinition(fields));
 }
 
 async function createVm(call: Call, definition: DefinitionInput, options: { hold: boolean; template?: string }): Promise<number> {
@@ -213,7 +215,7 @@ export const METHODS: Readonly<Record<string, Method>> = {
     params: "Si",
     async run({ call }, text: string, cluster: number = -1) {
       if (cluster > 0) throw unsupported("choosing a cluster");
-      const { fields } = readTemplate("template", text, { kind: "network", catalog: { pools: [], networks: [], images: [] } });
+      const { fields } = readTemplate("template", text, { kind: "network", catalog: { pools: [], networks: [], images: [], hosts: [] } });
       const { network } = await call("ResourceService", "CreateNetwork", { ...requireValid(readManifest(NETWORK, fields)), ...once() });
       return toNumericId(network!);
     },
@@ -254,7 +256,8 @@ export const METHODS: Readonly<Record<string, Method>> = {
   "template.allocate": {
     params: "S",
     async run(caller, text: string) {
-      const { template } = await caller.call("TemplateService", "DefineTemplate", { definition: await readVm(caller, text), ...once() });
+      const definition = await readVm(caller, text, { isTemplate: true });
+      const { template } = await caller.call("TemplateService", "DefineTemplate", { definition, ...once() });
       return toNumericId(template!);
     },
   },
@@ -263,7 +266,7 @@ export const METHODS: Readonly<Record<string, Method>> = {
     async run(caller, id: number, name: string = "", hold: boolean = false, extra: string = "", isPersistent: boolean = false) {
       if (isPersistent) throw unsupported("a persistent copy of a template");
       const { call } = caller;
-      const overrides = await readVm(caller, extra);
+      const overrides = await readVm(caller, extra, { isTemplate: true });
       const definition = { ...overrides, noNics: false, ...(name !== "" && { name: toRoostName(name) }) };
       return await createVm(call, definition, { hold, template: (await TEMPLATES.find(call, id)).id });
     },

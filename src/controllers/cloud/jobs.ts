@@ -16,7 +16,7 @@ import type { Command } from "../../state/commands.ts";
 import type { DeviceReconciler } from "./devices.ts";
 import { type CloudSession, POLL_MS } from "./session.ts";
 import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
-import { expandUserData } from "../../model/vm/stored-user-data.ts";
+import { resolveGuestContext } from "../../model/vm/placeholders.ts";
 
 const MAX_BACKOFF_MS = 30_000;
 
@@ -93,7 +93,8 @@ async function requestInstance(run: CloudJob): Promise<Instance> {
 }
 
 async function toInstanceSpec({ effects, term }: CloudSession, vm: CloudVm): Promise<InstanceSpec> {
-  const { name, context = {} } = expandUserData(effects.store.view(), vm.definition);
+  const { name } = vm.definition;
+  const context = resolveGuestContext(effects.store.view(), vm);
   const { generation, type, image } = vm.instance;
   const hardware = { type, image, ...getInstanceSize(vm.definition) };
   const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(getSettings(effects.store.view())["vm.sshKeys"])])];

@@ -9,8 +9,8 @@ export type DiskInput = NonNullable<DefinitionInput["disks"]>[number];
 export type NicInput = NonNullable<DefinitionInput["nics"]>[number];
 
 export interface ForeignVm {
-  /** The hypervisor whose virtual hardware the guest has seen so far. */
-  origin: "vmware" | "proxmox" | "virtualbox" | "other";
+  /** The hypervisor whose virtual hardware the guest has seen so far. `kvm`: under libvirt. */
+  origin: "vmware" | "proxmox" | "virtualbox" | "kvm" | "other";
   /** Not necessarily a valid roost name. */
   name: string;
   description: string;
@@ -49,6 +49,8 @@ export interface ForeignVm {
     | "threads"
     | "hugePages"
   >;
+  /** What the reader has replaced with something similar. */
+  changed?: ImportNote[];
   /** Everything else that is not harmless (leftovers.ts). */
   unsupported: ImportNote[];
   /** What the VM cannot do without, and roost does not have. */
@@ -85,6 +87,8 @@ export interface ForeignNic {
   model: string;
   /** The port group or bridge. */
   network: string;
+  /** It is on no network, but behind a NAT of its own inside QEMU. `network` is only a suggestion. */
+  isUserMode?: true;
   mac: string | null;
   /** VMware's `pciSlotNumber`, from which Linux derives a name such as `ens192`. */
   slot: number | null;

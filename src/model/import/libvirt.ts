@@ -1,17 +1,20 @@
 /** Reads libvirt's domain XML for `virsh define` and `roost vm import`. libvirt-rules.ts says what may be in it. */
 import { invalid } from "../../base/errors.ts";
-import { Q35_MACHINE_TYPE } from "../vm/machine-layout.ts";
+import { isQ35, Q35_MACHINE_TYPE } from "../vm/machine-layout.ts";
 import { VM_CHOICES } from "../vm/vm.ts";
-import type { ForeignDisk, ForeignNic, ForeignVm } from "./foreign-vm.ts";
+import type { ForeignController, ForeignDisk, ForeignNic, ForeignVm, ImportNote } from "./foreign-vm.ts";
 import { LIBVIRT_RULES } from "./libvirt-rules.ts";
-import { classifyOs, parseCount, parseMac, parseUuid } from "./values.ts";
-import { type Judgment, judge, type Verdict } from "./verdicts.ts";
+import { formatNicNameAdvice } from "./plan.ts";
+import { classifyOs, parseCount, parseMac, parseUuid, toNicModel } from "./values.ts";
+import { groupJudgments, type Judgment, judge, type Verdict } from "./verdicts.ts";
 import { getText, parseXmlTree, type XmlNode } from "./xml-tree.ts";
 
 export interface DomainDisk {
   /** An absolute path, or else POOL/FILE. */
   path: string;
   isBlock: boolean;
+  /** For a disk on the SCSI bus. */
+  scsiController?: ForeignController;
   settings: Record<"format" | "target" | "bus" | "device", string> & ForeignDisk["settings"] & { shareable?: true };
 }
 
@@ -24,12 +27,29 @@ export interface Domain extends Pick<ForeignVm, "name" | "description" | "cpus" 
   bootOrder: string[] | undefined;
   disks: DomainDisk[];
   nics: (ForeignNic & { isBridge: boolean })[];
-  /** Of everything that is ignored or refused. */
+  /** Of everything that is changed, ignored or refused. */
   judgments: Judgment[];
 }
 
 /** libvirt's defaults, by the prefix of the target. */
 const DEFAULT_BUSES: Readonly<Record<string, string>> = { vd: "virtio", sd: "scsi", hd: "ide", fd: "fdc" };
+
+/** By the `model` of a SCSI controller. */
+const SCSI_CONTROLLERS: ReadonlyMap<string, ForeignController> = new Map([
+  ["virtio-scsi", "virtio-scsi"],
+  ["virtio-transitional", "virtio-scsi"],
+  ["virtio-non-transitional", "virtio-scsi"],
+  ["vmpvscsi", "pvscsi"],
+  ["lsilogic", "lsilogic"],
+  ["lsisas1068", "lsisas"],
+  ["lsisas1078", "lsisas"],
+  ["buslogic", "buslogic"],
+]);
+
+/** The `model` of each SCSI controller, by its index. */
+type ScsiModels = ReadonlyMap<string, string | undefined>;
+
+type AddJudgment = (verdict: Verdict, subject: string, why: string) => void;
 
 const list = (node: XmlNode | undefined, name: string): XmlNode[] => node?.children.filter((child) => child.name === name) ?? [];
 const find = (node: XmlNode | undefined, path: string): XmlNode | undefined =>
@@ -41,17 +61,25 @@ export function readDomain(text: string): Domain {
   const [root, second] = parseXmlTree(text).filter(({ name }) => !name.startsWith("?"));
   if (root?.name !== "domain" || second !== undefined) throw invalid("", "expected one <domain> element");
   const judgments = judgeElement(root, "");
-  const note = (verdict: Verdict, subject: string, why: string): void => void judgments.push({ verdict, subject, why });
+  const note: AddJudgment = (verdict, subject, why) => void judgments.push({ verdict, subject, why });
   const [os, devices] = [find(root, "os"), find(root, "devices")];
   const memoryMib = readMib(find(root, "memory"));
   if (readMib(find(root, "currentMemory") ?? find(root, "memory")) !== memoryMib)
     note("ignored", "currentMemory", "the VM gets all of its memory");
   const drives = list(devices, "disk").filter((disk) => {
-    const isEmpty = (disk.attributes.get("device") ?? "disk") !== "disk" && !find(disk, "source")?.attributes.size;
+    const hasMedium = ["file", "dev", "volume", "protocol"].some((key) => read(disk, "source", key));
+    const isEmpty = (disk.attributes.get("device") ?? "disk") !== "disk" && !hasMedium;
     if (isEmpty) note("ignored", `drive ${read(disk, "target", "dev") ?? ""}`, "an empty drive is left out");
     return !isEmpty;
   });
-  const disks = drives.map((disk) => readDisk(disk, (subject, why) => note("refused", subject, why)));
+  const scsiModels = readScsiModels(devices);
+  const disks = drives.map((disk) => readDisk(disk, scsiModels, note));
+  const isOnQ35 = isQ35(read(os, "type", "machine") ?? "");
+  const firmware = readFirmware(os, note);
+  if (firmware !== "bios" && !isOnQ35 && read(os, "type", "machine") !== undefined)
+    note("changed", "os/type/@machine", "a VM with UEFI gets the q35 chipset");
+  if (getText(root, "description") !== undefined && getText(root, "title") !== undefined)
+    note("ignored", "title", "the VM has only a description");
   const maxCpus = Number(getText(root, "vcpu") ?? 1);
   const cpus = Number(read(root, "vcpu", "current") ?? maxCpus);
   const [threads, mode] = [parseCount(read(root, "cpu/topology", "threads")) ?? 1, read(root, "cpu", "mode") ?? "custom"];
@@ -67,30 +95,30 @@ export function readDomain(text: string): Domain {
     memoryMib,
     // QEMU runs 32-bit guests on its 64-bit machine.
     arch: read(os, "type", "arch")?.replace("i686", "x86_64"),
-    firmware: readFirmware(os),
+    firmware,
     tpm: find(devices, "tpm") !== undefined,
     os: isWindows ? "windows" : classifyOs(read(root, "metadata/libosinfo/os", "id") ?? "").os,
     settings: {
       clock: read(root, "clock", "offset") === "localtime" ? "local" : "utc",
       // The nodes may lack the version, but the chipset decides the names of the guest's devices.
-      ...(read(os, "type", "machine")?.includes("q35") === true && { machineType: Q35_MACHINE_TYPE }),
+      ...(isOnQ35 && { machineType: Q35_MACHINE_TYPE }),
       ...(maxCpus > cpus && { maxCpus }),
       ...(threads > 1 && { threads }),
       ...(model !== undefined && { cpu: { model } }),
       ...(find(root, "memoryBacking/hugepages") !== undefined && { hugePages: true }),
-      ...(read(devices, "watchdog", "model") === "i6300esb" && { watchdog: true }),
+      ...(list(devices, "watchdog").some(({ attributes }) => attributes.get("model") === "i6300esb") && { watchdog: true }),
     },
     boot: { kernel, initrd, cmdline },
     bootOrder: kernel === "" ? readBootOrder(os, drives) : [],
     disks,
-    nics: list(devices, "interface").map(readNic),
+    nics: list(devices, "interface").map((nic, i) => readNic(nic, isOnQ35, (why) => note("refused", `NIC ${i + 1}`, why))),
     judgments,
   };
 }
 
 function judgeElement({ attributes, children, text }: XmlNode, prefix: string): Judgment[] {
   const values = [...attributes].map(([name, value]) => [`${prefix}@${name}`, value] as const);
-  if (text !== "" || attributes.size + children.length === 0) values.push([prefix.slice(0, -1) as never, text]);
+  if (text !== "" || attributes.size + children.length === 0) values.push([(prefix.slice(0, -1) || "domain") as never, text]);
   return [
     ...values.map(([path, value]) => judge(LIBVIRT_RULES, path, value)).filter(({ verdict }) => verdict !== "accepted"),
     ...children.flatMap((child) => judgeElement(child, `${prefix}${child.name}/`)),
@@ -104,31 +132,36 @@ function readMib(memory: XmlNode | undefined): number {
   return Math.ceil(bytes / 2 ** 20) || 0;
 }
 
-function readFirmware(os: XmlNode | undefined): Domain["firmware"] {
+function readFirmware(os: XmlNode | undefined, note: AddJudgment): Domain["firmware"] {
   if (os?.attributes.get("firmware") !== "efi" && !/OVMF|edk2/i.test(getText(os, "loader") ?? "")) return "bios";
-  // Without keys, a firmware that is capable of secure boot does not enforce it.
-  const hasKeys = list(find(os, "firmware"), "feature").some(
-    ({ attributes }) => attributes.get("name") === "enrolled-keys" && attributes.get("enabled") === "yes",
-  );
+  const features = list(find(os, "firmware"), "feature");
+  const getFeature = (name: string): string | undefined =>
+    features.find(({ attributes }) => attributes.get("name") === name)?.attributes.get("enabled");
   const files = `${getText(os, "loader") ?? ""} ${read(os, "nvram", "template") ?? ""}`;
-  return hasKeys || /\.ms\.|VARS.*\.secboot\./.test(files) ? "uefi-secure" : "uefi";
+  // Without keys, a firmware that is capable of secure boot does not enforce it. libvirt prefers one with keys.
+  const hasKeys = getFeature("enrolled-keys") ?? (/[.-]ms[.-]|VARS.*\.secboot\./.test(files) ? "yes" : getFeature("secure-boot"));
+  if (hasKeys === "yes") return "uefi-secure";
+  if (hasKeys === undefined && read(os, "loader", "secure") === "yes")
+    note("changed", "os/loader/@secure", "secure boot is off, because the XML names no keys; to enforce it, set `firmware: uefi-secure`");
+  return "uefi";
 }
 
 function readBootOrder(os: XmlNode | undefined, drives: readonly XmlNode[]): string[] | undefined {
   const getOrder = (disk: XmlNode): number => Number(read(disk, "boot", "order") ?? 0);
   const ordered = drives.filter((disk) => getOrder(disk) > 0).toSorted((a, b) => getOrder(a) - getOrder(b));
   if (ordered.length > 0) return ordered.map((disk) => read(disk, "target", "dev") ?? "");
-  const device = read(os, "boot", "dev");
-  return device === undefined ? undefined : device === "cdrom" ? ["cdrom"] : [];
+  const devices = list(os, "boot").map(({ attributes }) => attributes.get("dev"));
+  if (devices.length === 0) return undefined;
+  return devices.find((device) => device === "hd" || device === "cdrom") === "cdrom" ? ["cdrom"] : [];
 }
 
-function readDisk(disk: XmlNode, refuse: (subject: string, why: string) => void): DomainDisk {
+function readDisk(disk: XmlNode, scsiModels: ScsiModels, note: AddJudgment): DomainDisk {
   const [type, device] = [disk.attributes.get("type") ?? "file", disk.attributes.get("device") ?? "disk"];
   const target = read(disk, "target", "dev") ?? "";
   const keys = type === "volume" ? ["pool", "volume"] : [type === "block" ? "dev" : "file"];
   const hasOwnKeys = ["file", "dev", "pool", "volume"].every((key) => keys.includes(key) === Boolean(read(disk, "source", key)));
   if (!hasOwnKeys && type !== "network")
-    refuse(`disk ${target}`, `expected a <source> with ${keys.join(" and ")}, because its type is ${type}`);
+    note("refused", `disk ${target}`, `expected a <source> with ${keys.join(" and ")}, because its type is ${type}`);
   const [cache, serial] = [VM_CHOICES.diskCache.find((one) => one === read(disk, "driver", "cache")), getText(disk, "serial")];
   const limit = (name: string): number => parseCount(getText(find(disk, "iotune"), `${name}_sec`)) ?? 0;
   const limits = Object.entries({
@@ -150,22 +183,56 @@ function readDisk(disk: XmlNode, refuse: (subject: string, why: string) => void)
     ...(limits.length > 0 && { limits: Object.fromEntries(limits) }),
     ...(find(disk, "shareable") !== undefined && { shareable: true }),
   };
-  return { path: keys.map((key) => read(disk, "source", key) ?? "").join("/"), isBlock: type === "block", settings };
+  const path = keys.map((key) => read(disk, "source", key) ?? "").join("/");
+  const scsi = settings.bus === "scsi" ? { scsiController: readScsiController(disk, scsiModels, note) } : {};
+  return { path, isBlock: type === "block", ...scsi, settings };
 }
 
-function readNic(nic: XmlNode): Domain["nics"][number] {
-  const isBridge = nic.attributes.get("type") === "bridge";
+function readScsiModels(devices: XmlNode | undefined): ScsiModels {
+  const controllers = list(devices, "controller").filter(({ attributes }) => attributes.get("type") === "scsi");
+  return new Map(controllers.map(({ attributes }) => [attributes.get("index") ?? "0", attributes.get("model")]));
+}
+
+/** A guest may have a driver only for the controller that it has booted from so far. */
+function readScsiController(disk: XmlNode, scsiModels: ScsiModels, note: AddJudgment): ForeignController {
+  const subject = `disk ${read(disk, "target", "dev") ?? ""}`;
+  const model = scsiModels.get(read(disk, "address", "controller") ?? "0");
+  const controller = SCSI_CONTROLLERS.get(model ?? "");
+  if (model === undefined || model === "auto")
+    note("changed", subject, "the XML names no SCSI controller, so it is virtio-scsi, where libvirt may have chosen LSI Logic");
+  else if (controller === undefined) note("refused", subject, "roost has no such SCSI controller; choose virtio-scsi, or the SATA bus");
+  return controller ?? "virtio-scsi";
+}
+
+function readNic(nic: XmlNode, isOnQ35: boolean, refuse: (why: string) => void): Domain["nics"][number] {
+  const type = nic.attributes.get("type");
+  const isBridge = type === "bridge";
+  // User-mode networking is NAT, like the default network.
+  const network = type === "user" ? "default" : read(nic, "source", isBridge ? "bridge" : "network");
+  if (type === undefined || (network === undefined && (isBridge || type === "network")))
+    refuse("expected a type, and a <source> with its network or bridge");
+  const linuxName = findLinuxNicName(find(nic, "address"), isOnQ35);
   const readMbps = (way: string): number => Math.ceil(((parseCount(read(nic, `bandwidth/${way}`, "average")) ?? 0) * 1_024 * 8) / 1e6);
   const limits = { inboundMbps: readMbps("inbound"), outboundMbps: readMbps("outbound") };
   return {
     isBridge,
-    // User-mode networking is NAT, like the default network.
-    network: read(nic, "source", isBridge ? "bridge" : "network") ?? (isBridge ? "" : "default"),
+    network: network ?? "",
+    ...(type === "user" && { isUserMode: true }),
     mac: parseMac(read(nic, "mac", "address")),
-    model: VM_CHOICES.nicModel.find((one) => one === read(nic, "model", "type")) ?? "e1000",
+    // The default is libvirt's.
+    model: toNicModel(read(nic, "model", "type") ?? "rtl8139"),
     slot: null,
+    ...(linuxName !== undefined && { linuxName }),
     ...(limits.inboundMbps + limits.outboundMbps > 0 && { limits }),
   };
+}
+
+/** systemd.net-naming-scheme(7). The slots of i440fx can be hot-plugged, so they have numbers. On q35, the name follows the bus. */
+function findLinuxNicName(address: XmlNode | undefined, isOnQ35: boolean): string | undefined {
+  if (address?.attributes.get("type") !== "pci" || !address.attributes.has("slot")) return undefined;
+  const [bus = 0, slot = 0, pciFunction = 0] = ["bus", "slot", "function"].map((key) => Number(address.attributes.get(key) ?? 0));
+  if (![bus, slot, pciFunction].every((one) => Number.isInteger(one) && one >= 0 && one < 256)) return undefined;
+  return (bus === 0 && !isOnQ35 ? `ens${slot}` : `enp${bus}s${slot}`) + (pciFunction > 0 ? `f${pciFunction}` : "");
 }
 
 /** An import copies the disks, and nothing else. */
@@ -173,37 +240,64 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
   const all = [...judgments];
   if (arch !== "x86_64") all.push({ verdict: "refused", subject: "os/type/@arch", why: "only x86 VMs can be imported" });
   if (boot.kernel !== "") all.push({ verdict: "refused", subject: "os/kernel", why: "only disks are copied; use `virsh define` instead" });
-  const disks = drives.flatMap(({ path, isBlock, settings: { format, target, bus, device, shareable, ...settings } }): ForeignDisk | [] => {
+  const disks = drives.flatMap(({ path, isBlock, scsiController, settings: given }): ForeignDisk | [] => {
+    const { format, target, bus, device, shareable, ...settings } = given;
     if (shareable) all.push({ verdict: "refused", subject: `disk ${target}`, why: "other VMs could not share its copy" });
     if (device !== "disk") {
       all.push({ verdict: "ignored", subject: `drive ${target}`, why: "CDs and floppies are not imported" });
       return [];
     }
-    const controller = (["virtio", "sata", "ide"] as const).find((one) => one === bus) ?? "virtio-scsi";
+    const controller = scsiController ?? (["virtio", "sata", "ide", "nvme", "pvscsi"] as const).find((one) => one === bus);
+    // The rules have refused any other bus that the XML names.
+    if (bus === "" || bus === "fdc")
+      all.push({ verdict: "refused", subject: `disk ${target}`, why: "expected a bus such as virtio or sata" });
     return {
       file: path,
       isRaw: format === "raw",
       sizeBytes: null,
-      controller,
+      controller: controller ?? "sata",
       address: target,
       settings,
       ...(isBlock && { isHostPath: true }),
     };
   });
-  const toNotes = (wanted: Verdict): ForeignVm["unsupported"] =>
-    [...Map.groupBy(all, ({ verdict, why }) => (verdict === wanted ? why : ""))]
-      .filter(([why]) => why !== "")
-      .map(([why, same]) => ({ subject: "Settings", detail: `${[...new Set(same.map(({ subject }) => subject))].join(", ")}: ${why}.` }));
+  const toNotes = (verdict: Verdict): ImportNote[] =>
+    groupJudgments(all, verdict).map(({ subjects, why }) => ({ subject: "Settings", detail: `${subjects.join(", ")}: ${why}.` }));
   return {
     ...domain,
-    origin: "other",
+    origin: "kvm",
     smbiosUuid: uuid,
     disks,
     bootDisk: Math.max(
       0,
       disks.findIndex(({ address }) => address === bootOrder?.find((one) => disks.some((disk) => disk.address === one))),
     ),
+    changed: toNotes("changed"),
     unsupported: toNotes("ignored"),
     refused: toNotes("refused"),
   };
+}
+
+/** `virsh define` makes no plan. So this replaces the devices that roost does not have, and adds a judgment for each difference. */
+export function adaptDevices(domain: Domain): Domain {
+  const judgments = [...domain.judgments];
+  const noteChange = (subject: string, why: string): void => void judgments.push({ verdict: "changed", subject, why });
+  const disks = domain.disks.map((disk) => {
+    const { scsiController = "virtio-scsi", settings } = disk;
+    if (scsiController === "virtio-scsi") return disk;
+    if (scsiController !== "pvscsi")
+      noteChange(`disk ${settings.target}`, "it moves to SATA, because roost does not emulate its controller");
+    return { ...disk, settings: { ...settings, bus: scsiController === "pvscsi" ? "pvscsi" : "sata" } };
+  });
+  const nics = domain.nics.map((nic, i) => {
+    const subject = `NIC ${i + 1}`;
+    if (nic.isUserMode)
+      noteChange(subject, `user-mode networking becomes network ${nic.network}, where other VMs can connect to the guest`);
+    if (nic.linuxName !== undefined && domain.os !== "windows")
+      noteChange(subject, `its name in Linux was ${nic.linuxName}, and may change; ${formatNicNameAdvice(nic.linuxName)}`);
+    if (VM_CHOICES.nicModel.some((model) => model === nic.model)) return nic;
+    noteChange(subject, `${nic.model} becomes e1000, for which most guests have a driver`);
+    return { ...nic, model: "e1000" };
+  });
+  return { ...domain, disks, nics, judgments };
 }

@@ -75,6 +75,9 @@ export function planImport(vm: ForeignVm, options: ImportOptions): ImportPlan {
   const nics = vm.nics.slice(0, VM_LIMITS.nics).flatMap((nic, i) => planNic(vm, nic, `NIC ${i + 1}`, options, note));
   for (const { subject, detail } of vm.refused ?? []) note("blockers", subject, detail);
   const isQ35 = vm.firmware !== "bios" || vm.settings?.machineType !== undefined || nics.some(({ slot }) => slot !== undefined);
+  if (vm.origin === "kvm" && isQ35 && vm.settings?.machineType === undefined && vm.firmware === "bios")
+    note("changed", "Chipset", "i440fx becomes q35, on which a NIC can keep its name.");
+  for (const { subject, detail } of vm.changed ?? []) note("changed", subject, detail);
   const disks = vm.disks
     .slice(0, MAX_DISKS)
     .map((disk, i) => ({ ...planDisk(vm, disk, i, isQ35, note), ...(options.pool && { pool: options.pool }) }));
@@ -240,7 +243,9 @@ function planNic(vm: ForeignVm, nic: ForeignNic, subject: string, options: Impor
     const known = networks.length + bridges.length === 0 ? "" : ` Available: ${formatList([...networks, ...bridges], 8)}.`;
     const flag = `--network '${nic.network.replaceAll(/[^\p{L}\p{N} ._:/()-]/gu, "") === nic.network && nic.network ? nic.network : "*"}=NETWORK'`;
     note("blockers", subject, `No network or bridge is named "${wanted ?? nic.network}". Choose one with \`${flag}\`.${known}`);
-  } else if (target === nic.network) note("kept", `${subject} network`, target);
+  } else if (nic.isUserMode)
+    note("changed", `${subject} network`, `User-mode networking becomes ${target}, where other VMs can connect to the guest.`);
+  else if (target === nic.network) note("kept", `${subject} network`, target);
   else note("changed", `${subject} network`, `"${nic.network}" becomes ${target}.`);
   const mac = !options.newIdentity && nic.mac !== null && isUnicastMac(nic.mac) ? nic.mac : null;
   if (mac === null)
@@ -253,24 +258,44 @@ function planNic(vm: ForeignVm, nic: ForeignNic, subject: string, options: Impor
   const model = chooseNicModel(vm, nic.model);
   if (model === nic.model) note("kept", `${subject} model`, model);
   else note("changed", `${subject} model`, `${nic.model} becomes ${model}, for which most guests have a built-in driver.`);
-  const linuxName = vm.os === "windows" ? undefined : nic.slot ? getLinuxNicName(nic.slot) : nic.linuxName;
-  const slot = Number(/^ens(\d{1,3})$/.exec(linuxName ?? "")?.[1] ?? 0);
-  if (slot > 0) note("kept", `${subject} name in Linux`, `ens${slot}`);
-  else if (linuxName !== undefined)
-    note(
-      "changed",
-      `${subject} name in Linux`,
-      `It is no longer ${linuxName}. Update the guest's network configuration if it uses that name.`,
-    );
-  else if (vm.os !== "windows")
-    note(
-      "changed",
-      `${subject} name in Linux`,
-      "It may change, because the description gives no PCI slot. To keep a name such as ens192, set the NIC's `slot` to 192 with `roost vm edit`.",
-    );
+  const slot = vm.os === "windows" ? undefined : planNicName(vm, nic, (list, detail) => note(list, `${subject} name in Linux`, detail));
   const limits = nic.limits ? { limits: nic.limits } : {};
   noteSettings(`${subject} settings`, limits, note);
-  return [{ ...attachment, ...(mac !== null && { mac }), model, ...(slot > 0 && { slot }), ...limits }];
+  return [{ ...attachment, ...(mac !== null && { mac }), model, ...(slot !== undefined && { slot }), ...limits }];
+}
+
+/** Returns the slot that keeps the NIC's name in Linux, if any does. */
+function planNicName(
+  { origin, os }: ForeignVm,
+  nic: ForeignNic,
+  note: (list: "kept" | "changed", detail: string) => void,
+): number | undefined {
+  const name = nic.slot ? getLinuxNicName(nic.slot) : nic.linuxName;
+  if (name === undefined) {
+    const example = origin === "vmware" ? 192 : 3;
+    const advice = `To keep a name such as ens${example}, set the NIC's \`slot\` to ${example} with \`roost vm edit\`.`;
+    note("changed", `It may change, because the description gives no PCI slot. ${advice}`);
+    return undefined;
+  }
+  const slot = findNicSlot(name);
+  // A slot needs another chipset. Most domains do not say what their guest is, and it may be a Windows that would not boot there.
+  if (slot !== undefined && (origin !== "kvm" || os === "linux")) {
+    note("kept", name);
+    return slot;
+  }
+  note("changed", `It was ${name}, and may change; ${formatNicNameAdvice(name)}.`);
+  return undefined;
+}
+
+function findNicSlot(linuxName: string): number | undefined {
+  return Number(/^ens(\d{1,3})$/.exec(linuxName)?.[1]) || undefined;
+}
+
+/** What to do about a name that is not kept, as a clause in lowercase. */
+export function formatNicNameAdvice(linuxName: string): string {
+  const slot = findNicSlot(linuxName);
+  const keep = slot === undefined ? "" : `, or keep it by setting the NIC's \`slot\` to ${slot} with \`roost vm edit\``;
+  return `update the guest's network configuration if it uses that name${keep}`;
 }
 
 function findAttachment(names: readonly string[], { available }: ImportOptions): Pick<NicInput, "network" | "bridge"> | undefined {

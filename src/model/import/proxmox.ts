@@ -223,6 +223,7 @@ function readDiskLimits(address: string, settings: Settings): Record<string, num
 
 function readNic(key: string, settings: Settings, isQ35: boolean): ForeignNic {
   const index = Number(key.slice(3));
+  const isUserMode = settings.peek(`${key}.bridge`) === undefined;
   const bridge = settings.take(`${key}.bridge`) ?? "user";
   const vlan = settings.take(`${key}.tag`);
   // In megabytes per second.
@@ -231,6 +232,7 @@ function readNic(key: string, settings: Settings, isQ35: boolean): ForeignNic {
     model: (settings.take(`${key}.model`) ?? "").replace(/^e1000-.*/, "e1000"),
     // Each VLAN is a network of its own, which must not be mistaken for the untagged bridge.
     network: vlan === undefined ? bridge : `${bridge}.${vlan}`,
+    ...(isUserMode && { isUserMode }),
     mac: settings.takeAs(`${key}.macaddr`, parseMac) ?? null,
     slot: null,
     // The first six NICs have the PCI slots from 18.

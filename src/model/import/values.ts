@@ -30,6 +30,11 @@ export function parseMac(text: string | undefined): string | null {
   return /^[0-9a-f]{12}$/.test(hex) ? hex.replaceAll(/..(?!$)/g, "$&:") : null;
 }
 
+/** libvirt's variants of a virtio NIC differ only in their PCI IDs, and a guest uses the same driver for all of them. */
+export function toNicModel(text: string): string {
+  return text.toLowerCase().replace(/^virtio-(?:(?:non-)?transitional|net(?:-pci)?)$/, "virtio");
+}
+
 export function parseUuid(text: string | undefined): string | null {
   const hex = (text ?? "").toLowerCase().replaceAll(/[\s{}-]/g, "");
   // SMBIOS reserves all zeros and all ones for "not set".

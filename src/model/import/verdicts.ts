@@ -5,10 +5,11 @@
 
 /**
  * - `accepted`: the format's reader maps it, or it says what every VM gets anyway.
+ * - `changed`: the VM gets something similar instead, and the user is told what.
  * - `ignored`: it has no effect, and the user is warned.
  * - `refused`: the VM would mean something else without it.
  */
-export type Verdict = "accepted" | "ignored" | "refused";
+export type Verdict = "accepted" | "changed" | "ignored" | "refused";
 
 export interface Rule {
   verdict: Verdict;
@@ -29,6 +30,7 @@ function declare(verdict: Verdict, patterns: string, why: string): Rule {
 }
 
 export const accept = (patterns: string): Rule => declare("accepted", patterns, "");
+export const change = (patterns: string, why: string): Rule => declare("changed", patterns, why);
 export const warn = (patterns: string, why: string): Rule => declare("ignored", patterns, why);
 export const refuse = (patterns: string, why: string): Rule => declare("refused", patterns, why);
 
@@ -40,10 +42,18 @@ export function judge(rules: readonly Rule[], path: string, value: string): Judg
   return { verdict: "refused", subject: path.slice(0, 120), why: "roost does not support this setting or its value" };
 }
 
-/** One sentence for each reason, because a file may have dozens of such settings. */
-export function describeIgnored(judgments: readonly Judgment[]): string[] {
-  const ignored = judgments.filter(({ verdict }) => verdict === "ignored");
-  return [...Map.groupBy(ignored, ({ why }) => why)].map(
-    ([why, all]) => `ignoring ${[...new Set(all.map(({ subject }) => subject))].slice(0, 30).join(", ")}: ${why}`,
-  );
+/** Groups the judgments with this verdict by their reason, because a file may have dozens of such settings. */
+export function groupJudgments(judgments: readonly Judgment[], wanted: Verdict): { subjects: string[]; why: string }[] {
+  const chosen = judgments.filter(({ verdict }) => verdict === wanted);
+  return [...Map.groupBy(chosen, ({ why }) => why)].map(([why, all]) => ({
+    subjects: [...new Set(all.map(({ subject }) => subject))],
+    why,
+  }));
+}
+
+/** One warning for each reason why settings are changed or ignored. */
+export function describeJudgments(judgments: readonly Judgment[]): string[] {
+  const describe = (verdict: Verdict, verb: string): string[] =>
+    groupJudgments(judgments, verdict).map(({ subjects, why }) => `${verb} ${subjects.slice(0, 30).join(", ")}: ${why}`);
+  return [...describe("changed", "changing"), ...describe("ignored", "ignoring")];
 }

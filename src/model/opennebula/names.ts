@@ -5,8 +5,9 @@ import { DEFAULT_POOL } from "../pool/pool.ts";
 /** What a template can refer to. */
 export interface Catalog {
   pools: readonly { name: string; path: string }[];
-  networks: readonly Named[];
+  networks: readonly (Named & { hostBridge?: string })[];
   images: readonly Named[];
+  hosts: readonly { name: string; peerId: number }[];
 }
 
 export interface Named {

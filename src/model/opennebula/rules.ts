@@ -1,4 +1,4 @@
-/** The verdict on each attribute that vm.ts and network.ts do not map (docs/how-to/opennebula.md). Pure. */
+/** The verdict on each attribute that the converters do not map (docs/how-to/opennebula.md). Pure. */
 import { accept, refuse, type Rule, warn } from "../import/verdicts.ts";
 
 const PEAK = "(?:IN|OUT)BOUND_PEAK_(?:BW|KB)";
@@ -14,7 +14,10 @@ const COMMON: readonly Rule[] = [
     String.raw`(?:NIC/|NIC_DEFAULT/)?(?:FILTER=clean-traffic|FILTER_\w+_SPOOFING=\w+)`,
     "networks prevent spoofing, but host bridges do not",
   ),
-  warn(String.raw`LOGO LABELS SUNSTONE\w* USER_INPUTS INPUTS_ORDER \w+_UNIT_COST \w+_COST HOT_RESIZE`, "only OpenNebula's web UI uses it"),
+  warn(
+    String.raw`LOGO LABELS SUNSTONE\w* USER_INPUTS INPUTS_ORDER \w+_UNIT_COST \w+_COST HOT_RESIZE NIC/(?:RDP|SSH)`,
+    "only OpenNebula's web UI uses it",
+  ),
 ];
 
 /** OpenNebula stores any other attribute at the top level without acting on it. */
@@ -22,9 +25,8 @@ const CUSTOM: Rule = { verdict: "ignored", pattern: /^\w+(?==)/, why: "roost doe
 
 export const VM_RULES: readonly Rule[] = [
   ...COMMON,
-  accept(`HYPERVISOR=(?:kvm|qemu) GRAPHICS/TYPE=vnc CONTEXT/NETWORK=yes FEATURES/(?:ACPI|APIC|PAE|GUEST_AGENT)=yes RAW/(?:TYPE|VALIDATE)
-    DISK/DISK_TYPE=file NIC/(?:NAME|NIC_ID) DISK/DISK_ID`),
-  refuse("HYPERVISOR", "the template is for another hypervisor"),
+  accept(`GRAPHICS/TYPE=vnc CONTEXT/NETWORK=yes FEATURES/(?:ACPI|APIC|PAE|GUEST_AGENT)=yes RAW/(?:TYPE|VALIDATE)
+    NIC/(?:NAME|NIC_ID) DISK/DISK_ID`),
   refuse("RAW", "roost passes no raw data to the hypervisor"),
   refuse("PCI", "it passes host hardware through; remove it, then see `roost docs host-devices`"),
   refuse("NIC_ALIAS", "add a NIC or a floating IP instead"),

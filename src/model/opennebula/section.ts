@@ -1,7 +1,7 @@
 /** Reads the attributes of a template, and applies rules.ts to those that nothing has read. Pure. */
 import { RoostError } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
-import { describeIgnored, type Judgment, judge, type Rule } from "../import/verdicts.ts";
+import { describeJudgments, type Judgment, judge, type Rule } from "../import/verdicts.ts";
 import { quote } from "../vm/validator.ts";
 import { type Attribute, formatPosition, type Position } from "./syntax.ts";
 
@@ -9,26 +9,56 @@ import { type Attribute, formatPosition, type Position } from "./syntax.ts";
 const MAX_SUGGESTIONS = 50;
 
 /** Bounds the work for each value that is parsed further. */
-const MAX_VALUE_LENGTH = 4_096;
-const LONG_KEYS: ReadonlySet<string> = new Set(["USER_DATA", "START_SCRIPT", "START_SCRIPT_BASE64", "SSH_PUBLIC_KEY"]);
+export const MAX_VALUE_LENGTH = 4_096;
+const LONG_KEYS: ReadonlySet<string> = new Set([
+  "USER_DATA",
+  "USERDATA",
+  "START_SCRIPT",
+  "START_SCRIPT_BASE64",
+  "SSH_PUBLIC_KEY",
+  "SSH_KEY",
+]);
 
 /** The top level of a template, or the attributes between a pair of brackets. Keys are OpenNebula's, and fields are those of a manifest. */
 export class Section {
   readonly #attributes: readonly Attribute[];
   readonly #parent: { key: string; field: string } & Position;
+  readonly #byKey: ReadonlyMap<string, readonly Attribute[]>;
   readonly #supported = new Set<string>();
+  /** The keys that a variable refers to. */
+  readonly #used = new Set<string>();
+  readonly #peeked = new Map<string, ReadonlyMap<string, string>[]>();
   readonly #children: Section[] = [];
   readonly #errors: (Position & { message: string })[] = [];
-  readonly #warnings: string[] = [];
+  readonly #warnings = new Set<string>();
   readonly #positions = new Map<string, Position>();
 
   constructor(attributes: readonly Attribute[], parent = { key: "", field: "", line: 1, column: 1 }) {
     this.#attributes = attributes;
+    this.#byKey = Map.groupBy(attributes, ({ key }) => key);
     this.#parent = parent;
   }
 
   has(key: string): boolean {
-    return this.#attributes.some((attribute) => attribute.key === key);
+    return this.#byKey.has(key);
+  }
+
+  /** The value for a variable, which may be empty. The attribute is no longer called ignored, but a rule that refuses it still applies. */
+  use(key: string): string | undefined {
+    const value = this.#byKey.get(key)?.[0]?.value;
+    if (typeof value !== "string") return undefined;
+    this.#used.add(key);
+    return value;
+  }
+
+  /** The values between each pair of brackets with this key. It does not count as reading them. */
+  peekSections(key: string): readonly ReadonlyMap<string, string>[] {
+    const attributes = this.#byKey.get(key);
+    if (attributes === undefined) return [];
+    const toMap = (parts: Attribute[]): Map<string, string> => new Map(parts.map((part) => [part.key, part.value as string]));
+    const sections = this.#peeked.get(key) ?? attributes.flatMap(({ value }) => (typeof value === "string" ? [] : toMap(value)));
+    this.#peeked.set(key, sections);
+    return sections;
   }
 
   /** Undefined if the attribute is missing or empty. `keys` are synonyms, separated by `|`. */
@@ -79,8 +109,9 @@ export class Section {
   }
 
   /** For a value that is mapped only in part. */
-  warn(key: string, message: string): void {
-    this.#warnings.push(`${this.#toPath(key)}: ${message}`);
+  warn(keys: string, message: string): void {
+    const key = keys.split("|").find((one) => this.has(one)) ?? keys;
+    this.#warnings.add(`${this.#toPath(key)}: ${message}`);
   }
 
   /** Returns the warnings, or throws all errors together, in file order. */
@@ -88,7 +119,7 @@ export class Section {
     const sections = [this, ...this.#children];
     const judgments = sections.flatMap((section) => section.#judgeUnread(rules));
     const errors = sections.flatMap((section) => section.#errors).toSorted((a, b) => a.line - b.line || a.column - b.column);
-    if (errors.length === 0) return [...sections.flatMap((section) => section.#warnings), ...describeIgnored(judgments)];
+    if (errors.length === 0) return [...sections.flatMap((section) => [...section.#warnings]), ...describeJudgments(judgments)];
     const violations = errors.map((error) => ({ field: formatPosition(name, error), message: error.message }));
     throw new RoostError({ kind: "invalid", violations }, "see `roost docs opennebula` for the supported attributes");
   }
@@ -131,6 +162,7 @@ export class Section {
       const suggestion = i < MAX_SUGGESTIONS ? didYouMean(key, [...this.#supported]) : "";
       const refusal = judgments.find(({ verdict }) => verdict === "refused");
       if (refusal !== undefined) this.#add({ key, ...position }, refusal.why + suggestion);
+      if (this.#used.has(key)) return [];
       return judgments.map((one) => (one.subject === key ? { ...one, why: one.why + suggestion } : one));
     });
   }

@@ -3,6 +3,7 @@ import { REDACTED, type ReceivedDefinition } from "./definition-format.ts";
 import type { Violation } from "../../base/errors.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
 import { formatBytes } from "../../base/units.ts";
+import { maskPlaceholders } from "./placeholders.ts";
 import { BASE64_PREFIX, measureUserData } from "./user-data.ts";
 import { type ContextDefinition, VM_LIMITS } from "./vm.ts";
 
@@ -110,7 +111,7 @@ export function validateGuestContext(input: ContextInput): { context: ContextDef
   const violations: Violation[] = [];
   const expect = (isGood: boolean, field: string, message: string): void => void (isGood || violations.push({ field, message }));
   const sshKeys = input.sshKeys.map((key) => key.trim());
-  expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a hostname such as web1 or web1.example.com");
+  expect(hostname === "" || HOST_NAME.test(maskPlaceholders(hostname)), "hostname", "expected a hostname such as web1 or web1.example.com");
   expect(user === "" || USER.test(user), "user", "expected a Linux username, such as ann");
   violations.push(...validateSshKeys(sshKeys));
   expect(

@@ -46,6 +46,6 @@ function toMimePart(text: string): string {
   return `Content-Type: text/plain; charset="utf-8"\nContent-Transfer-Encoding: base64\n\n${toBase64(new TextEncoder().encode(text))}`;
 }
 
-function toBase64(bytes: Uint8Array): string {
+export function toBase64(bytes: Uint8Array): string {
   return btoa(Array.from(bytes, (byte) => String.fromCodePoint(byte)).join(""));
 }

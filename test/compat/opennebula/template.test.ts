@@ -6,6 +6,8 @@ import { checkRank, checkRequirements } from "../../../src/model/expression/chec
 import { resolvePath, toNumericId } from "../../../src/model/opennebula/names.ts";
 import { readTemplate } from "../../../src/model/opennebula/read.ts";
 import { readDefinition } from "../../../src/model/vm/definition-format.ts";
+import { getKernelCmdline } from "../../../src/model/vm/root-device.ts";
+import { diskIn } from "../../state/log.ts";
 import { mutateText } from "../../support/fuzz/text.ts";
 import { EXAMPLES } from "./examples.ts";
 
@@ -14,7 +16,7 @@ const pools = [
   { name: "nas", path: "/var/pool/nas/" },
   { name: "ceph", path: "" },
 ];
-const catalog = { pools, networks: [{ id: "n", name: "lan" }], images: [] };
+const catalog = { pools, networks: [{ id: "n", name: "lan" }], images: [], hosts: [] };
 const read = (text: string): Record<string, unknown> => JSON.parse(JSON.stringify(readTemplate("f", text, { catalog }).fields)) as never;
 
 const FULL = `name = "Web 1" vcpu = 4 cpu = 1.5 memory = 512 description = "a \\"b\\" # c"
@@ -87,6 +89,33 @@ t.test("what a web UI adds to a template is mapped, or causes a warning", async 
   t.match(readTemplate("f", text, { catalog }).warnings[0], /SIZE|adds no key/);
 });
 
+t.test("disks", async (t) => {
+  const readDisk = (attributes: string): unknown => (read(`DISK = [ ${attributes} ]`)["disks"] as unknown[])[0];
+  for (const type of ["TYPE = disk,", "DISK_TYPE = block,", ""])
+    t.hasStrict(readDisk(`${type} SOURCE = /dev/sdb`), { source: "/dev/sdb" }, "the API checks who may use a device by its path");
+  t.strictSame(readDisk("SOURCE = /a, CLONE = no, SAVE = yes"), { source: "default/a", format: "raw", clone: false });
+  t.strictSame(readDisk("DRIVER = qcow2, FORMAT = qcow2"), { format: "qcow2" });
+  t.strictSame(readDisk("SIZE = 512"), { size: "512GiB" });
+});
+
+t.test("whatever is mapped to something else causes a warning", async (t) => {
+  for (const [text, warning] of [
+    ["DISK = [ SIZE = 512 ]", "DISK/SIZE: taken as 512GiB; write 512MiB"],
+    ["TPM = [ MODEL = tpm-tis ]", "TPM/MODEL"],
+    ["TOPOLOGY = [ HUGEPAGE_SIZE = 1024 ]", "TOPOLOGY/HUGEPAGE_SIZE"],
+    ["HYPERVISOR = xen DISK = [ TARGET = sdb ]", "/dev/xvdb"],
+    ['SCHED_RANK = "-RUNNING_VMS"', "RUNNING_VMS"],
+  ] as const)
+    t.match(readTemplate("f", text, { catalog }).warnings.join(), warning, text);
+});
+
+t.test("on Xen, the kernel gets the root device under Xen's name", async (t) => {
+  const fields = read("OS = [ KERNEL = /k, ROOT = xvdb1 ] DISK = [ SOURCE = /a, TARGET = xvdb ]");
+  t.hasStrict(fields, { hypervisor: "xen", boot: { root: "vdb1" }, disks: [{ target: "vdb" }] });
+  const boot = { kernel: "default/k", initrd: null, cmdline: "", root: "vdb1" };
+  t.equal(getKernelCmdline({ hypervisor: "xen", boot, disks: [{ ...diskIn("default"), target: "vdb" }] }), "root=/dev/xvdb1");
+});
+
 t.test("network drivers", async (t) => {
   t.hasStrict(read('VN_MAD = fw BRIDGE = br0 DESCRIPTION = "a"'), { "host-bridge": "br0" });
   t.strictSame(read("VLAN = YES BRIDGE = br0"), { name: "" }, "it stays apart from the untagged LAN");
@@ -135,7 +164,12 @@ t.test("errors have a line and a column, and name the attribute", async (t) => {
     ["CPU = 1\ncpu = 2", "f:2:1: CPU: CPU is already set on line 1"],
     ["CPU = half", 'f:1:1: CPU: expected a number such as 2 or 0.5, not "half"'],
     ["DISK = x", "f:1:1: DISK: expected attributes in brackets"],
-    ["DISK = [ SOURCE = /dev/sda ]", "DISK/SOURCE: a host block device needs"],
+    ["DISK = [ TYPE = block, SOURCE = /images/a ]", "DISK/SOURCE: expected a path in /dev"],
+    ["DISK = [ DRIVER = raw, FORMAT = qcow2 ]", "DISK/DRIVER: conflicts with FORMAT"],
+    ["HYPERVISOR = kvm DISK = [ TARGET = xvda ]", "HYPERVISOR: expected xen"],
+    ['REQUIREMENTS = "ID = 7"', "host 7 not found"],
+    ['REQUIREMENTS = "ID > 7"', "ID can only be compared with = or !="],
+    ['REQUIREMENTS = "!(CLUSTER_ID = 7)"', "remove CLUSTER_ID"],
     ["NIC = [ NETWORK_ID = 7 ]", "network 7 not found"],
     ['REQUIREMENTS = "NAME = \\"n*\\""', "wildcards are not supported"],
     ["\n<TEMPLATE/>", "f:2:1: templates in XML are not supported"],

@@ -72,6 +72,16 @@ t.test("calls have the caller's permissions", async (t) => {
   t.match(await call("template.allocate", tenant, `NAME = own ${VM}`), { code: 0 });
   for (const more of ["VDC = default", "DISK = [ SOURCE = /public.img, CLONE = no ]", "DISK = [ TYPE = block, SOURCE = /dev/sda ]"])
     t.ok([0x200, 0x1000].includes((await call("template.allocate", tenant, `NAME = t ${VM} ${more}`)).code), more);
+  const operator = await createSession("olga", { role: "operator" });
+  for (const { info } of cluster.store.state.nodes.values())
+    Object.assign(info!, { blockDevices: [{ path: "/dev/sda", device: "/dev/sda", sizeBytes: 2 ** 30 }] });
+  for (const type of ["block", "disk"]) {
+    const device = `NAME = t ${VM} DISK = [ TYPE = ${type}, SOURCE = /dev/sda ]`;
+    t.match(await call("template.allocate", operator, device), { code: 0x200, value: /host block device/ }, type);
+  }
+  const script = `NAME = t ${VM} NIC = [ BRIDGE = br0, SCRIPT = /etc/qemu-ifup ]`;
+  t.match(await call("template.allocate", tenant, script), { code: 0x200 });
+  t.match(await call("vm.allocate", tenant, `NAME = placed ${VM} REQUIREMENTS = "CLUSTER_ID = 100"`, true), { code: 0 });
   t.match(JSON.stringify(cluster.store.eventsSince(0, 10_000)), "user:tom/one");
 });
 

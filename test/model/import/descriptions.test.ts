@@ -15,6 +15,11 @@ const read = (text: string | Uint8Array, configuration?: string) =>
 const plan = (text: string, options: Partial<ImportOptions> = {}) => planImport(read(text), { available, ...options });
 const subjects = (notes: readonly { subject: string }[]): string[] => notes.map(({ subject }) => subject);
 
+t.test("a Proxmox VE NIC without a bridge does not keep its isolation", async (t) => {
+  const { changed } = plan(PROXMOX.replace(",bridge=vmbr1", ""), { networks: { "*": "lan" } });
+  t.match(changed.find(({ subject }) => subject === "NIC 2 network")?.detail, "User-mode networking becomes lan");
+});
+
 t.test("a Linux VM from a VMX file keeps its controller, boot disk, NIC names and UUID", async (t) => {
   t.same(
     read(VMX).disks.map(({ file, isDelta }) => [file, isDelta]),
@@ -77,7 +82,7 @@ t.test("VirtualBox keeps its firmware and MAC addresses in a section of its own"
     disks: [{ bus: "sata" }],
     nics: [{ mac: "08:00:27:aa:bb:cc", model: "virtio" }],
   });
-  t.match(changed.at(-1)?.detail, /no longer enp0s8/);
+  t.match(changed.at(-1)?.detail, /was enp0s8/);
 });
 
 t.test("a Proxmox VE VM is read without its snapshots, and a VLAN is not mistaken for its bridge", async (t) => {

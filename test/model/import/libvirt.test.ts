@@ -45,6 +45,13 @@ t.test("what roost has is mapped", async (t) => {
       addTo("os", "<firmware><feature enabled='yes' name='enrolled-keys'/></firmware>").replace("<os>", "<os firmware='efi'>"),
       { firmware: "uefi-secure" },
     ],
+    [
+      addTo("os", "<firmware><feature enabled='yes' name='secure-boot'/></firmware>").replace("<os>", "<os firmware='efi'>"),
+      { firmware: "uefi-secure" },
+    ],
+    [addTo("devices", "<watchdog model='itco'/><watchdog model='i6300esb'/>"), { settings: { watchdog: true } }],
+    [XML.replace(/<boot dev="hd"\/>/, "<boot dev='network'/><boot dev='cdrom'/>"), { bootOrder: ["cdrom"] }],
+    [addTo("devices", "<tpm><backend type='emulator'><profile name='default-v1'/></backend></tpm>"), { tpm: true }],
     [addTo("features", "<hyperv><relaxed state='on'/></hyperv>"), { os: "windows" }],
     [addTo("devices", "<tpm><backend type='emulator'/></tpm><watchdog model='i6300esb'/>"), { tpm: true, settings: { watchdog: true } }],
     [

@@ -147,7 +147,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     inventory: async (...given) => (await import("../../../src/compat/ssh/inventory.ts")).buildInventory(...given),
     sshConfig: async (...given) => (await import("../../../src/compat/ssh/hosts.ts")).buildSshConfig(...given),
     libvirtUri: async (...given) => (await import("../../../src/compat/libvirt/uri.ts")).createLibvirtUri(...given),
-    serveLibvirt: async (session) => (await import("../../../src/compat/libvirt/server.ts")).serveLibvirt(session),
+    serveLibvirt: async (...args) => (await import("../../../src/compat/libvirt/server.ts")).serveLibvirt(...args),
     schedulerWhatIf: async (...words) => (handled.push(["what-if", ...words]), { json: {}, table: { head: ["VM"], rows: [] } }),
   };
   let requests = 0;

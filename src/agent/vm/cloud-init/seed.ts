@@ -12,7 +12,7 @@ import { toCloudConfig } from "../../../model/vm/cloud-init.ts";
 import type { View } from "../../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../../model/vm/vm.ts";
 import { SEED_FORMATS, type SeedNic } from "./formats.ts";
-import { expandUserData } from "../../../model/vm/stored-user-data.ts";
+import { resolveGuestContext } from "../../../model/vm/placeholders.ts";
 import { BASE64_PREFIX, isIgnitionConfig } from "../../../model/vm/user-data.ts";
 
 /** Ignition reads a config drive, but not a NoCloud seed. */
@@ -21,16 +21,17 @@ function chooseFormat({ format, userData = "" }: ContextDefinition): keyof typeo
 }
 
 /** File contents by name. Binary user data is still encoded. */
-export function seedFiles(view: View, nodeId: string, vm: Pick<Vm, "id" | "instanceId" | "definition">): Map<string, string> {
+export function seedFiles(view: View, nodeId: string, vm: Pick<Vm, "id" | "number" | "instanceId" | "definition">): Map<string, string> {
   const { definition, instanceId: id = vm.id } = vm;
-  const { context = {}, name, nics } = expandUserData(view, definition);
+  const { name, nics } = definition;
+  const context = resolveGuestContext(view, vm);
   const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(resolveSettings(view.cluster)["vm.sshKeys"])])];
   const files = SEED_FORMATS[chooseFormat(context)].files({
     instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
     hostname: context.hostname ?? name,
     sshKeys: context.user === undefined ? sshKeys : [],
     nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
-    // The user's own user-data is passed unchanged, and takes precedence over roost's vendor-data.
+    // The user's own user-data takes precedence over roost's vendor-data.
     userData: context.userData ?? "#cloud-config\n{}\n",
     vendorData: `#cloud-config\n${JSON.stringify(toCloudConfig({ ...context, sshKeys }))}\n`,
   });
@@ -71,7 +72,7 @@ function toBytes(text: string): Buffer {
 
 function buildImage(view: View, nodeId: string, vm: Vm): Uint8Array {
   const files = new Map([...seedFiles(view, nodeId, vm)].map(([name, text]) => [name, toBytes(text)]));
-  const { label, directory } = SEED_FORMATS[chooseFormat(expandUserData(view, vm.definition).context ?? {})];
+  const { label, directory } = SEED_FORMATS[chooseFormat(resolveGuestContext(view, vm))];
   return buildIsoImage(label, files, vm.createdAtMs, directory);
 }
 
@@ -103,8 +104,9 @@ export class SeedStore {
   }
 
   /** Writes the VM's user data to a file if it is an Ignition config, which guests also read through fw_cfg. */
-  async createIgnitionFile(view: View, { id, definition }: Vm): Promise<Pick<Attachments, "ignitionPath">> {
-    const { userData = "" } = expandUserData(view, definition).context ?? {};
+  async createIgnitionFile(view: View, vm: Vm): Promise<Pick<Attachments, "ignitionPath">> {
+    const { id, definition } = vm;
+    const { userData = "" } = resolveGuestContext(view, vm);
     // The other architectures have no fw_cfg device.
     if (!isIgnitionConfig(userData) || !["x86_64", "aarch64"].includes(definition.arch)) return {};
     const ignitionPath = join(this.#dir, `${id}.ign`);

@@ -232,7 +232,7 @@ export interface Context__Output {
   sshKeys: string[];
   /** A password hash, as printed by `openssl passwd -6`. Empty for no password. */
   password: string;
-  /** Up to 256 KiB in any format, such as cloud-config, an Ignition config or a Talos machine config. The guest gets it unchanged, and cloud-init lets it take precedence over the other fields. Write binary data as `data:;base64,` followed by its base64 encoding. */
+  /** Up to 256 KiB in any format, such as cloud-config, an Ignition config or a Talos machine config. roost fills in only its placeholders, and cloud-init lets it take precedence over the other fields. Write binary data as `data:;base64,` followed by its base64 encoding. */
   userData: string;
   /** Stands for `user_data` of more than 4 KiB in lists and watches; GetVm returns the data itself. Send it back unchanged to keep the data. */
   userDataId: string;
