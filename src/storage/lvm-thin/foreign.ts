@@ -18,7 +18,8 @@ export function openForeignVolumes(group: VolumeGroup, thinPool: string): Foreig
         snapshot !== undefined && `it has the snapshot ${snapshot.lv_name}; delete that first`,
         row.lv_permissions !== "writeable" && "it is read-only",
       ].filter((reason) => reason !== false);
-      return [{ id: toId(name), sizeBytes: Number(row.lv_size), obstacle, isOpen: row.lv_device_open !== "" }];
+      // LVM says `unknown` of an inactive volume, which has no device that anything could open.
+      return [{ id: toId(name), sizeBytes: Number(row.lv_size), obstacle, isOpen: row.lv_device_open === "open" }];
     },
   };
 }
