@@ -223,7 +223,8 @@ function followHandover(tx: Transaction, vm: Vm, sources: readonly DiskDefinitio
   if (!isHandover || row.failure !== undefined || row.sourceLost !== undefined) return;
   const wanted = sources.map((disk) => toSource(tx, vm, disk));
   const follow = <T extends ReplicaDisk>(disk: T): T => {
-    const oldFile = tx.state.volumes.get(disk.sourceId);
+    // The row of the migration's copy has got the old file in exchange.
+    const oldFile = tx.get("volumes", migration.copies?.find(({ target }) => target === disk.target)?.copyId ?? "");
     const now = wanted.find((one) => isSameSource(one, { ...disk, sourceFile: one.sourceFile }));
     return oldFile !== undefined && now !== undefined && disk.sourceFile === volumeReference(oldFile) ? { ...disk, ...now } : disk;
   };
