@@ -8,7 +8,7 @@ export function openForeignVolumes(group: VolumeGroup, thinPool: string): Foreig
     toId,
     rename: async (id, newId) => void (await group.run("lvrename", id, newId)),
     async find(name) {
-      const rows = await group.report("lv", ["lv_name", "lv_size", "pool_lv", "origin", "lv_permissions", "lv_device_open"], group.name);
+      const rows = await group.report("lv", ["lv_name", "lv_size", "pool_lv", "origin", "lv_attr", "lv_device_open"], group.name);
       const row = rows.find(({ lv_name }) => lv_name === name);
       if (row === undefined) return [];
       // After a rollback, only its name ties a snapshot of Proxmox VE to the volume.
@@ -16,7 +16,8 @@ export function openForeignVolumes(group: VolumeGroup, thinPool: string): Foreig
       const [obstacle = ""] = [
         row.pool_lv !== thinPool && `it is ${row.pool_lv === "" ? "thick" : `in ${toId(row.pool_lv)}`}, and not in ${toId(thinPool)}`,
         snapshot !== undefined && `it has the snapshot ${snapshot.lv_name}; delete that first`,
-        row.lv_permissions !== "writeable" && "it is read-only",
+        // Unlike `lv_permissions`, the second attribute is also known of an inactive volume.
+        row.lv_attr[1] !== "w" && "it is read-only",
       ].filter((reason) => reason !== false);
       // LVM says `unknown` of an inactive volume, which has no device that anything could open.
       return [{ id: toId(name), sizeBytes: Number(row.lv_size), obstacle, isOpen: row.lv_device_open === "open" }];
