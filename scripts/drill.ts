@@ -95,7 +95,8 @@ async function main(): Promise<number> {
   process.on("SIGINT", () => void onSignal());
   process.on("SIGTERM", () => void onSignal());
   const { profile, debian, set: settings } = values;
-  const [smallDisks, ownStorage] = [kinds.includes("disk-full"), kinds.includes("storage")];
+  const smallDisks = kinds.includes("disk-full");
+  const ownStorage = kinds.includes("storage");
   cluster = await DrillCluster.up({ base, nodes, vmsPerNode, smallDisks, ownStorage, pool, settings, profile, debian, log: say });
   try {
     const results: [string, DrillResult][] = [];

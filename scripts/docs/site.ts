@@ -30,7 +30,8 @@ function renderPage(path: string, markdown: string): string {
       },
       link({ href, tokens }: Tokens.Link) {
         if (/^(#|\w+:)/.test(href)) return false;
-        const [target, label] = [resolve(href), this.parser.parseInline(tokens)];
+        const target = resolve(href);
+        const label = this.parser.parseInline(tokens);
         // The rest of the repository is not served.
         return target.startsWith("/docs/") ? `<a href="${target.replace(/\.md(?=#|$)/, "")}">${label}</a>` : label;
       },

@@ -70,7 +70,8 @@ export async function createTap(names: NetworkNames, name: string): Promise<void
 
 /** Gives the node a second port, `eth1`, on a bridge of its own. */
 export async function createStoragePort(names: NetworkNames, node: string, address: string): Promise<void> {
-  const [ns, port] = [names.nodeNs(node), storagePort(node)];
+  const ns = names.nodeNs(node);
+  const port = storagePort(node);
   // Fails harmlessly if the bridge exists.
   await tryRun(["ip", "-n", names.switchNs, ..."link add br1 up type bridge stp_state 0 forward_delay 0".split(" ")]);
   await ip(names.switchNs, `link add ${port} type veth peer name eth1 netns ${ns}`);

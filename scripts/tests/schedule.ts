@@ -35,7 +35,9 @@ export function isSlow(source: string): boolean {
  */
 export async function runJobs(jobs: readonly Job[], cores: number): Promise<void> {
   const inLane = (lane: Lane): Job[] => jobs.filter((job) => job.lane === lane);
-  const [exclusive, background, shared] = [inLane("exclusive"), inLane("background"), inLane("shared")];
+  const exclusive = inLane("exclusive");
+  const background = inLane("background");
+  const shared = inLane("shared");
   let exclusiveRunning = exclusive.length > 0;
   const exclusiveDone = (async () => {
     for (const job of exclusive) await job.run("normal");

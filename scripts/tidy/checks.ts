@@ -235,6 +235,16 @@ const FORBIDDEN: readonly { pattern: RegExp; what: string; only?: RegExp }[] = [
     what: "nodes that are ranked by hand (src/model/node/choose.ts)",
     only: /^src\/(?:model|state|controllers|agent|api)\/(?!node\/(?:choose|node)\.ts|network\/network\.ts)/,
   },
+  {
+    pattern: /^(?!import \{ (?:mirrorMembership|recordAudit) \}).* from "\.\/(?!requests\/)[\w-]+\//,
+    what: "a feature that could reject any command: add an applier, a reaction or a limit instead",
+    only: /^src\/state\/apply\.ts$/,
+  },
+  {
+    pattern: /^\s*(?:const|let) \[[^=.]*,[^=.]*\](?:: \[.*\])? = \[(?:$|(?:(?!\.\.\.|\]\.).)*\];$)/,
+    what: "declarations packed into a tuple: declare each by itself",
+    only: /\.tsx?$/,
+  },
   { pattern: /\bclaim: null\b/, what: "a claim that ends without a proof (src/model/ha/claim.ts)", only: /^src\/state\// },
 ];
 

@@ -88,7 +88,8 @@ function listAccess(source: string): string[] {
 export function fileAccessFindings(files: Files): string[] {
   return [...files].flatMap(([path, source]) => {
     if (!SCOPE.test(path) || EXEMPT.test(path)) return [];
-    const [allowed, used] = [ALLOWED[path.slice("src/".length)]?.split(" ") ?? [], listAccess(source)];
+    const allowed = ALLOWED[path.slice("src/".length)]?.split(" ") ?? [];
+    const used = listAccess(source);
     return [
       ...used.filter((name) => !allowed.includes(name)).map((name) => `${path}: ${name} follows links; see scripts/tidy/file-access.ts`),
       ...allowed.filter((name) => !used.includes(name)).map((name) => `${path}: ${name} is allowed, but no longer used`),

@@ -47,6 +47,7 @@ export const PURE: readonly string[] = [
   "controllers/placement/what-if.ts",
   "controllers/placement/what-if-script.ts",
   "agent/edge/plan.ts",
+  "agent/vm/pass.ts",
   "agent/vm/reconcile.ts",
   "agent/network/reconcile.ts",
   "storage/iscsi/access.ts",

@@ -1,4 +1,4 @@
-/** The agent's loop: reads claims and domains, plans with reconcile.ts and runs the plans. Events and polls only trigger a pass. */
+/** The agent's loop: queries the host, decides with vm/pass.ts, and runs the plans. Events and polls only trigger a pass. */
 import { runsOnHost } from "../hypervisor/drivers.ts";
 import { asRoostError } from "../base/errors.ts";
 import { type Clock, delay } from "../base/clock.ts";
@@ -8,14 +8,13 @@ import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { logFailure, runInBackground } from "../base/failures.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { ControllerHandle, Controllers } from "../cluster/controller.ts";
-import type { DomainEvent, DomainRef, DomainStatus, Driver } from "../hypervisor/driver.ts";
-import { findClaim, isClaimedByOtherNode } from "../model/ha/claim.ts";
-import { findLocalPool, getSettings } from "../model/placement/constraints.ts";
+import type { DomainEvent, DomainRef, Driver } from "../hypervisor/driver.ts";
+import { findClaim } from "../model/ha/claim.ts";
+import { getSettings } from "../model/placement/constraints.ts";
 import type { Node, NodeInfo, NotReadyReason } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { isTaskId } from "../model/task/task.ts";
-import { toEdgeId } from "../model/edge/edge.ts";
 import type { EdgeReconciler } from "./edge/reconciler.ts";
 import type { NicUpHook } from "./network/nic-scripts.ts";
 import { CpuConfiner } from "./vm/cpu-affinity.ts";
@@ -32,11 +31,12 @@ import { ReconcileCache } from "./vm/reconcile-cache.ts";
 import { sendMigration } from "./migration/source.ts";
 import { receiveMigration } from "./migration/target.ts";
 import type { Tunnels } from "./transfer/transport.ts";
-import { buildDomainSpec, type VmVolumes } from "./vm/operations.ts";
-import { isStillWanted, isUnguarded, jobId, planCancel, reconcile, SHUTDOWN_RETRY_MS } from "./vm/reconcile.ts";
-import { listDispatchedJobs } from "./vm/pending-jobs.ts";
+import { buildDomainSpec } from "./vm/domain-spec.ts";
+import type { VmVolumes } from "./vm/operations.ts";
+import { type AgentStatus, computeNextPassMs, decide, type HostReport, listLostWithHost, type Observation, observe } from "./vm/pass.ts";
+import { isStillWanted, jobId, planCancel } from "./vm/reconcile.ts";
 import { createStatusReporter, type Propose } from "./vm/status-reporter.ts";
-import type { DispatchedJob, Plan } from "./vm/plan.ts";
+import type { Plan } from "./vm/plan.ts";
 import type { FlowCarrier } from "./network/networks.ts";
 
 export interface AgentOptions {
@@ -83,8 +83,8 @@ const RETRY_MS = 500;
 const READ_TIMEOUT_MS = 5_000;
 /** When a domain disappears, the agent waits this long for its event, which carries the reason. */
 const EVENT_GRACE_MS = 300;
-/** Poll interval while the hypervisor daemon is unresponsive and therefore sends no events. */
-const DEGRADED_POLL_MS = 2_000;
+/** A timer that fires early would find nothing due yet. */
+const TIMER_SLACK_MS = 5;
 
 export class Agent {
   readonly #options: AgentOptions;
@@ -94,11 +94,11 @@ export class Agent {
   #executor: Executor | null = null;
   #running = false;
   /** The claims were read linearizably since this agent's start. */
-  #fresh = false;
+  #hasCurrentClaims = false;
   /** VMs that this agent is stopping because the host is shutting down. */
   readonly #stoppedForShutdown = new Set<string>();
   /** Set when the node was removed, and called once none of its VMs is running here. */
-  #retired: (() => void) | null = null;
+  #onRetired: (() => void) | null = null;
   #loops: Record<"reconciler" | "reporter" | "keeper" | "affinity" | "shares" | "devices", ControllerHandle> | undefined;
   /** VMs whose plan finished during the current pass, so that its observations of them may be stale. */
   readonly #finishedDuringPass = new Set<string>();
@@ -126,7 +126,8 @@ export class Agent {
     const getSuspectMs = (): number => getSettings(store.view())["ha.suspectMs"];
     this.#hypervisor = new Hypervisor({ driver, clock, getSuspectMs, onChange: () => this.#onReadiness() });
     const nodeInfo = async (): Promise<NodeInfo> => {
-      const [notReady, cpuShareProblem] = [this.#hypervisor.notReady, this.#shares.problem];
+      const { notReady } = this.#hypervisor;
+      const cpuShareProblem = this.#shares.problem;
       return { ...(await deps.nodeInfo(notReady)), ...(notReady && { notReady }), ...(cpuShareProblem && { cpuShareProblem }) };
     };
     this.#hello = new NodeReporter({ nodeId, run, apiAddress, peerAddress }, { keeper, nodeInfo, propose: this.#propose, log: this.#log });
@@ -164,7 +165,7 @@ export class Agent {
     this.#running = true;
     const { store, driver } = this.#deps;
     const resyncMs = this.#options.pollMs ?? POLL_MS;
-    const isActive = (): boolean => this.#fresh && this.hypervisorError === null;
+    const isActive = (): boolean => this.#hasCurrentClaims && this.hypervisorError === null;
     this.#stopWatching = driver.watch((event) => this.#onEvent(event));
     this.#hypervisor.start(controllers);
     this.#loops = {
@@ -187,7 +188,7 @@ export class Agent {
         reconcile: () => this.#devices.check(),
       }),
     };
-    runInBackground("reading claims", this.#refresh());
+    runInBackground("reading claims", this.#readClaims());
   }
 
   /** Stops reconciling and waits for the current plans. The VMs and the keeper keep running. */
@@ -213,9 +214,9 @@ export class Agent {
   /** Destroys all local VMs after this node was removed, because they may now run elsewhere. Resolves when none is left. */
   retire(): Promise<void> {
     const ended = new Promise<void>((resolve) => {
-      this.#retired = resolve;
+      this.#onRetired = resolve;
     });
-    this.#fresh = true;
+    this.#hasCurrentClaims = true;
     this.requestReconcile();
     return ended;
   }
@@ -227,11 +228,10 @@ export class Agent {
 
   /** Checks whether the host is shutting down and, if so, tells the cluster to start no more VMs here. */
   async checkHostShutdown(): Promise<boolean> {
-    const ends = await this.#deps.isHostShuttingDown();
-    const view = this.#deps.store.view();
-    if (ends) this.#hypervisor.markHostShutdown(getSettings(view)["host.onShutdown"] === "migrate");
-    if (ends) this.leaveEdges();
-    return ends;
+    if (!(await this.#deps.isHostShuttingDown())) return false;
+    this.#hypervisor.markHostShutdown(getSettings(this.#deps.store.view())["host.onShutdown"] === "migrate");
+    this.leaveEdges();
+    return true;
   }
 
   /** Stops and releases this node's edges, so that other nodes take them over at once. */
@@ -300,7 +300,7 @@ export class Agent {
 
   /** Null while the agent is busy with the VM, or does not know yet what it may run. */
   holdVm(ref: DomainRef): VmHold | null {
-    return this.#fresh ? (this.#executor?.hold(ref) ?? null) : null;
+    return this.#hasCurrentClaims ? (this.#executor?.hold(ref) ?? null) : null;
   }
 
   /** Requests a pass, soon or within the delay. Multiple requests are coalesced. */
@@ -308,125 +308,113 @@ export class Agent {
     this.#loops?.reconciler.wake(delayMs);
   }
 
+  /** One pass: observe, decide, act, register. */
   async #reconcile(): Promise<void> {
-    const { store, clock } = this.#deps;
-    const cluster = store.view().cluster;
-    if (cluster === null) return; // no state yet; its arrival triggers another pass
-    const executor = (this.#executor ??= this.#newExecutor(cluster.id));
+    const clusterId = this.#deps.store.view().cluster?.id;
+    // The arrival of a state triggers another pass.
+    if (clusterId === undefined) return;
+    const executor = (this.#executor ??= this.#newExecutor(clusterId));
+    const host = await this.#queryHost(executor);
+
+    // Nothing is awaited until the plans are submitted, so they follow from one version of the state.
+    const view = this.#deps.store.view();
+    const observed = observe(view, host, this.#describeSelf(clusterId));
+    this.#remember(observed);
+    this.#stopUnwantedPlans(view, observed, executor);
+    const { plans, isGuarded } = decide(observed);
+    this.#submit(plans, observed, executor);
+    this.#scheduleNextPass(observed);
+    this.#forgetDepartedVms(view, observed, executor);
+
+    const isHostEmpty = observed.domains.length + observed.registered.size + executor.busy.size === 0;
+    if (this.#onRetired !== null && isHostEmpty) this.#onRetired();
+    else if (this.#finishedDuringPass.size > 0) this.requestReconcile();
+    else if (isGuarded) await this.#register(host.keeper, view.nodes.get(this.#options.nodeId));
+  }
+
+  async #queryHost(executor: Executor): Promise<HostReport> {
+    const { store, clock, volumes } = this.#deps;
     this.#finishedDuringPass.clear();
-    const busyBefore = executor.busy;
+    const running = executor.busy;
     const isBlind = this.#hypervisor.notReady?.blind === true;
-    const listed = await this.#hypervisor.list();
-    const status = await this.#keeperSupervisor.status();
-    // Report to the cluster first, or it would place the rejected VMs on this node again.
-    const isRetired = this.#retired !== null;
-    if (this.#hypervisor.notReady !== null && !isRetired) await this.#hello.report();
-    const { nodeId, run } = this.#options;
-    const { vms: goOn, againMs } = await findResumableVms(store.view(), nodeId, clock.wallMs(), this.#deps.volumes);
-    const view = store.view();
-    const domains = listed.filter((domain) => {
-      const vm = view.vms.get(domain.vmId);
-      // A process does not reveal its VM's cluster, so only VMs that the state assigns to this node count.
-      return vm === undefined ? !isBlind : !isClaimedByOtherNode(vm, domain.generation, nodeId);
-    });
-    const nowMs = clock.monotonicMs();
-    const registered = new Map(status.vms.filter(({ vmId }) => toEdgeId(vmId) === null).map((vm) => [vm.vmId, vm]));
-    // A removed node has no claims and no work, whatever the state said last.
-    const vms = isRetired ? new Map<string, Vm>() : this.#relevantVms(view, domains, registered);
-    const jobs = isRetired ? new Map<string, DispatchedJob>() : this.#trackJobs(view, executor);
-    const memory = this.#cache;
-    // The state has the previous boot until the hello, which never precedes this pass.
-    const hasRebooted = (view.nodes.get(nodeId)?.info?.bootId ?? status.bootId) !== status.bootId;
-    if (hasRebooted && !isBlind) this.#noteLostWithHost(vms, domains);
-    const notReady = this.#hypervisor.notReady?.why ?? null;
-    const givenUp = isBlind && view.nodes.get(nodeId)?.givesUp === true ? listMigratableVms(view, nodeId) : new Set<string>();
-    const stranded = this.#deps.listStranded?.() ?? new Set<string>();
-    const here = { vms, jobs, domains, registered, givenUp, stranded, memory: memory.vms, helped: goOn };
-    const keeperCannotKill = this.#deps.driver.killRecipe === undefined;
-    const plans = reconcile({ clusterId: cluster.id, nodeId, run, fresh: this.#fresh, notReady, keeperCannotKill, nowMs, ...here });
-    const known = (domain: DomainStatus): boolean => {
-      const vm = vms.get(domain.vmId);
-      const held = vm === undefined ? null : findClaim(vm, nodeId);
-      const kept = registered.get(domain.vmId);
-      // A registration from a stale view can lack a deadline that the claim has gained since.
-      return held?.generation === domain.generation && kept?.generation === domain.generation && (kept.deadline || !held.deadline);
+    const domains = await this.#hypervisor.list();
+    const keeper = await this.#keeperSupervisor.status();
+    // The cluster must know before any start is rejected, or it would place the VM on this node again.
+    if (this.#hypervisor.notReady !== null && this.#onRetired === null) await this.#hello.report();
+    const { vms: resumable, againMs } = await findResumableVms(store.view(), this.#options.nodeId, clock.wallMs(), volumes);
+    return { running, isBlind, domains, keeper, resumable, recheckPoolsMs: againMs };
+  }
+
+  #describeSelf(clusterId: string): AgentStatus {
+    const { driver, clock, listStranded } = this.#deps;
+    return {
+      clusterId,
+      nodeId: this.#options.nodeId,
+      run: this.#options.run,
+      hasCurrentClaims: this.#hasCurrentClaims,
+      isRetired: this.#onRetired !== null,
+      notReady: this.#hypervisor.notReady,
+      keeperCannotKill: driver.killRecipe === undefined,
+      stranded: listStranded?.() ?? new Set(),
+      cache: this.#cache.vms,
+      nowMs: clock.monotonicMs(),
     };
-    // A start in progress may create a domain that this pass has not seen.
-    const starting = [...busyBefore.values()].some(
-      ({ goal, job }) => goal === "adopt" || goal === "immigrate" || (job?.name === "power-on" && !job.undo),
-    );
-    const unguarded = [...busyBefore.values(), ...plans].some((plan) => isUnguarded(plan, { registered, memory: memory.vms }));
-    const clean = !starting && !unguarded && domains.every((domain) => domain.clusterId !== cluster.id || known(domain));
-    if (this.#fresh) executor.interrupt((plan) => !isStillWanted(view.vms.get(plan.vmId) ?? null, nodeId, plan));
-    for (const plan of plans) {
-      if (busyBefore.has(plan.vmId) || this.#finishedDuringPass.has(plan.vmId) || memory.isBackingOff(plan.vmId)) continue;
-      if (!this.#isAwaitingEvent(plan, vms, nowMs)) executor.submit(plan);
+  }
+
+  /** Caches what later passes cannot observe any more: why a domain is gone, and since when a job has been waiting. */
+  #remember(observed: Observation): void {
+    const isBlind = this.#hypervisor.notReady?.blind === true;
+    for (const [vmId, job] of observed.hasCurrentClaims ? observed.jobs : []) {
+      // Their timeout runs even while no progress is possible.
+      if (job.name === "wait-for-power-off" || isBlind) this.#cache.trackJob({ vmId, generation: job.generation }, job);
     }
-    // No event reports that a process was continued after SIGSTOP.
-    const isUnreported = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
-    this.#scheduleJobDeadline(jobs, nowMs, nowMs + Math.min(isUnreported ? DEGRADED_POLL_MS : Infinity, againMs));
+    for (const { id, claim } of listLostWithHost(observed))
+      this.#cache.recordGone({ vmId: id, generation: claim!.generation }, { kind: "gone", cause: "host", detail: "it has rebooted" });
+  }
+
+  /** Ends the running plans whose job was cancelled, whose claim is gone, or whose migration was aborted. */
+  #stopUnwantedPlans(view: View, { hasCurrentClaims, nodeId, jobs, cache }: Observation, executor: Executor): void {
+    if (!hasCurrentClaims) return;
+    executor.interrupt((plan) => !isStillWanted(view.vms.get(plan.vmId) ?? null, nodeId, plan));
+    // A removed node destroys its domains whatever else is under way.
+    if (this.#onRetired !== null) return;
+    for (const [vmId, plan] of executor.busy) {
+      if (plan.goal !== "job") continue;
+      const job = jobs.get(vmId);
+      if (job === undefined || plan.job === null || jobId(job.key) !== jobId(plan.job.key)) {
+        const claim = view.vms.get(vmId)?.claim;
+        if (claim?.nodeId !== nodeId || claim.generation !== plan.generation) executor.drop(vmId, "its claim has expired");
+        continue;
+      }
+      const cached = cache.get(vmId);
+      // Once the guest may be running, the start is not cancelled. It is reported when it finishes, and then rolled back.
+      const mayBeRunning = job.name === "power-on" && cached?.generation === plan.generation && cached.resumed;
+      const cancellation = mayBeRunning ? null : planCancel(vmId, job);
+      if (cancellation !== null) executor.submit(cancellation);
+    }
+  }
+
+  #submit(plans: readonly Plan[], observed: Observation, executor: Executor): void {
+    for (const plan of plans) {
+      const { vmId } = plan;
+      const isStale = observed.host.running.has(vmId) || this.#finishedDuringPass.has(vmId);
+      if (!isStale && !this.#cache.isBackingOff(vmId) && !this.#isAwaitingEvent(plan, observed)) executor.submit(plan);
+    }
+  }
+
+  #scheduleNextPass(observed: Observation): void {
+    this.requestReconcile(Math.max(1, computeNextPassMs(observed) - observed.nowMs + TIMER_SLACK_MS));
     for (const name of ["affinity", "shares", "devices"] as const) this.#loops?.[name].wake();
-    const present = new Set([...domains.map((domain) => domain.vmId), ...registered.keys()]);
-    memory.prune((vmId, generation) => {
+  }
+
+  #forgetDepartedVms(view: View, { nodeId, vms, jobs, domains, registered }: Observation, executor: Executor): void {
+    const presentIds = new Set([...domains.map(({ vmId }) => vmId), ...registered.keys(), ...executor.busy.keys()]);
+    this.#cache.prune((vmId, generation) => {
       const vm = view.vms.get(vmId);
-      return (
-        (vm !== undefined && findClaim(vm, nodeId)?.generation === generation) ||
-        jobs.get(vmId)?.generation === generation ||
-        present.has(vmId) ||
-        executor.busy.has(vmId)
-      );
+      const isClaimed = vm !== undefined && findClaim(vm, nodeId)?.generation === generation;
+      return isClaimed || jobs.get(vmId)?.generation === generation || presentIds.has(vmId);
     });
     for (const vmId of this.#missingSince.keys()) if (!vms.has(vmId)) this.#missingSince.delete(vmId);
-    if (isRetired && domains.length + registered.size + executor.busy.size === 0) this.#retired?.();
-    else if (clean && this.#finishedDuringPass.size === 0) await this.#registerIfClean(status, view.nodes.get(nodeId));
-    else if (this.#finishedDuringPass.size > 0) this.requestReconcile();
-  }
-
-  /** HA covers the failure of a host even if that returns before it is fenced. As a crash, it would leave these VMs stopped. */
-  #noteLostWithHost(vms: ReadonlyMap<string, Vm>, domains: readonly DomainStatus[]): void {
-    for (const { id, claim, state, underHa, definition } of vms.values()) {
-      const wasRunning = claim?.nodeId === this.#options.nodeId && ["running", "paused", "unknown"].includes(state);
-      if (!wasRunning || !underHa || definition.restart !== "never" || domains.some(({ vmId }) => vmId === id)) continue;
-      this.#cache.entry({ vmId: id, generation: claim.generation }).gone ??= { kind: "gone", cause: "host", detail: "it has rebooted" };
-    }
-  }
-
-  /** Tracks the time of jobs that wait for a guest, stops cancelled jobs, and aborts plans whose claim is gone. */
-  #trackJobs(view: View, executor: Executor): Map<string, DispatchedJob> {
-    const { nodeId } = this.#options;
-    const jobs = listDispatchedJobs(view, nodeId);
-    if (!this.#fresh) return jobs;
-    for (const [vmId, job] of jobs) {
-      const ref = { vmId, generation: job.generation };
-      // Their timeout runs even while no progress is possible.
-      if (job.name === "wait-for-power-off" || this.#hypervisor.notReady?.blind === true) this.#cache.trackJob(ref, job);
-    }
-    for (const [vmId, plan] of executor.busy) {
-      const job = jobs.get(vmId);
-      const mine = plan.job !== null && job !== undefined && jobId(job.key) === jobId(plan.job.key);
-      const remembered = this.#cache.vms.get(vmId);
-      // Once the guest may be running, the start is not cancelled. It is reported when it finishes, and then rolled back.
-      const ran = job?.name === "power-on" && remembered?.generation === plan.generation && remembered.resumed;
-      const cancel = mine && plan.goal === "job" && !ran ? planCancel(vmId, job) : null;
-      if (cancel !== null) executor.submit(cancel);
-      const claim = view.vms.get(vmId)?.claim ?? null;
-      const held = claim?.nodeId === nodeId && claim.generation === plan.generation;
-      if (plan.goal === "job" && !mine && !held) executor.drop(vmId, "its claim has expired");
-    }
-    return jobs;
-  }
-
-  /** Timeouts produce no event, so they need a timer. */
-  #scheduleJobDeadline(jobs: ReadonlyMap<string, DispatchedJob>, nowMs: number, latestMs: number): void {
-    let dueMs = latestMs;
-    for (const [vmId, memory] of this.#cache.vms) {
-      if (memory.notBeforeMs > nowMs) dueMs = Math.min(dueMs, memory.notBeforeMs);
-      const job = jobs.get(vmId);
-      if (job === undefined || memory.job?.id !== jobId(job.key)) continue;
-      dueMs = Math.min(dueMs, memory.job.sinceMs + job.limitMs);
-      if (job.name === "wait-for-power-off") dueMs = Math.min(dueMs, (memory.shutdownAskedMs ?? nowMs) + SHUTDOWN_RETRY_MS);
-    }
-    this.requestReconcile(Math.max(1, dueMs - nowMs + 5));
   }
 
   /** Tells the cluster that VMs can no longer be started here, or can be again. */
@@ -441,9 +429,9 @@ export class Agent {
     this.requestReconcile();
   }
 
-  /** Sends the hello once everything running here is registered with the keeper and nothing stale is left. */
-  async #registerIfClean(status: KeeperStatus, node: Node | undefined): Promise<void> {
-    if (!this.#fresh || this.#retired !== null || this.#deps.edges?.isGuarded(status) === false) return;
+  /** Sends the hello if one is due. The keeper must guard all VMs that run here. */
+  async #register(status: KeeperStatus, node: Node | undefined): Promise<void> {
+    if (!this.#hasCurrentClaims || this.#onRetired !== null || this.#deps.edges?.isGuarded(status) === false) return;
     if (!status.settled) await this.#deps.keeper.settled();
     // The cluster revoked the node's claims while it was unreachable. It must prove again that none of those VMs is left here.
     if (node?.state === "fenced") this.#hello.invalidate();
@@ -457,35 +445,21 @@ export class Agent {
   }
 
   /** True while a missing domain is in its grace period, waiting for the event that explains why it stopped. */
-  #isAwaitingEvent(plan: Plan, vms: ReadonlyMap<string, Vm>, nowMs: number): boolean {
-    const state = vms.get(plan.vmId)?.state;
-    const memory = this.#cache.vms.get(plan.vmId);
-    const crashed = plan.actions.some(
+  #isAwaitingEvent({ vmId, generation, actions }: Plan, { vms, cache, nowMs }: Observation): boolean {
+    const cached = cache.get(vmId);
+    const hasEvent = cached?.generation === generation && cached.gone !== null;
+    const reportsCrash = actions.some(
       (action) => action.op === "report" && action.observed.kind === "gone" && action.observed.cause === "crashed",
     );
-    if (!crashed || state !== "running" || (memory?.generation === plan.generation && memory.gone !== null)) {
-      this.#missingSince.delete(plan.vmId);
+    if (!reportsCrash || hasEvent || vms.get(vmId)?.state !== "running") {
+      this.#missingSince.delete(vmId);
       return false;
     }
-    const since = this.#missingSince.get(plan.vmId) ?? nowMs;
-    this.#missingSince.set(plan.vmId, since);
-    if (nowMs - since >= EVENT_GRACE_MS) return false;
-    this.requestReconcile(EVENT_GRACE_MS - (nowMs - since) + 5);
-    return true;
-  }
-
-  #relevantVms(view: View, domains: readonly DomainStatus[], registered: ReadonlyMap<string, unknown>): Map<string, Vm> {
-    const { nodeId } = this.#options;
-    const vms = new Map<string, Vm>();
-    const add = (vmId: string): void => {
-      const vm = view.vms.get(vmId);
-      if (vm !== undefined) vms.set(vmId, vm);
-    };
-    for (const vmId of view.claimsByNode.get(nodeId) ?? []) add(vmId);
-    for (const domain of domains) add(domain.vmId);
-    for (const vmId of registered.keys()) add(vmId);
-    for (const taskId of view.tasksByNode.get(nodeId) ?? []) add(view.tasks.get(taskId)?.object.id ?? "");
-    return vms;
+    const sinceMs = this.#missingSince.get(vmId) ?? nowMs;
+    this.#missingSince.set(vmId, sinceMs);
+    const remainingMs = sinceMs + EVENT_GRACE_MS - nowMs;
+    if (remainingMs > 0) this.requestReconcile(remainingMs + TIMER_SLACK_MS);
+    return remainingMs > 0;
   }
 
   #newExecutor(clusterId: string): Executor {
@@ -548,12 +522,12 @@ export class Agent {
   }
 
   /** Reads the claims linearizably, before anything is destroyed or started. */
-  async #refresh(): Promise<void> {
+  async #readClaims(): Promise<void> {
     let lastReported = "";
-    while (this.#running && !this.#fresh) {
+    while (this.#running && !this.#hasCurrentClaims) {
       try {
         await this.#deps.store.read({ timeoutMs: READ_TIMEOUT_MS });
-        this.#fresh = true;
+        this.#hasCurrentClaims = true;
       } catch (error) {
         const reason = asRoostError(error).message;
         // Log each reason once, ignoring its growing duration. A node that was excluded from a recovery waits forever.
@@ -571,10 +545,4 @@ export class Agent {
     const status = await this.#keeperSupervisor.check();
     if (status !== null && this.#hello.noteKeeper(status)) this.requestReport();
   }
-}
-
-/** VMs whose disks are accessible from other nodes, so that they can run there. */
-function listMigratableVms(view: View, nodeId: string): Set<string> {
-  const ids = [...(view.claimsByNode.get(nodeId) ?? [])];
-  return new Set(ids.filter((id) => findLocalPool(view, view.vms.get(id)!.definition) === null));
 }

@@ -266,7 +266,9 @@ export function summarizeDryRun(method: string, ...[request, response, views]: P
 }
 
 function findName(view: View, id: string): string | undefined {
-  const [vm, volume, backup] = [view.vms.get(id) ?? view.trash.get(id)?.vm, view.volumes.get(id), findAnyBackup(view, id)];
+  const vm = view.vms.get(id) ?? view.trash.get(id)?.vm;
+  const volume = view.volumes.get(id);
+  const backup = findAnyBackup(view, id);
   if (volume !== undefined) return volumeName(volume);
   if (backup !== undefined) return `${id} of ${findName(view, backup.vmId) ?? backup.vmName}`;
   const snapshot = view.snapshots.get(id);

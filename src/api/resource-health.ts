@@ -127,7 +127,8 @@ export function* listResourceHealth(view: View, nowMs: number): Steps<ResourceHe
 function listSubjects(view: View, table: ResourceTable | "services"): (ObjectRef & { vdc: string; isKnown: boolean })[] {
   if (table === "services") return sortedRows(view.services).map(({ name, vdc }) => ({ kind: "service", name, vdc, isKnown: true }));
   const kind = RESOURCES[table] as unknown as ResourceKind;
-  const [isReported, nodes] = [IS_REPORTED[table], [...view.nodes.values()].filter(isResponsive)];
+  const isReported = IS_REPORTED[table];
+  const nodes = [...view.nodes.values()].filter(isResponsive);
   // A VPN's peers are only as well known as the VPN.
   return listResources<ResourceRow & { vpnId?: string }>(kind, view).map((row) => ({
     kind: kind.name,

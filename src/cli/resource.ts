@@ -63,7 +63,8 @@ export async function writeResource(
 /** Returns the kind's command, so that a kind with further verbs can add them. */
 export function addResourceCommands(program: RoostCommand, io: Io, kind: ResourceKind): RoostCommand {
   const { name: argument } = kind;
-  const [noun, nouns] = [kindNoun(kind), kindPluralNoun(kind)];
+  const noun = kindNoun(kind);
+  const nouns = kindPluralNoun(kind);
   const [word = "", subcommand] = kindCommand(kind).split(" ");
   const parent = subcommand === undefined ? program : (program.commands.find((one) => one.name() === word) as RoostCommand);
   const group = parent

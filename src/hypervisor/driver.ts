@@ -15,7 +15,7 @@ import type { Logger } from "../base/log.ts";
 import type { CpuTopology, NodeInfo, NotReadyReason } from "../model/node/node.ts";
 import type { DiskAddress, NbdAddress } from "../model/volume/disk.ts";
 import type { Counters } from "../model/health/usage.ts";
-import type { CpuDefinition, DiskLimits, Firmware, NicLimits, Vm, VmDefinition } from "../model/vm/vm.ts";
+import type { CpuDefinition, DiskLimits, Firmware, NicLimits, VmDefinition } from "../model/vm/vm.ts";
 import type { DetachedDisk } from "../model/volume/detached-disks.ts";
 import type { DiskBackups } from "./backups.ts";
 import type { GuestAgents } from "./guest-agents.ts";
@@ -86,9 +86,9 @@ export type Session = CoreSession &
 /** What every driver implements. */
 export interface CoreSession {
   list(): Promise<DomainStatus[]>;
-  /** Defines the domain (configure). For libvirt's transient domains, this only stores what `start` needs. */
+  /** Defines the domain. For libvirt's transient domains, this only stores what `start` needs. */
   define(spec: DomainSpec): Promise<void>;
-  /** Forgets a defined domain that is not running (unconfigure). Succeeds if there is none. */
+  /** Forgets a defined domain that is not running. Succeeds if there is none. */
   undefine(ref: DomainRef): Promise<void>;
   /** Starts the domain. With `paused` its CPUs do not run until `resume` (start paused, check the claim, resume). */
   start(ref: DomainRef, options: { paused: boolean } & StartLimit): Promise<void>;
@@ -354,9 +354,9 @@ export interface DomainRef {
 }
 
 /** It also has the fields of the definition that model/vm/fields.ts declares for the hypervisor. */
-export interface DomainSpec extends DomainRef, Pick<Vm, "tuned">, Pick<VmDefinition, VmFieldUsedBy<"hypervisor">> {
+export interface DomainSpec extends DomainRef, Pick<VmDefinition, VmFieldUsedBy<"hypervisor">> {
   clusterId: string;
-  /** The node that runs it. Absent in old marks, which did not name the node. */
+  /** The node that runs it. Absent for a probe, which belongs to no node. */
   nodeId?: string;
   /** The VM's display name. The domain's unique name is derived from it. */
   name: string;
@@ -365,7 +365,7 @@ export interface DomainSpec extends DomainRef, Pick<Vm, "tuned">, Pick<VmDefinit
   sockets?: number;
   /** Absent: `vmId`. */
   smbiosUuid?: string;
-  /** A UUID that changes whenever its disks go back in time. The guest sees it if the VM is `tuned`, or its `hardware` has such a device. */
+  /** A UUID that changes whenever its disks go back in time. The guest sees it, unless its `hardware` has no such device. */
   generationId?: string;
   /** Absent: the hypervisor's newest, or the one in `hardware`. */
   machineType?: string;

@@ -81,9 +81,9 @@ function listVmLinks(view: View, kind: ResourceKind, row: ResourceRow): Link[] {
   // A load balancer uses its VMs, but VMs use their firewall.
   const isEntry = ENTRY_KINDS.includes(kind.name);
   const targets = TARGETS[apiNames(kind).table as ResourceTable]?.(view, row as never) ?? [];
-  const users = kind.usedBy?.(row, view).flatMap((user) => /^VM (\S+)$/.exec(user)?.[1] ?? []) ?? [];
+  const users = kind.usedByVms?.(row, view) ?? [];
   return [
     ...targets.map(({ definition: { name } }): Link => (isEntry ? [self, { kind: "vm", name }] : [{ kind: "vm", name }, self])),
-    ...users.map((name): Link => [{ kind: "vm", name }, self]),
+    ...users.map(({ definition: { name } }): Link => [{ kind: "vm", name }, self]),
   ];
 }

@@ -14,6 +14,7 @@ import { isValidName, NAME_RULE } from "./vm/validator.ts";
 import type { Secret } from "./cluster/keyring.ts";
 import type { AddressRequest, EdgeRequest } from "./edge/edge.ts";
 import type { Field, Questions } from "./resource-fields.ts";
+import type { Vm } from "./vm/vm.ts";
 import type { View } from "./view.ts";
 
 export interface ResourceSpec {
@@ -141,7 +142,9 @@ export interface ResourceKind<
   init?: (view: View, atMs: number) => Partial<Row>;
   /** The message of the event for a create or an update. */
   summarize?: (row: Row, view: View) => EventMessage;
-  /** What blocks a delete, such as `VM web1`. */
+  /** The VMs that use it. They block a delete. */
+  usedByVms?: (row: Row, view: View) => Vm[];
+  /** What else blocks a delete, such as `policy web`. */
   usedBy?: (row: Row, view: View) => string[];
   /** Rows that exist even while the table does not store them. They cannot be deleted. */
   builtIn?: (view: View) => Row[];
@@ -168,7 +171,8 @@ export function kindCommand({ name, command }: Pick<ResourceKind, "name" | "comm
 
 /** The names that the API derives from a kind: `PortForward` in `GetPortForward`, and the response fields `portForward` and `portForwards`. */
 export function apiNames({ name, plural }: KindName): { type: string; typePlural: string; field: string; table: string } {
-  const [field, table] = [camelCase(name), camelCase(plural)];
+  const field = camelCase(name);
+  const table = camelCase(plural);
   return { type: capitalize(field), typePlural: capitalize(table), field, table };
 }
 

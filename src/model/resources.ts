@@ -61,7 +61,8 @@ export function findKind(name: string): ResourceKind | undefined {
 /** What keeps a resource from being deleted, such as `VM web1`. */
 export function listResourceUsers(view: View, kind: ResourceKind, row: ResourceRow): string[] {
   const owned = kind.name === VDC.name ? listVdcResources(view, row.name) : [];
-  return [...new Set([...(kind.usedBy?.(row, view) ?? []), ...owned])].toSorted();
+  const vms = (kind.usedByVms?.(row, view) ?? []).map(({ definition }) => `VM ${definition.name}`);
+  return [...new Set([...vms, ...(kind.usedBy?.(row, view) ?? []), ...owned])].toSorted();
 }
 
 /** The resources that a vdc owns, such as `network backend`. */

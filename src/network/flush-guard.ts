@@ -85,7 +85,9 @@ const SETTLE_MS = 100;
  * @param lines of `nft monitor chains`
  */
 export async function watchRules(lines: AsyncIterable<string>, clock: Clock, changed: () => void): Promise<void> {
-  let [areGone, isOthers, isWaiting] = [false, false, false];
+  let areGone = false;
+  let isOthers = false;
+  let isWaiting = false;
   for await (const line of lines) {
     const [, verb, table] = /^(add|delete) chain \S+ (\S+)/.exec(line) ?? [];
     // These chains come and go with the firewalls, and a flush deletes the others too.

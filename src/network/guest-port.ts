@@ -6,6 +6,7 @@ import type { View } from "../model/view.ts";
 import { listDisplayAddresses } from "../model/vm/guest-agent.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { checkNeighbor } from "./neighbor.ts";
+import { getGuest } from "../model/vm/guest.ts";
 
 const DIAL_TIMEOUT_MS = 5_000;
 /** Conntrack forgets a half-closed connection after 60 idle seconds, and the node would then refuse the rest of the guest's output. */
@@ -25,7 +26,7 @@ export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: n
 async function dialReportedAddress(view: View, vm: Vm, port: number): Promise<Socket> {
   const { name, nics } = vm.definition;
   let reason = `${name} is on a host bridge, and no guest agent has reported its IP address`;
-  for (const { ip, mac } of listDisplayAddresses(nics, vm.guest)) {
+  for (const { ip, mac } of listDisplayAddresses(nics, getGuest(vm))) {
     const { network = "", bridge = "" } = nics.find((one) => one.mac === mac) ?? {};
     // The node reaches a LAN through the host's own bridge.
     const nic = { mac, bridge: findNetworkByName(view, network)?.lan?.bridge ?? bridge };

@@ -48,7 +48,8 @@ function openPortsHint(
     const zone = "--zone=libvirt --add-interface=roost+";
     return ["firewalld", `firewall-cmd --permanent ${ports}; firewall-cmd --permanent ${zone}; firewall-cmd --reload`];
   }
-  const [tcp, udp] = [TCP_PORTS.join(":"), UDP_PORTS.join(",")];
+  const tcp = TCP_PORTS.join(":");
+  const udp = UDP_PORTS.join(",");
   if (rules.includes("chain ufw-user-input"))
     return [
       "ufw",

@@ -6,7 +6,7 @@ import { requiredMachineType } from "../model/vm/machine-layout.ts";
 import { findTargetBlocker } from "../model/placement/migration-blockers.ts";
 import type { Node } from "../model/node/node.ts";
 import { getAwaitedHome } from "../model/cluster/shutdown.ts";
-import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools } from "../model/placement/constraints.ts";
+import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools, rejection } from "../model/placement/constraints.ts";
 import type { PlacementContext, Rejection } from "../model/placement/constraints.ts";
 import { getSpaceLevel } from "../model/pool/pool.ts";
 import { findAttachedVolume } from "../model/volume/volume.ts";
@@ -71,7 +71,7 @@ const currentNodeFilter: Filter = {
   key: (context, vm) => (context.request.kind === "migrate" ? (vm.claim?.nodeId ?? "") : ""),
   check: (context, vm, node) =>
     context.request.kind === "migrate" && vm.claim?.nodeId === node.id
-      ? { code: "current-node", detail: `${node.name}: the VM is already on this node`, numbers: {} }
+      ? rejection("current-node", node, "the VM is already on this node")
       : null,
 };
 
@@ -85,7 +85,7 @@ const liveFilter: Filter = {
       : "",
   check(context, vm, node) {
     const blocker = context.request.live === true ? findTargetBlocker(context.view, vm, node) : null;
-    return blocker === null ? null : { code: "live", detail: blocker.detail, numbers: {} };
+    return blocker === null ? null : { code: "live", detail: blocker.detail, why: blocker.detail, numbers: {} };
   },
 };
 
@@ -108,7 +108,7 @@ const poolFullFilter: Filter = {
       const status = node.info?.pools.find(({ poolId }) => poolId === id);
       // The detail has no numbers, because each change of a pending VM's reason is written to the log.
       if (status?.available === true && getSpaceLevel(status) === "full")
-        return { code: "pool-full", detail: `${node.name}: pool ${name} is too full for new disks`, numbers: {} };
+        return rejection("pool-full", node, `pool ${name} is too full for new disks`);
     }
     return null;
   },
@@ -122,7 +122,7 @@ const haReserveFilter: Filter = {
     JSON.stringify((context.request.reserve ?? []).filter(({ vms }) => vms.includes(vm.id)).map(({ nodes, why }) => [nodes, why])),
   check(context, vm, node) {
     const kept = context.request.reserve?.find(({ vms, nodes }) => nodes.includes(node.id) && vms.includes(vm.id));
-    return kept === undefined ? null : { code: "ha-reserve", detail: `${node.name}: ${kept.why}`, numbers: {} };
+    return kept === undefined ? null : rejection("ha-reserve", node, kept.why);
   },
 };
 

@@ -286,7 +286,8 @@ function smallestFirst(arena: Arena, items: readonly Item[]): number[] {
 
 function bySize(arena: Arena, items: readonly Item[], sign: 1 | -1): number[] {
   const sum = (which: number): number => copyColumn(arena, which).reduce((total, value) => total + value, 0);
-  const [memory, cpus] = [sum(MEMORY), sum(CPUS)];
+  const memory = sum(MEMORY);
+  const cpus = sum(CPUS);
   const part = (item: Item): number => sign * (item.memory / memory + item.cpus / cpus);
   return items
     .map((_, k) => k)

@@ -73,7 +73,8 @@ export function rebalance(view: View, options: RebalanceOptions = {}): Rebalance
 
 /** Checks a planned step against the current state. Returns the VM's dedicated CPUs on the target, or why it must not start. */
 export function checkStep(view: View, { vmId, fromNodeId, toNodeId }: RebalanceStep): { cpus?: number[] } | string {
-  const [vm, target] = [view.vms.get(vmId), view.nodes.get(toNodeId)];
+  const vm = view.vms.get(vmId);
+  const target = view.nodes.get(toNodeId);
   if (vm?.claim?.nodeId !== fromNodeId || target === undefined) return "the VM or its target is no longer there";
   const draft = new Draft(view);
   const refusal = checkMovable(view, vm) ?? draft.tryMove(vm, target);
@@ -90,7 +91,9 @@ export function measureGains(view: View, loads: Loads, moves: readonly Rebalance
   const thresholds = getThresholds(getSettings(view));
   const gains = new Map<number, number>();
   for (const { number, vmId, fromNodeId, toNodeId, reason } of moves.toReversed()) {
-    const [vm, source, target] = [loads.vms.get(vmId), nodes.get(fromNodeId), nodes.get(toNodeId)];
+    const vm = loads.vms.get(vmId);
+    const source = nodes.get(fromNodeId);
+    const target = nodes.get(toNodeId);
     if (!vm || !source || !target || view.vms.get(vmId)?.claim?.nodeId !== toNodeId) continue;
     target.shift(vm, source);
     if (reason !== "empty") gains.set(number, mean(computeGains(thresholds, vm, source, target)));
@@ -139,7 +142,8 @@ class Draft {
   put(vm: Vm): void {
     const { vms, claimsByNode, usage } = this.view;
     const before = vms.get(vm.id)!;
-    const [from, to] = [before.claim!.nodeId, vm.claim!.nodeId];
+    const from = before.claim!.nodeId;
+    const to = vm.claim!.nodeId;
     vms.set(vm.id, vm);
     replaceVm(usage, before, vm);
     claimsByNode.set(from, new Set([...(claimsByNode.get(from) ?? [])].filter((id) => id !== vm.id)));

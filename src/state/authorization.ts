@@ -8,7 +8,7 @@ import { type Node, nodeRemovedError } from "../model/node/node.ts";
 import { listNodes } from "../model/node/choose.ts";
 import type { View } from "../model/view.ts";
 import { formatText } from "../model/messages/format.ts";
-import type { CommandType, Envelope } from "./commands.ts";
+import { COMMANDS, type CommandType, type Envelope } from "./commands.ts";
 
 /** Each of these names its node, and its applier rejects it from any other. */
 const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
@@ -94,4 +94,12 @@ export function voterRequiredError(view: View, nodeId: string, why: string): Roo
 
 function listVoters(view: View): Node[] {
   return listNodes(view.nodes.values(), { state: "responsive", role: "voter" });
+}
+
+/**
+ * Reports say what has happened already, and the leader carries out earlier requests, so refusing those would not help. Fences keep a VM from
+ * running twice.
+ */
+export function isRefusable(type: CommandType): boolean {
+  return !isNodeReport(type) && !COMMANDS[type].byLeader && type !== "node.fence" && type !== "fence.begin" && type !== "cluster.recover";
 }

@@ -40,6 +40,7 @@ import { listHeldLosses, listShorterTrashLosses, listSnapshotRuleLosses, type Ru
 import type { Schedule } from "../model/schedule/schedule.ts";
 import { resolveSettings } from "../model/settings.ts";
 import { recordConsent } from "./retention/hold.ts";
+import { getGuest, updateGuest } from "../model/vm/guest.ts";
 
 export interface Destruction {
   losses: Loss[];
@@ -193,7 +194,7 @@ export function enforceConsent(tx: Transaction, { losses, closings, ruleChanges 
     );
   for (const { vm } of closings) {
     const accepted = acceptedLosses.filter((id) => id.startsWith(`${vm.id}/`));
-    if (accepted.length > 0) tx.putVm({ ...tx.requireVm(vm.id), acceptedLosses: accepted });
+    if (accepted.length > 0) tx.putVm(updateGuest(tx.requireVm(vm.id), { acceptedLosses: accepted }));
   }
 }
 
@@ -201,10 +202,9 @@ export function enforceConsent(tx: Transaction, { losses, closings, ruleChanges 
 export function expireConsent(tx: Transaction, change: Change<Task>): void {
   const task = findEndedTask(change);
   const vm = task && findAffectedVm(tx, task);
-  if (vm?.acceptedLosses === undefined || tx.listOpenTasks(vm.id).length > 0) return;
+  if (vm === undefined || getGuest(vm).acceptedLosses === undefined || tx.listOpenTasks(vm.id).length > 0) return;
   if (task?.copy === undefined && vm.reservedDefinition !== undefined) return;
-  const { acceptedLosses: _, ...row } = vm;
-  tx.putVm(row);
+  tx.putVm(updateGuest(vm, { acceptedLosses: undefined }));
 }
 
 function findAffectedVm(tx: Transaction, { object, copy }: Task): Vm | undefined {
@@ -281,7 +281,8 @@ function listRemovals(tx: Transaction, vm: Vm, remaining: readonly DiskDefinitio
 }
 
 function abandonDisk(tx: Transaction, vm: Vm, disk: DiskDefinition): Loss {
-  const [id, what] = [diskVolumeId(vm.id, disk), describeDisk(vm, disk.target)];
+  const id = diskVolumeId(vm.id, disk);
+  const what = describeDisk(vm, disk.target);
   const point = tx.state.diskReplicas.get(vm.id)?.point;
   if (!point?.disks.some(({ target }) => target === disk.target)) return { id, kind: "requested", action: `give up the data of ${what}` };
   return {
@@ -301,7 +302,8 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
   const { destination, disks } = copy;
   const vm = destination.kind === "vm" ? tx.state.vms.get(destination.vmId) : undefined;
   const replaced = disks.flatMap(({ replaces = "" }) => {
-    const [disk, volume] = [vm && listDisks(tx, vm).find((one) => diskVolumeId(vm.id, one) === replaces), tx.state.volumes.get(replaces)];
+    const disk = vm && listDisks(tx, vm).find((one) => diskVolumeId(vm.id, one) === replaces);
+    const volume = tx.state.volumes.get(replaces);
     const what = vm && disk ? describeDisk(vm, disk.target) : vm === undefined && volume ? describeVolume(volume) : undefined;
     return what === undefined ? [] : trashed(tx, replaces, `the current content of ${what}`);
   });
@@ -410,7 +412,8 @@ function listDisks(tx: Transaction, vm: Vm): DiskDefinition[] {
 }
 
 function dropDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, isKept: boolean): Loss {
-  const [id, what] = [diskVolumeId(vm.id, disk), describeDisk(vm, disk.target)];
+  const id = diskVolumeId(vm.id, disk);
+  const what = describeDisk(vm, disk.target);
   if (tx.get("volumes", id)?.role.kind === "standalone") return { id, kind: "recoverable", action: `detach ${what}` };
   return isKept ? trashed(tx, id, what) : deleted(id, what);
 }

@@ -209,7 +209,8 @@ function isEqual(a: unknown, b: unknown, field: string): boolean {
   if (!isRecord(a) || !isRecord(b)) return false;
   // A replacer function is slow, and only this field needs one.
   const leftOut = field === "info.pools" ? omitFreeSpace : undefined;
-  const [first, second] = [JSON.stringify(a, leftOut), JSON.stringify(b, leftOut)];
+  const first = JSON.stringify(a, leftOut);
+  const second = JSON.stringify(b, leftOut);
   // The order of keys may differ between replicas, so it must not decide.
   return first === second || (first.length === second.length && isDeepEqual(JSON.parse(first), JSON.parse(second)));
 }

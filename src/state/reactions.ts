@@ -3,6 +3,7 @@ import { findOwnerId } from "../model/volume/volume.ts";
 import { forgetBackupStatus } from "./backup/backups.ts";
 import { deleteFinishedTest } from "./backup/restore.ts";
 import { recallExpiredBackups } from "./backup/trash.ts";
+import { recordLayouts } from "./ceph/layouts.ts";
 import { advanceStorageTasks, followStorageNode } from "./ceph/tasks.ts";
 import { dropInstanceSnapshots } from "./cloud/snapshots.ts";
 import { expireConsent } from "./destruction.ts";
@@ -10,8 +11,8 @@ import { updateCloudGateways } from "./edge/cloud-gateways.ts";
 import { meterRow, meterVm, updateRates } from "./pricing/metering.ts";
 import { restartRetention, updateNodeReplicas, updateReplica } from "./replica/replicas.ts";
 import { forgetRuns, recordScheduledTask } from "./schedule/history.ts";
-import { markCanary } from "./self-test/canaries.ts";
-import type { Reactions } from "./settle.ts";
+import { markCanary, markCanaryEvents } from "./self-test/canaries.ts";
+import type { FinalReactions, Reactions } from "./settle.ts";
 import { checkCaptures } from "./snapshot/captures.ts";
 import { expireOldSnapshots } from "./snapshot/retention.ts";
 import { followSnapshotVolume, followVmRename, followVolumeRename } from "./snapshot/snapshots.ts";
@@ -67,4 +68,10 @@ export const REACTIONS: Reactions = {
   ceph: { advanceStorageTasks },
   leases: { markCanary: markCanary("leases"), meter: (tx, { key }) => meterRow(tx, "leases", key) },
   cluster: { updateRates },
+};
+
+/** For what must not see a command half settled. */
+export const FINAL_REACTIONS: FinalReactions = {
+  markCanaryEvents: { table: "selfTests", key: "self", react: markCanaryEvents },
+  recordLayouts: { table: "ceph", key: "self", react: recordLayouts },
 };

@@ -14,6 +14,7 @@
  */
 import { assert } from "../base/errors.ts";
 import { type Message, msg } from "../model/messages/message.ts";
+import type { CommandType } from "./commands.ts";
 import type { Rows, TableName } from "./tables.ts";
 import type { Transaction } from "./transaction.ts";
 
@@ -30,6 +31,9 @@ export type Reaction<Row> = (tx: Transaction, change: Change<Row>) => void;
 /** By table, and by the name that is reported if one fails. */
 export type Reactions = { readonly [T in TableName]?: Readonly<Record<string, Reaction<Rows[T]>>> };
 
+/** Reactions to a command as a whole. Each keeps one row in step, and is reported under that row if it fails. */
+export type FinalReactions = Readonly<Record<string, { table: TableName; key: string; react(tx: Transaction, type: CommandType): void }>>;
+
 interface Step {
   table: TableName;
   key: string;
@@ -44,7 +48,8 @@ interface Step {
 const MAX_DEPTH = 32;
 
 export function settle(tx: Transaction, reactions: Reactions): void {
-  const [taskSteps, otherSteps] = [new Map<string, Step>(), new Map<string, Step>()];
+  const taskSteps = new Map<string, Step>();
+  const otherSteps = new Map<string, Step>();
 
   function addSteps(depth: number): void {
     for (const { table, key, before } of tx.takeWrites().toSorted(compareRows)) {
@@ -69,6 +74,12 @@ export function settle(tx: Transaction, reactions: Reactions): void {
   addSteps(0);
   runSteps(taskSteps);
   runSteps(otherSteps);
+}
+
+/** Runs each of these once, after all other reactions. Nothing reacts to their writes. */
+export function conclude(tx: Transaction, type: CommandType, reactions: FinalReactions): void {
+  for (const [name, reaction] of Object.entries(reactions))
+    isolate(tx, { reaction: name, table: reaction.table, key: reaction.key }, () => reaction.react(tx, type));
 }
 
 /** Shorter keys come first, so that tasks are in order of their numbers. */

@@ -134,7 +134,6 @@ export const TABLES = {
         "heldTries",
         "cloudFailures",
         "endedSoon",
-        "mayStillObey",
         "history",
         "failover",
       ],

@@ -118,7 +118,8 @@ export class Transaction {
 
   /** Returns a function that undoes all writes and events from now on. */
   savepoint(): () => void {
-    const [writeCount, eventCount] = [this.#journal.length, this.events.length];
+    const writeCount = this.#journal.length;
+    const eventCount = this.events.length;
     return () => {
       this.events.length = eventCount;
       for (const { change, replaced } of this.#journal.splice(writeCount).toReversed()) {
@@ -206,9 +207,7 @@ export class Transaction {
   }
 
   putVm(vm: Vm): void {
-    const row = { ...vm, revision: this.index };
-    if (row.claim === null) delete row.guest;
-    this.put("vms", vm.id, row);
+    this.put("vms", vm.id, { ...vm, revision: this.index });
   }
 
   /** Returns the VM in a new state, and records the transition. A transition that the life cycle forbids is a bug in the applier. */

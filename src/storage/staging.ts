@@ -47,7 +47,8 @@ async function fetchFile(pool: StoragePool, name: string, dir: string): Promise<
   const source = await pool.attach(name, { format: "raw", exclusive: false });
   await mkdir(dir, { recursive: true, mode: 0o711 });
   await sweepFiles(dir);
-  const [temp, path] = [join(dir, randomUUID()), join(dir, `${pool.pool.id}-${encodeURIComponent(name)}`)];
+  const temp = join(dir, randomUUID());
+  const path = join(dir, `${pool.pool.id}-${encodeURIComponent(name)}`);
   await using _ = deferAsync(() => rm(temp, { force: true }));
   await writeFile(temp, "", { mode: 0o600 });
   await truncate(temp, info.sizeBytes);

@@ -92,7 +92,8 @@ export function createWebServer(calls: ApiDispatcher, { identity, findContext, p
   };
   server.on("request", (request, response) => {
     // Its compatibility API is that of node:http, but the types do not say so.
-    const [plain, answer] = [request as unknown as IncomingMessage, response as unknown as ServerResponse];
+    const plain = request as unknown as IncomingMessage;
+    const answer = response as unknown as ServerResponse;
     runInBackground("serving a request", serve(calls, plain, answer, shared));
   });
   server.on("upgrade", (request: unknown, socket: Socket, head: Buffer) => {

@@ -17,7 +17,8 @@ await reseal(({ text }) => text);
 const backups = await startBackups(t, cluster);
 await create(root, "alice", "admin");
 await create(root, "olga", "operator");
-const [alice, olga] = [await certified("alice"), await certified("olga")];
+const alice = await certified("alice");
+const olga = await certified("olga");
 const listUnconfirmed = (): string[] =>
   listProblems(store.state, store.nowMs, null).flatMap(({ code, subject }) => (code === "key-unconfirmed" ? subject : []));
 

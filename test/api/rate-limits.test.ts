@@ -27,7 +27,8 @@ tap.test("a request with too many parts is not decoded, but the largest normal o
 
 tap.test("a user with too many open calls is refused until they end, and other users are not", async (t) => {
   const { cluster, address, certified } = await openTestApi(t);
-  const [alice, bob] = [await certified("alice"), await certified("bob")];
+  const alice = await certified("alice");
+  const bob = await certified("bob");
   const session = http2.connect(`https://${address}`, await cluster.identity({ kind: "user", name: "alice" }));
   t.teardown(() => session.destroy());
   const headers = { ":method": "POST", ":path": "/roost.v1.ConsoleService/ConnectVm", "content-type": "application/grpc" };
@@ -72,8 +73,10 @@ tap.test("only a few of a user's concurrent calls are handled per event loop ite
   const { root, cluster, certified } = await openTestApi(t);
   await create(root, "alice", "admin");
   await create(root, "vera", "viewer");
-  const [alice, vera] = [await certified("alice"), await certified("vera")];
-  let [now, most] = [0, 0];
+  const alice = await certified("alice");
+  const vera = await certified("vera");
+  let now = 0;
+  let most = 0;
   const read = cluster.store.read.bind(cluster.store);
   cluster.store.read = (...asked) => {
     if (now === 0) setImmediate(() => (now = 0));

@@ -19,7 +19,8 @@ function oldBytes(): number {
 
 t.test("a ChurnMap has the same entries as a Map, in the same order", async (t) => {
   const random = seededRandom(seed);
-  const [map, passing] = [new Map<number, number>(), new ChurnMap<number, number>()];
+  const map = new Map<number, number>();
+  const passing = new ChurnMap<number, number>();
   for (let step = 0; step < 5_000; step++) {
     const key = Math.floor(random.unit() * 300);
     if (random.unit() < 0.6) {

@@ -62,7 +62,8 @@ let peakMib = 0;
 async function measure(what: string, work: () => Promise<unknown>): Promise<Cost> {
   await run("sync", "--file-system", dir);
   await writeFile("/proc/self/clear_refs", "5"); // resets VmHWM
-  const [startMs, startCpu] = [performance.now(), readCpuSeconds()];
+  const startMs = performance.now();
+  const startCpu = readCpuSeconds();
   await work();
   const cost = { seconds: (performance.now() - startMs) / 1_000, cpuSeconds: readCpuSeconds() - startCpu };
   const memoryMib = readMemoryMib("VmHWM") - idleMib;
@@ -73,7 +74,8 @@ async function measure(what: string, work: () => Promise<unknown>): Promise<Cost
 }
 
 function compare(what: string, ours: Cost, theirs: Cost, goal: number): void {
-  const [speed, cpu] = [theirs.seconds / ours.seconds, theirs.cpuSeconds / ours.cpuSeconds];
+  const speed = theirs.seconds / ours.seconds;
+  const cpu = theirs.cpuSeconds / ours.cpuSeconds;
   print(`=> ${what}: ${speed.toFixed(2)} × as fast (goal: ${goal}), ${cpu.toFixed(2)} × by CPU time`);
 }
 

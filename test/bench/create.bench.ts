@@ -65,7 +65,8 @@ async function main(): Promise<void> {
       "SSH greets": greetedMs - typedMs,
     };
 
-    const [disk, xml] = [join(cluster.lab.sharedDir, "bare.qcow2"), join(cluster.lab.sharedDir, "bare.xml")];
+    const disk = join(cluster.lab.sharedDir, "bare.qcow2");
+    const xml = join(cluster.lab.sharedDir, "bare.xml");
     await writeFile(xml, withoutRoost(await node.must(["virsh", "dumpxml", "--migratable", id]), disk));
     // Paused, the VM keeps its lease on this node. Its port is deleted, so that the bare domain can have the name.
     await cluster.must(["vm", "pause", name, "--wait"]);
@@ -99,7 +100,8 @@ function print(all: readonly { roost: Times; bare: Times }[]): void {
   const text = (sorted: number[]): string => `${median(sorted)} (${sorted[0]}-${sorted.at(-1)})`;
   for (const step of STEPS) {
     const of = (who: "roost" | "bare"): number[] => all.flatMap((round) => round[who][step] ?? []).toSorted((a, b) => a - b);
-    const [ours, bare] = [of("roost"), of("bare")];
+    const ours = of("roost");
+    const bare = of("bare");
     const beside = [text(bare), String(median(ours) - median(bare)), (median(ours) / median(bare)).toFixed(2)];
     line(step, [text(ours), ...(bare.length === 0 ? [] : beside)]);
   }

@@ -22,7 +22,9 @@ import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 
 const [only = "", binary = BINARY] = process.argv.slice(2);
-const [API, PEERS, WEB] = [27_710, 27_711, 27_712];
+const API = 27_710;
+const PEERS = 27_711;
+const WEB = 27_712;
 const FLOOD_MS = 4_000;
 const LIMITS = { timeoutMs: 60_000 };
 const MIB = 2 ** 20;

@@ -170,7 +170,8 @@ function hail(
   k: number,
   indexOf: ReadonlyMap<string, number>,
 ): { node: number | undefined; cpuS: number } {
-  const [cluster, question] = [join(folder, "hail.data"), join(folder, "hail.json")];
+  const cluster = join(folder, "hail.data");
+  const question = join(folder, "hail.json");
   writeFileSync(cluster, textOf(made, where));
   writeFileSync(question, JSON.stringify(requestOf(made.vms[k]!)));
   // Without its own check of N+1, which ours is not asked for and which takes it most of its time.

@@ -27,7 +27,8 @@ const { values: options } = parseArgs({
 const ROOST = join(import.meta.dirname, "../../dist/roost");
 // Not /tmp, which may be in memory.
 const dir = await mkdtemp("/var/tmp/roost-bench-");
-const [data, pool] = [join(dir, "n1"), join(dir, "n1/disks")];
+const data = join(dir, "n1");
+const pool = join(dir, "n1/disks");
 const env = { ...process.env, ROOST_ETC: join(dir, "etc"), ROOST_SOCKET: join(data, "roost.sock") };
 const sh = async (script: string): Promise<string> => (await promisify(execFile)("sh", ["-ec", script], { cwd: dir, env })).stdout;
 const print = (line: string): void => void process.stdout.write(`${line}\n`);

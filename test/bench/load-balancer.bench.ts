@@ -59,7 +59,8 @@ try {
       if (/Non-2xx|Socket errors/.test(output)) throw new Error(output);
       return Number(/Requests\/sec:\s*([\d.]+)/.exec(output)?.[1]);
     };
-    const [hand, ours] = [[], []] as [number[], number[]];
+    const hand: number[] = [];
+    const ours: number[] = [];
     for (let i = 0; i < ROUNDS; i++) {
       hand.push(await measure(`${byHand}:${port}`));
       ours.push(await measure(site.log.state.edges.get(id)!.ports[0]!.ip));

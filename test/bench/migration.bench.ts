@@ -26,9 +26,11 @@ const readRssMib = (pid: number): number => Number(/VmRSS:\s+(\d+)/.exec(readFil
 
 /** Calls the node's API, which its main thread serves, until `work` is done. */
 async function probe(node: LabNode, work: Promise<unknown>): Promise<{ slowestMs: number; peakMib: number }> {
-  const [client, pid] = [createLocalClient(node.socketPath), getAgentPid(node)];
+  const client = createLocalClient(node.socketPath);
+  const pid = getAgentPid(node);
   const done = work.then(() => true);
-  let [slowestMs, peakMib] = [0, 0];
+  let slowestMs = 0;
+  let peakMib = 0;
   do {
     const startMs = performance.now();
     await client.call("VmService", "ListVms", { consistency: "CONSISTENCY_STALE" }, { timeoutMs: 30_000 });
@@ -42,9 +44,11 @@ async function probe(node: LabNode, work: Promise<unknown>): Promise<{ slowestMs
 /** `transferSeconds` is what the bare migrations measure: from the first byte until the target has everything. */
 async function migrate(cluster: Cluster): Promise<{ seconds: number; transferSeconds: number; downtimeMs: number; cpuSeconds: number }> {
   const pids = cluster.lab.nodes.map(getAgentPid);
-  const [startMs, cpuBefore] = [performance.now(), readCpuSeconds(pids)];
+  const startMs = performance.now();
+  const cpuBefore = readCpuSeconds(pids);
   await cluster.must(["vm", "migrate", "big", "--wait"], { timeoutMs: 600_000 });
-  const [seconds, cpuSeconds] = [(performance.now() - startMs) / 1_000, readCpuSeconds(pids) - cpuBefore];
+  const seconds = (performance.now() - startMs) / 1_000;
+  const cpuSeconds = readCpuSeconds(pids) - cpuBefore;
   const [task] = await cluster.poll<Task__Output[]>(["task", "list", "--vm", "big", "--limit", "1"]);
   const { downtimeMs } = JSON.parse(task!.jobs[0]!.resultJson) as { downtimeMs: number };
   const source = cluster.lab.nodes.find(({ name }) => name !== task!.targetNode)!;

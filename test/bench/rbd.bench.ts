@@ -89,7 +89,8 @@ for (let round = 0; round < rounds; round++) {
 console.log(`${rounds} rounds of ${sizeMib} MiB, ${acceleration}, load ${loadavg()[0]!.toFixed(1)}`);
 for (const [i, name] of Object.keys(WORKLOADS).entries()) {
   const median = (runs: number[][]): number => runs.map((one) => one[i]!).toSorted((a, b) => a - b)[Math.floor(rounds / 2)]!;
-  const [roost, bare] = [median(times.roost), median(times.bare)];
+  const roost = median(times.roost);
+  const bare = median(times.bare);
   console.log(
     `${name.padEnd(13)} roost ${roost.toFixed(2)} s, by hand ${bare.toFixed(2)} s, ratio ${(bare / roost).toFixed(2)} (goal: at least 0.95)`,
   );

@@ -165,7 +165,9 @@ function quality(): void {
     (seed: number) => plantedPerfect(seed, 100, 10, 0.02),
   ];
   for (const make of kinds) {
-    let [placed, memoryPart, seconds] = [0, 0, 0];
+    let placed = 0;
+    let memoryPart = 0;
+    let seconds = 0;
     const methods = new Set<string>();
     let name = "";
     for (const seed of [1, 2, 3]) {
@@ -181,7 +183,8 @@ function quality(): void {
       methods.add(found.method);
     }
     const least = name.includes("slack") ? 1 : 0.99;
-    const [a, b] = [placed / 3, memoryPart / 3];
+    const a = placed / 3;
+    const b = memoryPart / 3;
     reach(`batch, ${name}: VMs / memory`, percent(least), `${percent(a)}/${percent(b)}`, a >= least && b >= least);
     reach(`batch, ${name}: CPU time`, "1 s", `${(seconds / 3).toFixed(3)} s`, seconds / 3 <= 1);
     console.log(
@@ -198,7 +201,8 @@ function fewestNodes(): void {
     ["memory only", (seed: number) => plantedMemory(seed, 100, 10)],
     ["flavours", (seed: number) => plantedFlavours(seed, 100)],
   ] as const) {
-    let [nodes, seconds] = [0, 0];
+    let nodes = 0;
+    let seconds = 0;
     for (const seed of [1, 2, 3]) {
       const instance = make(seed);
       const wide = { ...instance, nodes: [...instance.nodes, ...instance.nodes] };
@@ -250,7 +254,8 @@ function packing(
 ): void {
   console.log(`\n${name}, one at a time in the order given, optimum 100 %; mean over ${seeds} seeds`);
   for (const [kind, make] of TIGHT) {
-    let [vms, memoryPart] = [0, 0];
+    let vms = 0;
+    let memoryPart = 0;
     for (let seed = 1; seed <= seeds; seed++) {
       const instance = make(seed);
       const worth = verify(instance, placed({ view: viewOf(instance) }, seed).placements);

@@ -21,7 +21,8 @@ try {
   const times = { batch: [] as number[], service: [] as number[] };
   // The first round warms up the agents, and does not count.
   for (let round = 0; round <= rounds; round++) {
-    const [batch, service] = [await deployBatch(), await deployService()];
+    const batch = await deployBatch();
+    const service = await deployService();
     if (round === 0) continue;
     times.batch.push(batch);
     times.service.push(service);

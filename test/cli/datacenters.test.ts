@@ -13,7 +13,8 @@ import { acceptUploads } from "../support/api/uploads.ts";
 const PASSWORD = "correct horse battery";
 const DISK = Buffer.concat([Buffer.alloc(512), randomBytes(3 * 2 ** 20)]);
 
-const [home, west] = [await cliHost(), await cliHost(1, Date.now())];
+const home = await cliHost();
+const west = await cliHost(1, Date.now());
 const agents = [home, west].map(({ cluster }) => startFakeAgents(cluster));
 const identity = await west.cluster.identity({ kind: "node", nodeId: west.cluster.nodeIds[0]! });
 const api = await startApi(west.cluster.server, { socketPath: null, tls: { listen: ["127.0.0.1:0"], identity } });
@@ -53,7 +54,8 @@ async function serveDisks(host: CliHost) {
   };
   return staged;
 }
-const [stagedAtHome, stagedInWest] = [await serveDisks(home), await serveDisks(west)];
+const stagedAtHome = await serveDisks(home);
+const stagedInWest = await serveDisks(west);
 
 for (const host of [home, west]) host.files.set("-", PASSWORD);
 await prepare(

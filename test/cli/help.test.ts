@@ -15,7 +15,8 @@ for (const [short, all, command] of [
   ["vm --help", "help vm --all", program.commands.find((one) => one.name() === "vm")!],
 ] as const) {
   t.test(`roost ${short} fits 60 lines of 80 columns, and roost ${all} lists every command in a group`, async (t) => {
-    const [page, fullPage] = [await help(short), await help(all)];
+    const page = await help(short);
+    const fullPage = await help(all);
     t.ok(page.split("\n").length <= 60, page);
     t.same(
       `${page}${fullPage}`.split("\n").filter((line) => line.length > 80),

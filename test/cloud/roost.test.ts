@@ -146,7 +146,8 @@ t.test("CPU load is in busy vCPUs", async (t) => {
 });
 
 t.test("a cluster that keeps inventing instances does not fill the leader's memory", async (t) => {
-  let [invented, asked] = [0, 0];
+  let invented = 0;
+  let asked = 0;
   const labels = { [LABELS.cluster]: "home", [LABELS.generation]: "1" };
   const invent = () => ({ id: String(++invented).padStart(36, "0"), state: "running", definition: { labels } });
   const call = async (_service: string, method: string): Promise<object> => {

@@ -89,7 +89,8 @@ t.test("a failing key backs off without holding up another, and runs at once whe
 
 t.test("a key that is dropped is aborted, and does not run again until that run has ended", async (t) => {
   let keys = ["a"];
-  const [signals, gate] = [[] as AbortSignal[], Promise.withResolvers<void>()];
+  const signals = [] as AbortSignal[];
+  const gate = Promise.withResolvers<void>();
   const { change, pass } = start<string>(t, {
     watches: "all",
     select: () => keys.map((key) => [key, key]),
@@ -169,7 +170,8 @@ t.test("a failure is reported once it has lasted while there was a leader, and u
 });
 
 t.test("a run that passes its deadline is aborted, and is down until it ends", async (t) => {
-  const [signals, gate] = [[] as AbortSignal[], Promise.withResolvers<void>()];
+  const signals = [] as AbortSignal[];
+  const gate = Promise.withResolvers<void>();
   const { loop, pass } = start(t, { deadlineMs: 200, reconcile: ({ signal }) => (signals.push(signal), gate.promise) });
   await pass(250);
   t.match(signals[0]!.reason, { fault: { kind: "timeout" } });
@@ -180,7 +182,8 @@ t.test("a run that passes its deadline is aborted, and is down until it ends", a
 });
 
 t.test("a select that throws is retried, and harms no other listener", async (t) => {
-  let [calls, runs] = [0, 0];
+  let calls = 0;
+  let runs = 0;
   const select = (): [string, void][] => {
     if (++calls === 1) throw new Error("bad row");
     return [["a", undefined]];

@@ -37,7 +37,8 @@ t.test("SSH clients and real guests", { skip: await labSkipReason(), timeout: 3_
     for (const name of ["web1", "web2"]) t.equal((await sh(`ssh -F config ${name}.roost hostname`)).trim(), name);
     const knownHosts = join(base, "roost", "known_hosts.d", (await cluster.vm("web1")).id);
     t.match(await readFile(knownHosts, "utf8"), / root\n/, "the tunnel saved the key that the guest printed");
-    const [one, two] = [(await cluster.vm("web1")).id, (await cluster.vm("web2")).id];
+    const one = (await cluster.vm("web1")).id;
+    const two = (await cluster.vm("web2")).id;
     await t.rejects(
       sh(`sed 's/tunnel ${one} 22 --known-hosts [^ ]*/tunnel ${two} 22/' config >wrong; ssh -F wrong web1.roost true`),
       /Host key verification failed/,

@@ -179,7 +179,8 @@ t.test("define warns of each device that it replaces, also in a log file", { ski
 t.test("edit changes only what was edited, and never replaces a disk", { skip }, async (t) => {
   const { virsh, edit, create, findVm, listVolumes } = await setUp(t);
   await create("web", ", description: \"<a> &amp; 'b'\\n  c\\n\", context: {user: ann}");
-  const [volumes, before] = [listVolumes(), findVm("web")!.definition];
+  const volumes = listVolumes();
+  const before = findVm("web")!.definition;
   t.match(await edit("web", "s/<vcpu>1/<vcpu>2/"), /^$|edited/);
   t.same(findVm("web")!.nextDefinition, { ...before, cpus: 2 });
   await virsh("destroy web");

@@ -128,7 +128,9 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
 
   await t.test("verify names every backup with a damaged or missing chunk, and an incremental backup heals them", async (t) => {
     const { dir, backend, store, listKeys } = await setUp(t);
-    const [a, b, c] = [createPattern("a"), createPattern("b"), createPattern("c")];
+    const a = createPattern("a");
+    const b = createPattern("b");
+    const c = createPattern("c");
     const data = Buffer.concat([a, b, c]);
     const disk = await serveBuffer(t, dir, data);
     await backUp(store, "b1", disk);

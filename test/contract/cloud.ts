@@ -89,7 +89,8 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
 
   t.test("two leaders that launch at once get one instance, and the next generation gets another", async (t) => {
     const clusterId = randomUUID();
-    const [old, next] = [await open(t, clusterId), await open(t, clusterId)];
+    const old = await open(t, clusterId);
+    const next = await open(t, clusterId);
     const spec = newSpec();
     const launched = await Promise.all([old, next, old].map((driver) => retry(() => driver.launch(spec))));
     const { id } = launched[0]!;
@@ -120,7 +121,8 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
   });
 
   t.test("another cluster's instance is neither listed nor changed", async (t) => {
-    const [owner, other] = [await open(t), await open(t)];
+    const owner = await open(t);
+    const other = await open(t);
     const { id } = await owner.launch(newSpec());
     await waitUntilRunning(owner, id);
     t.same(await other.list(), []);

@@ -93,7 +93,8 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
   });
 
   t.test("with two power supplies, both must be off at the same time", async (t) => {
-    const [one, two] = [await setUp(t), await setUp(t)];
+    const one = await setUp(t);
+    const two = await setUp(t);
     const steps = [one, two].map(async (device) => ({ fence: await device.open(PASSWORD), timeoutMs: 1_500 }));
     const both = await Promise.all(steps);
     two.set("on", "lies");

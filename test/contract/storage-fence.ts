@@ -19,7 +19,8 @@ export async function storageFenceContract(t: Test, under: FencedPoolUnderTest):
     const fence = (pool: StoragePool, generation: number): Promise<void> =>
       pool.fence!({ owner: "vm-1", generation }, new AbortController().signal);
     for (const name of ["vm-1.raw", "vm-2.raw"]) await a.create(name, { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });
-    const [old, neighbor] = [await start(a, "vm-1", 3), await start(a, "vm-2", 3)];
+    const old = await start(a, "vm-1", 3);
+    const neighbor = await start(a, "vm-2", 3);
     t.ok(await old());
 
     await fence(b, 5);

@@ -19,7 +19,8 @@ const skip = (await labSkipReason()) || (!isInstalled("keepalived") && "keepaliv
 t.test("guests with more than a leased address", { skip }, async (t) => {
   const cluster = await clusterForTest(t, "addresses", 2);
   const { lab } = cluster;
-  const [n1, n2] = [lab.node("n1"), lab.node("n2")];
+  const n1 = lab.node("n1");
+  const n2 = lab.node("n2");
   const roost = (words: string, input = ""): Promise<string> => cluster.must(words.split(" "), { input, timeoutMs: 180_000 });
   const { key, definition } = await loginGuest(lab);
   const ssh = (name: string, command: string): Promise<string> => roost(`vm ssh ${name} -i ${key} -- ${command}`);

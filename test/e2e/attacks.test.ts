@@ -27,7 +27,8 @@ await t.test("known attacks by strangers, workers and tenants all fail", { timeo
   const hosts = await Hosts.create();
   t.teardown(() => hosts.close());
   const [n1, n2] = (await hosts.form(2)) as [Host, Host];
-  const [voter, worker] = [(await loadIdentity(n1.data))!, (await loadIdentity(n2.data))!];
+  const voter = (await loadIdentity(n1.data))!;
+  const worker = (await loadIdentity(n2.data))!;
   const { ca } = voter.tls;
   const client = (options: Partial<ClientOptions>): RpcClient => {
     const made = createClient({ endpoints: [n1.api], ...options });
@@ -133,7 +134,8 @@ await t.test("known attacks by strangers, workers and tenants all fail", { timeo
   const make = (by: RpcClient, name: string, vdc: string, parts: object = {}): Promise<unknown> =>
     by.call("VmService", "CreateVm", { definitions: [{ ...vm(name, vdc), noNics: true, ...parts }], stopped: true }, LIMITS);
   await make(root, "db1", "db", { disks: [{ source: "default/db.qcow2", clone: false }] });
-  const [olga, vic] = [await as("olga"), await as("vic")];
+  const olga = await as("olga");
+  const vic = await as("vic");
   await refused("5: another tenant's disk", "denied", make(olga, "a", "web", { disks: [{ source: "default/db.qcow2" }] }));
   await refused("5: a kernel outside the pool", "invalid", make(olga, "b", "web", { boot: { kernel: "default/../identity.json" } }));
   await refused(

@@ -54,7 +54,8 @@ t.test("a node of the cluster storage fails", { skip: cephMissing || (await labS
   await victim.kill("all");
   await cluster.until("running elsewhere", ["hit"], ({ state, node }) => state === "running" && node !== victim.name);
   await waitForWrites();
-  const [stallMs, [failover]] = [stopMeasuring(), await cluster.failovers()];
+  const stallMs = stopMeasuring();
+  const [failover] = await cluster.failovers();
   const tookMs = (failover?.runningMs ?? NaN) - failedMs;
   t.ok(tookMs < LOOSE_BUDGET_MS, `the VM was running ${tookMs} ms after the failure`);
   t.ok(stallMs < LOOSE_BUDGET_MS, `I/O on a healthy node stalled for ${stallMs} ms`);
@@ -66,7 +67,8 @@ t.test("a node of the cluster storage fails", { skip: cephMissing || (await labS
   await storage.waitForClean();
   t.same(cluster.pids([await cluster.vm("spared")]), spared, "the other VM was not restarted");
   await cluster.must(["vm", "stop", "hit", "--force", "--wait"]);
-  const [stored, acknowledged] = [countBlocks(await storage.readDisk("hit", "vda")), countAcknowledged()];
+  const stored = countBlocks(await storage.readDisk("hit", "vda"));
+  const acknowledged = countAcknowledged();
   t.ok(stored >= acknowledged, `Ceph has ${stored} blocks without a gap, and had acknowledged ${acknowledged}`);
   t.same(cluster.sampler.violations, [], cluster.sampler.summary());
 });

@@ -14,8 +14,10 @@ import { DISK } from "../storage/import/support.ts";
 
 const MAIN = join(import.meta.dirname, "../../src/main.ts");
 const root = mkdtempSync("/tmp/roost-convert-");
-const [data, dir] = [join(root, "n1"), join(root, "in")];
-const [bin, hold] = [join(root, "bin"), join(root, "hold")];
+const data = join(root, "n1");
+const dir = join(root, "in");
+const bin = join(root, "bin");
+const hold = join(root, "hold");
 const env = { ...process.env, PATH: `${bin}:${process.env["PATH"]}`, ROOST_ETC: join(root, "etc"), ROOST_SOCKET: join(data, "roost.sock") };
 let agent: ChildProcess;
 
@@ -112,7 +114,8 @@ await t.test("the queue survives kill -9, and a waiting import can be cancelled"
   await sh("zstd -q disk.raw");
   const first = await startEndless("roost image import first disk.raw.zst");
   const start = async (name: string): Promise<string> => /t\d+/.exec(await sh(`roost image import ${name} disk.raw.zst`))![0];
-  const [second, third] = [await start("second"), await start("third")];
+  const second = await start("second");
+  const third = await start("third");
   t.match(await sh(`roost task show ${third}`), /position 2 of 2 in the queue for default on n1/);
   await sh(`roost task cancel ${third}`);
   await restartAgent();

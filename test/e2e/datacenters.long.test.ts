@@ -15,7 +15,8 @@ t.setTimeout(600_000);
 t.test("two datacenters", { skip: await labSkipReason() }, async (t) => {
   const lab = await Lab.up({ base: `/tmp/roost-e2e-datacenters-${process.pid}`, nodes: 2 });
   t.teardown(() => lab.down());
-  const [home, west] = [lab.node(1), lab.node(2)];
+  const home = lab.node(1);
+  const west = lab.node(2);
   const config = join(lab.sharedDir, "config");
   await mkdir(config);
   const run = (node: LabNode, words: string, input = "") =>

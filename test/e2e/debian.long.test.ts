@@ -12,7 +12,8 @@ const ALL_MS = 60 * 60_000;
 t.setTimeout(ALL_MS);
 t.test("a Debian guest", { skip: await labSkipReason(), timeout: ALL_MS }, async (t) => {
   const { cluster, keyOf, roost, ssh, row, until, patiently } = await debianGuest(t);
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const clockIsSet = (): Promise<unknown> => until("the clock", async () => (await ssh("date +%Y")) !== "2001");
   t.equal(await ssh("echo $(whoami)@$(hostname)"), "debian@web1", "the first login, asked for while it boots");
   t.match(

@@ -43,14 +43,16 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
     waitFor(
       `${target} to get a new file`,
       async (saw) => {
-        const [path, tasks] = [await locate(target), await cluster.poll<unknown[]>(["task", "list", "--open"])];
+        const path = await locate(target);
+        const tasks = await cluster.poll<unknown[]>(["task", "list", "--open"]);
         saw(await roost("vm tasks web"));
         return path !== lost && tasks.length === 0 ? path : undefined;
       },
       SOON_MS,
     );
 
-  const [large, small] = [await locate("vda"), await locate("vdb")];
+  const large = await locate("vda");
+  const small = await locate("vdb");
   await write(0, "write -P 65 0 16M");
   await write(1, "write -P 66 0 1M");
   // 17 + 32 of 64 MiB are used, so only the small disk fits a second time.

@@ -37,7 +37,8 @@ t.test("disk types and user data", { skip: (await labSkipReason()) || loopMissin
   await cluster.sampler.stop();
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input });
   const refusal = async (line: string): Promise<string> => (await cluster.roost(line.split(" "))).stderr;
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const shared = (file: string): string => join(cluster.lab.sharedDir, file);
 
   const guest = await ensureGuest(() => {});

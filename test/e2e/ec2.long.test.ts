@@ -26,7 +26,8 @@ t.test("bursting to EC2", { skip: motoMissing, timeout: TIMEOUT_MS }, async (t) 
     client!.until(`${line} shows ${pattern}`, async () => pattern.test((await client!.roost(...line.split(" "))).out), STEP_MS);
   await until("node list", /(?:ready.*(?:leader|voter).*){3}/s);
 
-  const [disk, secret] = [join(hosts.root, "disk.qcow2"), join(hosts.root, "secret")];
+  const disk = join(hosts.root, "disk.qcow2");
+  const secret = join(hosts.root, "secret");
   await writeFile(secret, cloud.secret);
   execFileSync("qemu-img", ["create", "-f", "qcow2", disk, "8M"]);
   execFileSync("qemu-io", ["-c", "write -P 7 1M 4k", disk]);

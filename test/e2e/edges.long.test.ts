@@ -28,7 +28,9 @@ t.setTimeout(900_000);
 t.test("an edge fails over", { skip: isInstalled("haproxy") ? await labSkipReason() : "haproxy is not installed" }, async (t) => {
   const cluster = await clusterForTest(t, "edges");
   const { lab } = cluster;
-  const [n1, n2, n3] = [lab.node("n1"), lab.node("n2"), lab.node("n3")];
+  const n1 = lab.node("n1");
+  const n2 = lab.node("n2");
+  const n3 = lab.node("n3");
   const roost = (words: string): Promise<string> => cluster.must(words.split(" "));
   const address = `${lab.subnet}.200`;
   for (const node of lab.nodes)

@@ -13,7 +13,8 @@ t.test("UEFI and TPM state", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "firmware-state", 2);
   await cluster.sampler.stop();
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input });
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const { sharedDir } = cluster.lab;
   const definition = "name: efi\ncpus: 1\nmemory: 64MiB\nfirmware: uefi\ntpm: true\ndisks: [{pool: default, size: 1MiB}]";
 

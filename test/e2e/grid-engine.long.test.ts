@@ -41,7 +41,8 @@ t.setTimeout(3_600_000);
 t.test("a Grid Engine cluster", { skip: isInstalled("wg") ? await labSkipReason() : "wg is not installed" }, async (t) => {
   const imagePath = await ensureGridGuest((line) => t.comment(line));
   const lab = await Lab.up({ base: `/tmp/roost-e2e-grid-${process.pid}`, nodes: 2 });
-  const [home, other] = [lab.node(1), lab.node(2)];
+  const home = lab.node(1);
+  const other = lab.node(2);
   t.teardown(async () => {
     if (!t.passing()) t.comment(await new Cluster(lab).logs());
     if (t.passing() || process.env["ROOST_E2E_KEEP"] !== "1") await lab.down();

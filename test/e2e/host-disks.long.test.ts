@@ -32,7 +32,8 @@ t.test("three hosts", { skip: cephMissing || loopMissing || (await labSkipReason
   const devices = [1, 2, 3].map(() => createLoopDevice(t, "20G"));
   const cluster = await clusterForTest(t, "host-disks");
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input, timeoutMs: 300_000 });
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   writeFileSync(join(cluster.lab.sharedDir, "web.img"), Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES));
   const createGuest = async (pool: string): Promise<void> => {
     await roost("vm create -f - --node n1 --wait", `name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: ${pool}, source: shared/web.img}]`);

@@ -30,7 +30,8 @@ async function listVoters(at: Host): Promise<string[]> {
 await t.test("a follower's certificate cannot append to a voter that has long been without a leader", { timeout: 240_000 }, async (t) => {
   const [n1, n2, n3, n4] = hosts.all as [Host, Host, Host, Host];
   await n1.until("three voters", async () => (await listVoters(n1)).toSorted().join() === "n1,n2,n3");
-  const [voter, thief] = [(await loadIdentity(n1.data))!, (await loadIdentity(n4.data))!];
+  const voter = (await loadIdentity(n1.data))!;
+  const thief = (await loadIdentity(n4.data))!;
   for (const host of [n2, n3, n4]) await host.kill();
   // The length of the outage is the subject of this test.
   await sleep(OUTAGE_MS);

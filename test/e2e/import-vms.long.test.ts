@@ -11,7 +11,8 @@ t.setTimeout(900_000);
 t.test("an imported OVA has the original's disks, and boots", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "import-vms", 1);
   await cluster.sampler.stop();
-  const [node, dir] = [cluster.node(1), cluster.lab.sharedDir];
+  const node = cluster.node(1);
+  const dir = cluster.lab.sharedDir;
   const roost = (line: string): Promise<string> => cluster.must(line.split(" "), { timeoutMs: 180_000 });
   const originals = [Buffer.concat([bootSector("web"), createDisk().subarray(512)]), createDisk()];
   const disks = originals.map((data, i) => ({ file: `disk${i}.vmdk`, bytes: data.length }));

@@ -17,7 +17,9 @@ t.setTimeout(900_000);
 t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 900_000 }, async (t) => {
   const cluster = await clusterForTest(t, "iscsi");
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input, timeoutMs: 180_000 });
-  const [n1, n2, n3] = [cluster.node(1), cluster.node(2), cluster.node(3)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
+  const n3 = cluster.node(3);
   const { sharedDir } = cluster.lab;
   const findTgtd = async (node: LabNode): Promise<string> => (await node.exec(["pgrep", "-x", "tgtd"])).stdout.trim();
 

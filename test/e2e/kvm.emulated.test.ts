@@ -33,7 +33,8 @@ t.test("the tutorial under KVM", async (t) => {
   // The QEMU of a lab node has its own user.
   await chmod(work, 0o755);
   const disk = await buildKvmDisk(work, say, { "/etc/apparmor.d/usr.bin.swtpm": SWTPM_PROFILE });
-  const [image, key] = [join(work, "tiny.raw"), join(work, "key")];
+  const image = join(work, "tiny.raw");
+  const key = join(work, "key");
   // Five marks a second would take half of a host.
   await writeLoginDisk(image, await ensureGuest(say), `${guestCmdline("web1")} every=3600`, join(work, "guest"));
   await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
@@ -68,7 +69,8 @@ t.test("the tutorial under KVM", async (t) => {
 
   const nas = await bootNas(lab, ["vms"]);
   // h2 is older, so a guest that got all of h1's CPU features could not migrate there.
-  const [h1, h2] = [await KvmHost.create(lab, disk, 1, "EPYC"), await KvmHost.create(lab, disk, 2, "EPYC,-avx2")];
+  const h1 = await KvmHost.create(lab, disk, 1, "EPYC");
+  const h2 = await KvmHost.create(lab, disk, 2, "EPYC,-avx2");
   const hosts = [h1, h2];
   // The voters cannot mount NFS, and must leave no mount points on this machine.
   for (const node of lab.nodes) await node.must("mount -t tmpfs tmpfs /mnt");

@@ -12,7 +12,8 @@ t.setTimeout(900_000);
 t.test("guests that are reached from outside of the cluster", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "lan", 2);
   const { lab } = cluster;
-  const [n1, n2] = [lab.node("n1"), lab.node("n2")];
+  const n1 = lab.node("n1");
+  const n2 = lab.node("n2");
   const roost = (words: string): Promise<string> => cluster.must(words.split(" "));
   const { key, definition: ofGuest } = await loginGuest(lab);
   const definition = (name: string, nics: string): { input: string } => ({

@@ -105,7 +105,8 @@ t.test("upgrades of three hosts", async (t) => {
     return packaged(join(shared, "broken"));
   };
   await run([NODE, join(CHECKOUT, "scripts", "bundle.ts"), "--version", "90.0.0", "--out", join(shared, "next")], { timeoutMs: 300_000 });
-  const [first, next] = [packaged(BINARY), packaged(join(shared, "next"))];
+  const first = packaged(BINARY);
+  const next = packaged(join(shared, "next"));
   for (const host of [h1, h2]) await host.type(`apt-get -y --no-install-recommends install ${first}`);
   await h3.type("/srv/shared/program install");
   for (const host of hosts) await host.type("install -D -m 644 -t /etc/roost/release-keys /srv/shared/release-keys/test.pem");

@@ -15,8 +15,11 @@ t.setTimeout(900_000);
 t.test("connections survive a live migration", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "nat", 2);
   const { lab } = cluster;
-  const [n1, n2] = [lab.node("n1"), lab.node("n2")];
-  const [router, www, out] = [`${lab.subnet}.254`, `${lab.subnet}.200`, `${lab.subnet}.201`];
+  const n1 = lab.node("n1");
+  const n2 = lab.node("n2");
+  const router = `${lab.subnet}.254`;
+  const www = `${lab.subnet}.200`;
+  const out = `${lab.subnet}.201`;
   const roost = (words: string): Promise<string> => cluster.must(words.split(" "));
   for (const node of lab.nodes)
     await node.must(

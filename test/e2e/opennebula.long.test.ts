@@ -37,7 +37,8 @@ async function createXmlRpcClient(cluster: Cluster): Promise<(method: string, ..
   await cluster.must(["user", "create", "admin", "--role", "admin"]);
   const session = `admin:${(await cluster.must(["user", "token", "create", "one", "--user", "admin"])).trim()}`;
   const [first] = await cluster.json<{ apiAddress: string }[]>(["node", "list"]);
-  const [origin, ca] = [`https://${webAddress(first!.apiAddress)}`, join(cluster.lab.base, "web-ca.pem")];
+  const origin = `https://${webAddress(first!.apiAddress)}`;
+  const ca = join(cluster.lab.base, "web-ca.pem");
   await mustRun(cluster.node(1), ["curl", "-k", "--noproxy", "*", "-o", ca, `${origin}/ca.pem`]);
   return (method, ...params) =>
     mustRun(cluster.node(1), ["/usr/bin/python3", "-c", CLIENT, `${origin}/RPC2`, ca, method, JSON.stringify([session, ...params])]);
@@ -119,7 +120,8 @@ t.test("onevm and XML-RPC migrate a running guest without a reboot", { skip: awa
 t.test("the classic example, with files in a local pool", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "one-classic", 2);
   await cluster.sampler.stop();
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const inPool = (node: LabNode, file: string): string => join(node.place.dataDir, "disks/images/etch", file);
   const guest = await ensureGuest(() => {});
   await mkdir(inPool(n1, ""), { recursive: true });
@@ -165,7 +167,8 @@ t.test("what virt-install writes boots after virsh define and vm import", { skip
   const cluster = await clusterForTest(t, "virt-install", 1);
   await cluster.sampler.stop();
   const node = cluster.node(1);
-  const [pool, file] = [join(cluster.lab.base, "images"), join(cluster.lab.base, "domain.xml")];
+  const pool = join(cluster.lab.base, "images");
+  const file = join(cluster.lab.base, "domain.xml");
   const roost = (...words: string[]): Promise<string> => mustRun(node, ["env", `HOME=${cluster.lab.base}`, ...roostCommand(), ...words]);
   await mustRun(node, ["ip", "link", "add", "br0", "up", "type", "bridge"]);
   await mkdir(pool);

@@ -16,7 +16,8 @@ t.test("two nodes and a witness: one fails, then the quorum is lost and recovere
   const before = await cluster.createGuests(names);
   t.same(new Set(before.map(({ node }) => node)), new Set(["n1", "n2"]), "one on each node, none on the witness");
 
-  const [victim, other] = [cluster.node("n1"), cluster.node("n2")];
+  const victim = cluster.node("n1");
+  const other = cluster.node("n2");
   await victim.kill("all");
   const after = await cluster.until("running on the other node", names, (vm) => vm.state === "running" && vm.node === other.name);
   const moved = after.filter((vm) => before.some((was) => was.name === vm.name && was.node === victim.name));

@@ -16,7 +16,8 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
   const cluster = await clusterForTest(t, "rbd", 2);
   await cluster.sampler.stop();
   const { base, sharedDir } = cluster.lab;
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const ceph = await startCeph({ address: n1.ip.replace(/\d+$/, "254") });
   t.teardown(() => ceph.stop());
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input, timeoutMs: 2 * SOON_MS });
@@ -120,7 +121,8 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
     await roost("vm suspend efi --wait");
     await roost("vm resume efi --node n1 --wait");
     const { id } = await cluster.vm("efi");
-    const [defaults, volume] = [await readFile(FIRMWARE_FILES.uefi.settings), `${prefix}vm-${id}-nvram.raw`];
+    const defaults = await readFile(FIRMWARE_FILES.uefi.settings);
+    const volume = `${prefix}vm-${id}-nvram.raw`;
     await waitFor("the firmware's variables in the pool", async () => !rbd(`export ${volume} -`).equals(defaults), 3 * SOON_MS, {
       everyMs: 2_000,
     });

@@ -18,7 +18,8 @@ t.test("disk replicas", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "replicas", 3, ["n3"]);
   await cluster.sampler.stop();
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input });
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const { base, sharedDir } = cluster.lab;
   const readDisk = (node: LabNode, file: string): ReturnType<typeof readBlocks> => {
     execFileSync("qemu-img", ["convert", "-U", "-f", "qcow2", "-O", "raw", join(node.dataDir, "disks", file), join(base, "web.raw")]);

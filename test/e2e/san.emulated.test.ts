@@ -8,7 +8,8 @@ t.setTimeout(3_600_000);
 t.test("a SAN under KVM", async (t) => {
   const cluster = await BlockLab.up(t, 3);
   const { lab, share } = cluster;
-  const [h1, h2] = [await cluster.createHost(1), await cluster.createHost(2)];
+  const h1 = await cluster.createHost(1);
+  const h2 = await cluster.createHost(2);
   const [san] = await Promise.all([
     San.boot((await connect(lab, "san", 0)).network, lab.subnet, 2_048),
     cluster.powerOn(h1),

@@ -18,7 +18,9 @@ t.setTimeout(900_000);
 t.test("roost cluster test in a broken lab", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "self-test-faults");
   const { lab } = cluster;
-  const [n1, n2, n3] = [lab.node(1), lab.node(2), lab.node(3)];
+  const n1 = lab.node(1);
+  const n2 = lab.node(2);
+  const n3 = lab.node(3);
   const store = join(lab.base, "backups");
   await mkdir(store);
   await cluster.must(["backup", "store", "create", "nas", "--path", store]);

@@ -12,7 +12,8 @@ import { labSkipReason } from "../support/real/lab.ts";
 t.setTimeout(600_000);
 t.test("each cause is one finding", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
   const cluster = await storageClusterForTest(t, "health", { storageNetwork: true });
-  const [n1, n3] = [cluster.node(1), cluster.node(3)];
+  const n1 = cluster.node(1);
+  const n3 = cluster.node(3);
   const expect = async (...codes: string[]): Promise<void> => {
     const matches = async (saw: (what: unknown) => void): Promise<boolean> => {
       const { stdout } = await cluster.roost(["storage", "show", "-o", "json"]);

@@ -35,7 +35,8 @@ t.test("key rotation", { skip: cephMissing || tgtMissing || (await labSkipReason
     await roost(`vm create -f - --node ${from.name} --wait`, `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: [${disk}]`);
     await cluster.waitForMarks(from, name);
   }
-  const [old, pids] = [await listClients(), cluster.pids(await cluster.vms())];
+  const old = await listClients();
+  const pids = cluster.pids(await cluster.vms());
   t.equal(old.length, 4, "each node has its own key");
 
   await roost("storage rotate-keys --yes");

@@ -15,7 +15,8 @@ const CHAIN = ["add table ip cut", "add chain ip cut in { type filter hook input
 t.setTimeout(900_000);
 t.test("one side of a broken link leaves the storage", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
   const cluster = await storageClusterForTest(t, "storage-link");
-  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const n1 = cluster.node(1);
+  const n2 = cluster.node(2);
   const writers = await Promise.all([startWriter(cluster, "a", n1), startWriter(cluster, "b", n2)]);
   const spared = cluster.pids([await cluster.vm("a")]);
 

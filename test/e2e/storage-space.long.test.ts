@@ -18,7 +18,8 @@ t.test("the cluster storage runs out of space", { skip: cephMissing || (await la
   const cluster = await storageClusterForTest(t, "storage-space", { fileSize: "3GiB" });
   await cluster.sampler.stop();
   const { sharedDir } = cluster.lab;
-  const [n1, n3] = [cluster.node(1), cluster.node(3)];
+  const n1 = cluster.node(1);
+  const n3 = cluster.node(3);
   const storage = new LabStorage(cluster.lab);
   const roost = (line: string): Promise<string> => cluster.must([...line.split(" "), "--timeout", `${STEP_MS}ms`], { timeoutMs: STEP_MS });
   const until = (what: string, holds: (now: Storage__Output) => boolean): Promise<Storage__Output> =>
@@ -80,7 +81,8 @@ t.test("the cluster storage runs out of space", { skip: cephMissing || (await la
   filling.catch(() => {}); // reported below
   const { id } = (await untilFinding("storage-full")).disks.find(({ node }) => node === "n1")!;
   t.comment(await storage.run("ceph", ["osd", "df"]));
-  const [blocked, before] = [countAcknowledged(), await readOsd(id)];
+  const blocked = countAcknowledged();
+  const before = await readOsd(id);
   killOsd(n1, id);
   await waitFor("the full disk to start", async () => (await readOsd(id)).up_from > before.up_from, STEP_MS, { everyMs: 1_000 });
   t.equal(countAcknowledged(), blocked, "the guest is blocked, and a full disk can still start");
@@ -94,7 +96,8 @@ t.test("the cluster storage runs out of space", { skip: cephMissing || (await la
   await waitForWrites("after the recovery");
 
   await roost("vm stop writer --force --wait");
-  const [stored, acknowledged] = [countBlocks(await storage.readDisk("writer", "vda")), countAcknowledged()];
+  const stored = countBlocks(await storage.readDisk("writer", "vda"));
+  const acknowledged = countAcknowledged();
   t.ok(stored >= acknowledged, `Ceph has ${stored} blocks without a gap, and had acknowledged ${acknowledged}`);
 
   t.match(await cluster.roost(["storage", "delete", "--yes"]), { stderr: /still holds 1 volume/ });

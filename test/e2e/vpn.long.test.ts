@@ -14,7 +14,8 @@ t.setTimeout(900_000);
 t.test("a VPN", { skip: missing === undefined ? await labSkipReason() : `${missing} is not installed` }, async (t) => {
   const cluster = await clusterForTest(t, "vpn", 3);
   const { lab } = cluster;
-  const [n1, n2] = [lab.node("n1"), lab.node("n2")];
+  const n1 = lab.node("n1");
+  const n2 = lab.node("n2");
   const roost = (words: string): Promise<string> => cluster.must(words.split(" "));
   const until = async (what: string, words: string, pattern: RegExp): Promise<void> => {
     const matches = async (saw: (value: unknown) => void): Promise<boolean> => {

@@ -49,7 +49,8 @@ t.test("Xen beside QEMU", async (t) => {
   const hardware = ["-virtfs", `local,path=${work},mount_tag=work,security_model=none`];
   const [machine] = await Promise.all([bootDebianDisk({ ...host, network, hardware }), formCluster(lab, say, [], lab.nodes.slice(0, 2))]);
   const n3 = cluster.node("n3");
-  const [relay, pool] = [join(work, "xen.sh"), join(lab.base, "shared", "vms")];
+  const relay = join(work, "xen.sh");
+  const pool = join(lab.base, "shared", "vms");
   await writeFile(relay, formatRelay(ip), { mode: 0o755 });
   const roost = async (line: string): Promise<string> => {
     const output = await cluster.must([...line.split(" "), "--timeout", "10m"], { timeoutMs: STEP_MS });

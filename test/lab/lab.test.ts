@@ -59,7 +59,9 @@ await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async 
   const mountsBefore = await listMounts();
   const portsBefore = Object.keys(networkInterfaces());
   const lab = await labForTest(t, { nodes: 3 });
-  const [n1, n2, n3] = [lab.node(1), lab.node("n2"), lab.node(3)];
+  const n1 = lab.node(1);
+  const n2 = lab.node("n2");
+  const n3 = lab.node(3);
 
   await t.test("each node has its own libvirtd, name and directories, and the shared directory", async (t) => {
     await writeFile(join(lab.sharedDir, "note"), "seen by all");
@@ -332,7 +334,8 @@ await t.test("without namespaces: processes on loopback", { timeout: 30_000 }, a
   const said: string[] = [];
   const lab = await labForTest(t, { nodes: 2, ground: "loopback", progress: (line) => said.push(line) });
   t.match(said.join("\n"), /on loopback with simulated VMs, without a guardian or network faults/);
-  const [n1, n2] = [lab.node(1), lab.node(2)];
+  const n1 = lab.node(1);
+  const n2 = lab.node(2);
   t.equal(n1.ip, "127.0.0.1");
   t.not(n1.place.port, n2.place.port);
   for (const node of lab.nodes) await node.startAgent({ ...STAND_IN, env: { ROOST_DATA: node.dataDir } });

@@ -27,7 +27,8 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
   const web = await addGuest(site, "web", 2);
   const db = await site.guest("db", 2, { network: "back" });
   await hosts.ip("db", "route add default via 10.201.255.254");
-  const [a, b] = [await addCloudVm(t, site, "a", 81), await addCloudVm(t, site, "b", 82)];
+  const a = await addCloudVm(t, site, "a", 81);
+  const b = await addCloudVm(t, site, "b", 82);
   const start = (host: number) => startGateway(t, site, host);
   let edge = await start(1);
   await Promise.all([a.boot(), b.boot()]);

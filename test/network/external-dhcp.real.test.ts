@@ -31,7 +31,8 @@ t.test("a LAN with its own DHCP server", async (t) => {
     log.running(name, `n${i}`, { nics, labels: { role: name } });
   }
   t.same(await site.apply(), []);
-  const [web, db] = [log.vm("web").definition.nics[0]!, log.vm("db").definition.nics[0]!];
+  const web = log.vm("web").definition.nics[0]!;
+  const db = log.vm("db").definition.nics[0]!;
   await hosts.plug("web", "h1", web.bridge, web);
   await hosts.plug("db", "h2", db.bridge, db);
   const leases = [`--dhcp-host=${web.mac},10.99.0.51`, `--dhcp-host=${db.mac},10.99.0.52`, "--dhcp-ignore-clid"];

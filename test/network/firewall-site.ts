@@ -52,7 +52,8 @@ export class FirewallSite {
     await site.apply();
     for (const { name, host, network } of GUESTS) {
       const { ip = "", mac, bridge } = log.vm(name).definition.nics[0]!;
-      const [ip6, gateway] = [toIpv6(network, ip)!, getGateway(network)!];
+      const ip6 = toIpv6(network, ip)!;
+      const gateway = getGateway(network)!;
       await hosts.plug(name, `h${host}`, bridge, { ip, mac });
       const routes = `ip route add default via ${gateway}; ip -6 route add default via ${toIpv6(network, gateway)} metric 1`;
       await site.sh(name, `ip link set eth0 mtu ${INNER.mtu}; ip address add ${ip6}/64 dev eth0 nodad; ${routes}`);

@@ -13,7 +13,8 @@ import { FirewallSite } from "./firewall-site.ts";
 
 const SEED = Number(process.env["ROOST_SEED"] ?? 1);
 const GATEWAY = "10.200.255.254";
-const [SYN, ACK] = [0x02, 0x10];
+const SYN = 0x02;
+const ACK = 0x10;
 
 const SEND_RAW = `use Socket; socket(S, AF_INET, SOCK_RAW, 255) or die $!;
 for (@ARGV) { $packet = pack("H*", $_); send(S, $packet, 0, pack_sockaddr_in(0, unpack("x16 a4", $packet))) or die $! }`;
@@ -47,7 +48,8 @@ t.setTimeout(600_000);
 t.test("firewalls", async (t) => {
   const lab = await FirewallSite.make(t);
   const { site } = lab;
-  const [[a = ""] = [], [b = "", b6 = ""] = []] = [lab.addresses.get("a"), lab.addresses.get("b")];
+  const [a = ""] = lab.addresses.get("a") ?? [];
+  const [b = "", b6 = ""] = lab.addresses.get("b") ?? [];
   lab.addForward("tcp", 2_222, 22);
   const expectOpen = async (t: Test, open: string[], closed: string[]): Promise<boolean> =>
     t.same(await lab.probe([...closed, ...open], open), open) && t.same(lab.predict([...closed, ...open]), open, "as predicted");
@@ -131,7 +133,8 @@ t.test("firewalls", async (t) => {
   });
 
   t.test("a default of deny admits only replies, also after a restart of the agent and a migration", async (t) => {
-    const [mac, fabric] = [site.log.vm("b").definition.nics[0]!.mac, site.fabrics[1]!];
+    const mac = site.log.vm("b").definition.nics[0]!.mac;
+    const fabric = site.fabrics[1]!;
     await lab.setFirewalls({ vms: ["b"], allow: ["vrrp"] });
     await expectOpen(t, ["b a udp/22", "b a tcp/22", "b a tcp/80 6", "b lan udp/22"], ["a b udp/61000", "a b udp/61000 6"]);
     const replies = {

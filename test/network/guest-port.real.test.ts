@@ -24,7 +24,7 @@ exec "$@"`;
 
 const DIAL = `const { connectToGuest } = await import(${JSON.stringify(import.meta.resolve("../../src/network/guest-port.ts"))});
 for (const ip of process.argv.slice(1)) {
-  const vm = { definition: { name: "web", nics: [{ bridge: "br0", mac: "${mac}" }] }, guest: { addresses: [{ ip, mac: "${mac}" }] } };
+  const vm = { definition: { name: "web", nics: [{ bridge: "br0", mac: "${mac}" }] }, claim: { guest: { addresses: [{ ip, mac: "${mac}" }] } } };
   console.log(await connectToGuest({ networks: new Map(), networkIdByName: new Map() }, "n1", vm, 22).catch(String));
 }`;
 

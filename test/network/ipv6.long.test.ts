@@ -11,7 +11,10 @@ import { INNER, Site } from "./site.ts";
 import { createNetwork } from "../support/cluster/commands.ts";
 
 /** The LAN is 2001:db8:99::/64, and its router advertises itself. */
-const [ROUTER, BMC, FAR_BMC, INTERNET] = ["2001:db8:99::fe", "2001:db8:99::30", "2001:db8:98::30", "2001:db8:ffff::1"];
+const ROUTER = "2001:db8:99::fe";
+const BMC = "2001:db8:99::30";
+const FAR_BMC = "2001:db8:98::30";
+const INTERNET = "2001:db8:ffff::1";
 const PUBLIC = { ...INNER, id: "public", name: "public", base: "10.201.0.0", subnet6: "2001:db8:1::/64" };
 const PLAIN = { ...INNER, id: "plain", name: "plain", base: "10.202.0.0" };
 const SETTINGS = "cd /proc/sys/net/ipv6/conf; grep . all/forwarding default/forwarding eth0/forwarding eth0/accept_ra | xargs";
@@ -35,7 +38,8 @@ t.test("dual-stack networks", async (t) => {
   await site.sh("h1", "ip6tables -P FORWARD DROP");
   const before = await site.sh("h1", SETTINGS);
   for (const network of [DUAL, PUBLIC, PLAIN]) log.ok(createNetwork(network));
-  const [a, b] = [await addGuest6(site, "a", 1), await addGuest6(site, "b", 2)];
+  const a = await addGuest6(site, "a", 1);
+  const b = await addGuest6(site, "b", 2);
   t.same(await site.apply(), []);
   for (const name of ["h1", "h2", "lan", "b"]) await site.serve(t, name, 7_711);
   const askSource = async (from: string): Promise<string> => {

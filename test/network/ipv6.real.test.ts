@@ -4,7 +4,11 @@ import { addGuest6, DUAL, GATEWAY6, hexIp, hexMac, type Packet, sendPackets } fr
 import { Site } from "./site.ts";
 import { createNetwork } from "../support/cluster/commands.ts";
 
-const [HOP_BY_HOP, UDP, FRAGMENT, ICMP, DESTINATION_OPTIONS] = [0, 17, 44, 58, 60];
+const HOP_BY_HOP = 0;
+const UDP = 17;
+const FRAGMENT = 44;
+const ICMP = 58;
+const DESTINATION_OPTIONS = 60;
 const ECHO = "8000000000000000";
 const ADVERT = `8600000040000708${"0".repeat(16)}`;
 const LINK_LOCAL = {
@@ -18,11 +22,13 @@ t.setTimeout(120_000);
 t.test("a guest sends only as itself, and never as a router", async (t) => {
   const site = await Site.make(t, { isPlain: true });
   site.log.ok(createNetwork(DUAL));
-  const [a, b] = [await addGuest6(site, "a", 1, { allowedAddresses: ["2001:db8::/56"] }), await addGuest6(site, "b", 1)];
+  const a = await addGuest6(site, "a", 1, { allowedAddresses: ["2001:db8::/56"] });
+  const b = await addGuest6(site, "b", 1);
   const packet = (next: number, payload: string, source = a.ip6): Packet => ({ source, next, payload });
   const solicit = (target: string, options = ""): string => `8700000000000000${hexIp(target)}${options}`;
   const advertise = (target: string, options = ""): string => `8800000020000000${hexIp(target)}${options}`;
-  const [ownMac, otherMac] = [hexMac(a.mac), hexMac(b.mac)];
+  const ownMac = hexMac(a.mac);
+  const otherMac = hexMac(b.mac);
   const allowed = {
     "its own address": packet(ICMP, ECHO),
     "its link-local address": packet(ICMP, ECHO, LINK_LOCAL.own),

@@ -7,7 +7,9 @@ import { createFirewall, createNetwork } from "../support/cluster/commands.ts";
 
 const GATEWAY = "10.200.255.254";
 const OUTSIDE = NetnsHosts.outside;
-const [NAS, BMC, SECOND_ADDRESS] = ["10.99.0.20", "10.99.0.30", "10.99.0.42"];
+const NAS = "10.99.0.20";
+const BMC = "10.99.0.30";
+const SECOND_ADDRESS = "10.99.0.42";
 
 t.setTimeout(300_000);
 t.test("guest isolation", async (t) => {

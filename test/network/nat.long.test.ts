@@ -5,8 +5,10 @@ import { addGuest, connect, DESK, makeBridgedSite, migrate, ROUTER, serveEcho, s
 import { INNER, type Site } from "./site.ts";
 import { createFirewall, createNetwork, deleteResource, updateResource } from "../support/cluster/commands.ts";
 
-const [WWW, SECOND] = ["10.99.0.100", "10.99.0.101"];
-const [H1, H2] = ["10.99.0.1", "10.99.0.2"];
+const WWW = "10.99.0.100";
+const SECOND = "10.99.0.101";
+const H1 = "10.99.0.1";
+const H2 = "10.99.0.2";
 const BMC = "10.99.0.66";
 const COUNT_PINGS =
   "nft 'add table ip seen; add chain ip seen c { type filter hook input priority 0; }; add rule ip seen c icmp type echo-request counter'";

@@ -53,7 +53,8 @@ t.test("a network with its own gateway and DNS", async (t) => {
       domain: DNS_DOMAIN,
       fixed,
     };
-    const [script, resolver] = [join(site.folder, "boot.sh"), join(site.folder, "resolv.conf")];
+    const script = join(site.folder, "boot.sh");
+    const resolver = join(site.folder, "resolv.conf");
     await writeFile(script, bootScript(told).replace("/etc/resolv.conf", resolver));
     t.equal(await site.sh("plain", `busybox sh ${script} && dash ${script}`), "", "also a second time, and in another shell");
     t.same((await site.sh("plain", "ip -4 -o address show scope global | awk '{ print $2, $4 }' | sort")).split("\n"), [

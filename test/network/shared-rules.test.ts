@@ -50,14 +50,16 @@ const countLastPeer = (text: string): number => text.split(peers.at(-1)!).length
 t.test("the text that is compared has each list once, and changes with it", async (t) => {
   t.equal(countLastPeer(stringifyShared(plan(20).wanted)), 1);
   t.equal(stringifyShared(plan(2).wanted), stringifyShared(plan(2).wanted));
-  const [a, b] = [["a"], ["b"]];
+  const a = ["a"];
+  const b = ["b"];
   const values = [[a, b, a], [a, b, b], [a, b, "#1"], [a, b, ["c"]], [{ a }], [{ b: a }], [{ a: 1 }], [{ a: 2 }]];
   t.equal(new Set(values.map((value) => stringifyShared(value))).size, values.length);
   t.equal(stringifyShared([{ a: 1, b: 2 }], new Set(["b"])), stringifyShared([{ a: 1, b: 3 }], new Set(["b"])));
 });
 
 t.test("the rules of a policy and the peers of a VRRP group are built once", async (t) => {
-  const [one, many] = [plan(1), plan(20)];
+  const one = plan(1);
+  const many = plan(20);
   buildFirewallTables(one.wanted);
   buildFirewallTables(many.wanted);
   t.equal(many.reads.count, one.reads.count);

@@ -55,7 +55,8 @@ t.test("vdcs", async (t) => {
   for (const name of Object.keys(GUESTS) as Guest[]) {
     const { ip = "", mac, bridge } = log.vm(name).definition.nics[0]!;
     await hosts.plug(name, `h${GUESTS[name][1]}`, bridge, { ip, mac });
-    const [[, ip6], [gateway, gateway6]] = [addresses(name), gateways(name)];
+    const [, ip6] = addresses(name);
+    const [gateway, gateway6] = gateways(name);
     const steps = [`address flush dev eth0 scope global`, `address add ${ip}/24 dev eth0`, `address add ${ip6}/64 dev eth0 nodad`];
     const routes = [`route replace default via ${gateway}`, `-6 route replace default via ${gateway6}`];
     await site.sh(name, [...steps, ...routes].map((step) => `ip ${step}`).join("; "));

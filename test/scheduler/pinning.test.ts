@@ -84,7 +84,9 @@ t.test("pinned CPUs do not count toward the shared capacity", async (t) => {
 
 t.test("two VMs are never pinned to the same CPU, whichever planner placed them", async (t) => {
   const random = seededRandom(seed);
-  let [given, without, refused] = [0, 0, 0];
+  let given = 0;
+  let without = 0;
+  let refused = 0;
   for (let round = 0; round < 200; round++) {
     const nodes = Array.from({ length: 1 + random.below(4) }, (_, i) => pinnedNode(`n${i}`, 1 + random.below(4), 1 + random.below(6)));
     const vms = Array.from({ length: 12 }, (_, i): Vm => {

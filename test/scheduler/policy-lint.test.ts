@@ -67,7 +67,8 @@ t.test("a finding names only the policies that cause it, not all enabled ones", 
 });
 
 t.test("a problem that another policy causes alone is not reported for the linted one", async (t) => {
-  const [pin, wide] = [policy("pin", ["a"], on("n1")), policy("wide", ["a"], on("n1", "n2", "n3"))];
+  const pin = policy("pin", ["a"], on("n1"));
+  const wide = policy("wide", ["a"], on("n1", "n2", "n3"));
   t.same(told(lint(world([pin, wide]), [wide]).findings), []);
   t.same(told(lint(world([pin, wide]), [pin]).findings), ["one-zone pin", "after-loss pin (zone east, n1)"]);
 });

@@ -205,7 +205,8 @@ t.test("plans for random clusters are valid, deterministic and end", async (t) =
       all.reduce((sum, { claim, definition }) => sum + (claim?.nodeId === id ? definition.memoryMib : 0), 0);
     let vms: Vm[] = [];
     for (let i = 0; i < 30; i++) {
-      const [on, memoryMib] = [nodes[Math.min(random.below(nodes.length), random.below(nodes.length))]!, 20 + random.below(150)];
+      const on = nodes[Math.min(random.below(nodes.length), random.below(nodes.length))]!;
+      const memoryMib = 20 + random.below(150);
       if (getUsed(vms, on.id) + memoryMib <= on.info!.memoryMib) vms.push(vm(`v${i}`, on.id, { memoryMib }));
     }
     const cpus = Object.fromEntries(vms.map(({ id }) => [id, 1.5 * random.unit()]));

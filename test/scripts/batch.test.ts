@@ -14,7 +14,11 @@ async function judgeBatch(t: Test, sources: string[]): Promise<(TestVerdict | nu
 }
 
 t.test("only files of the same directory share a process", async (t) => {
-  const [a, b, c, d, e] = ["test/api/a", "test/api/auth/b", "test/cli/c", "test/base/d", "test/base/e"];
+  const a = "test/api/a";
+  const b = "test/api/auth/b";
+  const c = "test/cli/c";
+  const d = "test/base/d";
+  const e = "test/base/e";
   t.same(groupIntoBatches([a, b, c, d, e]), [[a, b], [c], [d], [e]]);
   const many = Array.from({ length: 21 }, (_, i) => `test/api/${i}`);
   t.same(groupIntoBatches(many), [many.slice(0, 20), many.slice(20)]);

@@ -19,7 +19,8 @@ t.test("every page that a message or the web UI refers to exists", async (t) => 
   t.same(names, [...new Set(names)], "`roost docs NAME` needs unique names");
   const sources = globSync(join(import.meta.dirname, "../../src/**/*.{ts,tsx}")).map((path) => readFileSync(path, "utf8"));
   const find = (pattern: RegExp): string[] => sources.flatMap((text) => [...text.matchAll(pattern)].map(([, name = ""]) => name));
-  const [commands, links] = [find(/roost docs ([a-z][a-z0-9-]+)/g), find(/(?:"|docs\/)((?:how-to|explanation|reference)\/[a-z0-9-]+)/g)];
+  const commands = find(/roost docs ([a-z][a-z0-9-]+)/g);
+  const links = find(/(?:"|docs\/)((?:how-to|explanation|reference)\/[a-z0-9-]+)/g);
   t.ok(commands.length > 0 && links.length > 0);
   t.same([...commands.filter((name) => !names.includes(name)), ...links.filter((path) => !docs.has(`${path}.md`))], []);
 });

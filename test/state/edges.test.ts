@@ -80,7 +80,8 @@ t.test("an edge leaves a node whose LAN link is down, unless no node has a link"
 
 t.test("a follower can neither take an edge nor speak for its holder, and a holder's reports are bounded", async (t) => {
   const log = withEdge();
-  const [claim, status] = [getClaim(log), { problem: "", members: {} }];
+  const claim = getClaim(log);
+  const status = { problem: "", members: {} };
   log.refused({ type: "edge.evict", ...claim, why: "" }, { origin: "n2" });
   log.refused({ type: "edge.report", ...claim, status }, { origin: "n2" });
   log.refused({ type: "edge.release", ...claim, run: "run-n2", problem: "" }, { origin: "n2" });

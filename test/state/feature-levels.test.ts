@@ -13,7 +13,8 @@ import { ManualClock } from "../support/fakes/manual-clock.ts";
 import { CommandLog, faultOf, joining } from "./log.ts";
 
 t.test("a rolling upgrade enables the next level once all nodes support it, and then locks out the old version", async (t) => {
-  const [old, next] = [MIN_LEVEL, MIN_LEVEL + 1];
+  const old = MIN_LEVEL;
+  const next = MIN_LEVEL + 1;
   t.intercept(COMMANDS["session.end"], "level", { value: next });
   const newCommand: Command = { type: "session.end", id: "s", endsMs: 1 };
   const log = CommandLog.withNodes(2, { level: next });

@@ -2,7 +2,7 @@ import t, { type Test } from "tap";
 import { precondition } from "../../src/base/errors.ts";
 import { type Message, msg } from "../../src/model/messages/message.ts";
 import { apply } from "../../src/state/apply.ts";
-import { REACTIONS } from "../../src/state/reactions.ts";
+import { FINAL_REACTIONS, REACTIONS } from "../../src/state/reactions.ts";
 import { nodeRequestId } from "../../src/state/requests/deduplication.ts";
 import { settle } from "../../src/state/settle.ts";
 import { enqueue, updateTask } from "../../src/state/task/queue.ts";
@@ -10,6 +10,7 @@ import { Transaction } from "../../src/state/transaction.ts";
 import { CommandLog, diskIn, INFO, pool } from "./log.ts";
 import type { Task, TaskAction } from "../../src/model/task/task.ts";
 import { abandonNodeTasks, TASK_HOOKS } from "../../src/state/task/hooks.ts";
+import { assert } from "../../src/base/errors.ts";
 
 const ENVELOPE = { requestId: "", origin: "n1", atMs: 0, actor: "user:test", term: 1 };
 
@@ -91,6 +92,21 @@ t.test("a reaction that throws is undone and reported, and does not reject a fen
   );
   t.same([outcome.ok, log.vm("v").claim, log.state.vms.has("a"), failure?.message], [true, null, true, "a bug"]);
   t.match(events.find(({ kind }) => kind === "command.failed")?.message, { values: { reaction: "broken", table: "nodes", key: "n2" } });
+});
+
+t.test("a fence stands if recording the layouts of the cluster storage throws", async (t) => {
+  const { log } = setUp();
+  log.running("v", "n2");
+  log.suspect("n2");
+  const reaction = FINAL_REACTIONS["recordLayouts"]!;
+  const original = { ...reaction };
+  reaction.react = () => assert(false, "a bug");
+  t.teardown(() => void Object.assign(reaction, original));
+  const command = { type: "node.fence", nodeId: "n2", proof: { kind: "operator", nodeId: "n2", user: "test" } } as const;
+  const envelope = { ...ENVELOPE, requestId: nodeRequestId(log.state.index, "f"), command };
+  const { outcome, events } = apply(log.state, envelope, { index: log.state.index + 1, term: 1 });
+  t.same([outcome.ok, log.vm("v").claim], [true, null]);
+  t.match(events.find(({ kind }) => kind === "command.failed")?.message, { values: { reaction: "recordLayouts" } });
 });
 
 /** Makes a hook throw for some tasks, after it has done its work. */

@@ -296,7 +296,8 @@ export class DataModel {
   }
 
   #swap(a: string, b: string): void {
-    const [ofA, ofB] = [this.#expected.get(a), this.#expected.get(b)];
+    const ofA = this.#expected.get(a);
+    const ofB = this.#expected.get(b);
     this.#create(a, ofB);
     this.#create(b, ofA);
   }
@@ -353,7 +354,8 @@ export class DataModel {
     // Only its row goes away (foreign-disks.ts).
     if (role.kind === "in-place") return true;
     const { vms, trash, snapshots } = this.#view;
-    const [vm, snapshot] = [vms.get(vmId ?? ""), snapshots.get(role.kind === "snapshot" ? role.ownerId : "")];
+    const vm = vms.get(vmId ?? "");
+    const snapshot = snapshots.get(role.kind === "snapshot" ? role.ownerId : "");
     if (removed !== undefined || snapshot?.inTrash === true || snapshot?.createdBy.startsWith("schedule") === true) return true;
     // The disks of a template that a user has deleted stay for as long as something is reading them.
     if (role.kind === "snapshot" && image !== undefined && snapshot === undefined) return true;

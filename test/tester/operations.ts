@@ -46,7 +46,8 @@ function importVm(pick: Picker): string | string[] {
   if (pick.chance(hasFiles(findPoolByName(pick.view, "fast")) ? 95 : 25))
     return `vm import ${HOME}/100.conf --disk virtio0=${DISK_FILE.path} ${flags} --pool ${pick.pool()} ${pick.maybe(`--node ${pick.node()}`)}`;
   // With two disks, it can fail after it has taken one.
-  const [node, config] = [pick.node(), `${HOME}/${pick.newName("vm")}.conf`];
+  const node = pick.node();
+  const config = `${HOME}/${pick.newName("vm")}.conf`;
   const disks = [0, 1].map((i) => `${pick.newName("vm-")}-disk-${i}`);
   const settings = ["memory: 128", "cores: 1", ...disks.map((disk, i) => `virtio${i}: local:${disk},size=2M`)];
   const command = `vm import ${config} --in-place ${flags} --pool fast --node ${node}`;
@@ -68,7 +69,9 @@ function moveDisks(pick: Picker): string | string[] {
 /** A VM uses a file in place, as an adopted one does, and then gets its own copy. */
 function takeOverDisk(pick: Picker): string[] {
   pick.require(!isTenant(pick.user));
-  const [name, node, pool] = [pick.newVmName(), pick.node(), pick.pool()];
+  const name = pick.newVmName();
+  const node = pick.node();
+  const pool = pick.pool();
   const isForeign = hasFiles(findPoolByName(pick.view, pool)) && pick.chance(70);
   const file = isForeign ? `${pick.newName("vm-")}-disk-0.raw` : `${pick.newName("file")}.raw`;
   const definition = { name, cpus: 1, memory: "128MiB", disks: [{ source: `${pool}/${file}`, clone: false, format: "raw" }] };
@@ -211,7 +214,7 @@ const VM_OPERATIONS: Operations = {
     6,
     (pick) => ((vm) => [`install-guest-agent ${vm}`, `vm quiesce ${vm} --for ${pick.oneOf("2s", "20s")}`])(pick.vm("running")),
   ],
-  UnquiesceVm: [3, (pick) => `vm unquiesce ${pick.vmRow(({ guest }) => guest?.quiesced !== undefined).definition.name}`],
+  UnquiesceVm: [3, (pick) => `vm unquiesce ${pick.vmRow(({ claim }) => claim?.guest?.quiesced !== undefined).definition.name}`],
   SetGuestPassword: [1, useGuestAgent],
   ChangeGuestKeys: [1, useGuestAgent],
   StartTask: [1, (pick) => `task start check-disks ${pick.vm()}`],

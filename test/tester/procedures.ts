@@ -78,7 +78,8 @@ const PROCEDURES = {
 
   /** docs/how-to/rolling-reboot.md. It may be refused, or stop at a VM that cannot migrate, but must not get stuck. */
   async "rolling-reboot"(run, _hosts, node) {
-    const [boots, areBack] = [getBootIds(run.view), expectVmsBack(run)];
+    const boots = getBootIds(run.view);
+    const areBack = expectVmsBack(run);
     if ((await run.roost("cluster reboot --time-limit 2m --no-wait --yes", node)).code !== EXIT.ok) return;
     const hasEnded = (): boolean => run.view.cluster!.reboot?.state !== "running";
     if (!(await run.waitUntil(hasEnded, 4 * RETURN_LIMIT_MS))) return run.fail("stuck: the rolling reboot does not end");
@@ -170,7 +171,8 @@ function describeDisks({ cluster, nodes, vms, volumes, snapshots, trash }: View)
 
 /** All hosts lose power. One continues alone, and the others rejoin it. */
 async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand: () => string): Promise<void> {
-  const [others, areBack] = [NODES.filter((name) => name !== node), expectVmsBack(run)];
+  const others = NODES.filter((name) => name !== node);
+  const areBack = expectVmsBack(run);
   for (const name of NODES) await run.step(`power-off ${name}`);
   hosts.boot(node);
   await run.require(`${prepareCommand()} --off ${others.join()} --yes`, node);

@@ -195,7 +195,8 @@ export class Run {
   async step(line: string): Promise<void> {
     const resolved = resolveIds(line, this.view, this.#lossCode);
     this.#log(resolved);
-    const [command, [name = "", ...args]] = [parseCommand(resolved), splitWords(resolved)];
+    const command = parseCommand(resolved);
+    const [name = "", ...args] = splitWords(resolved);
     if (command !== null) await this.#runLine(command);
     else if (name === "wait") await this.#wait(Number(args[0]));
     else if (name === "wait-steps") await this.#waitForTaskSteps(Number(args[0]));
@@ -243,9 +244,10 @@ export class Run {
   /** Leaves out those that wait for a user: for a VM that fits nowhere, or for a member that its service may not touch. */
   listOpenTasks(): Task[] {
     const { tasks, vms, services } = this.view;
-    const waiting = [...vms.values()].flatMap(({ id, claim, pendingReasons, member, stopRefusedAtMs, state, definition }) => {
+    const waiting = [...vms.values()].flatMap(({ id, claim, pendingReasons, member, state, definition }) => {
       if (claim === null && pendingReasons.length > 0) return [id, member?.serviceId];
-      const isHeld = stopRefusedAtMs !== undefined || state === "paused" || state === "suspended" || definition.protected === true;
+      const isHeld =
+        claim?.guest?.stopRefusedAtMs !== undefined || state === "paused" || state === "suspended" || definition.protected === true;
       return isHeld ? [member?.serviceId] : [];
     });
     for (const { id, refusal } of services.values()) if (refusal !== undefined) waiting.push(id);
@@ -337,7 +339,8 @@ export class Run {
     const namedVmIds = change.words.flatMap((word) => this.view.vmIdByName.get(word) ?? []);
     await this.waitUntilIdle(4 * IDLE_MS);
     const isOtherVm = namedVmIds.some((id) => !this.view.vms.has(id));
-    const [wasHealthy, automaticCommands] = [this.isHealthy, this.#automaticCommands];
+    const wasHealthy = this.isHealthy;
+    const automaticCommands = this.#automaticCommands;
     if ((await this.#finish(this.#start(change))).code !== EXIT.ok) return;
     await this.waitUntilIdle(wasHealthy ? DRY_RUN_LIMIT_MS : 0);
     const { code, err } = await this.#finish(this.#start(undo));
@@ -389,7 +392,8 @@ export class Run {
   async #checkDryRun(command: Invocation): Promise<void> {
     // A guest that is still booting would make a shutdown fail.
     await this.#waitForGuests();
-    const [automaticCommands, userCommands] = [this.#automaticCommands, this.#userCommands];
+    const automaticCommands = this.#automaticCommands;
+    const userCommands = this.#userCommands;
     // A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.
     if ([...this.view.selfTests.values()].some(({ phase }) => phase !== "done")) return void (await this.#finish(this.#start(command)));
     const before = takeInventory(this.view, this.testbed);

@@ -23,7 +23,8 @@ async function nextFrame({ page }: Tab): Promise<void> {
 
 t.test("the console says that it is connecting until it is connected", async (t) => {
   const { page } = await web.open();
-  const [requested, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const requested = Promise.withResolvers<void>();
+  const released = Promise.withResolvers<void>();
   await page.route(/\/v1\/vms\//, async (route) => {
     requested.resolve();
     await released.promise;

@@ -12,7 +12,9 @@ const web = await serveSite(t, await SCENES.blocked());
 
 /** Submits a form, and lets the dry run of its last edit reach the server between the real request and its response. */
 async function overtakeDryRun(page: Page, edit: () => Promise<void>, when: "due" | "in flight"): Promise<string> {
-  const [asked, created, inspected] = [Promise.withResolvers<void>(), Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const asked = Promise.withResolvers<void>();
+  const created = Promise.withResolvers<void>();
+  const inspected = Promise.withResolvers<void>();
   await page.clock.pauseAt((await page.evaluate<number>("Date.now()")) + 60_000);
   await page.route("**/v1/**", async (route, request) => {
     if (isDryRun(request)) {

@@ -27,7 +27,8 @@ const readShownKey = async (): Promise<string> =>
   /roost-backup-key-\w+/.exec(await page.locator("dialog[open]", { hasText: "roost-backup-key-" }).innerText())![0];
 
 await t.test("the key of a backup store", async (t) => {
-  const [arrived, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const arrived = Promise.withResolvers<void>();
+  const released = Promise.withResolvers<void>();
   const check = async (): Promise<string> => (arrived.resolve(), await released.promise, "marker");
   server.hooks.backupStores = { ...server.hooks.backupStores, check };
   await page.goto(`${web.origin}/backup-stores`);

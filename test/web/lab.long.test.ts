@@ -24,7 +24,9 @@ await import("../support/real/private-network.ts");
 const cluster = await clusterForTest(t, "page");
 // It asks for all VMs again and again. Other tests show that none runs twice.
 await cluster.sampler.stop();
-const [n1, n2, n3] = [cluster.node("n1"), cluster.node("n2"), cluster.node("n3")];
+const n1 = cluster.node("n1");
+const n2 = cluster.node("n2");
+const n3 = cluster.node("n3");
 /** Lines for a shell, as root of n1 pastes them. */
 const shell = (lines: string) =>
   n1.must(["sh", "-ec", `roost() { ${roostCommand().join(" ")} "$@"; }\n${lines}`], { timeoutMs: 5 * SOON_MS });
@@ -216,7 +218,8 @@ await t.test(
       socket.onmessage = ({ data }) => typeof data === "string" || (done(true), socket.close());
       socket.onclose = () => done(false);
     })`);
-    const [old, once] = [await ticket(), await ticket()];
+    const old = await ticket();
+    const once = await ticket();
     const aged = sleep(31_000);
     t.same([await opens(once), await opens(once)], [true, false]);
     const window = await consoleOf(`vm=${name}&view=screen`);

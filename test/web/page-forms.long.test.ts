@@ -15,7 +15,7 @@ import { codeBlocks, fillForm, findA11yProblems, inspectDialog, serveSite } from
 import { seedCluster } from "../support/web/sample-resources.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { createShell } from "../support/web/shell.ts";
-import { type Case, openForm } from "../support/web/form-case.ts";
+import { keepAlertsOpen, type Case, openForm } from "../support/web/form-case.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
 import { listDiskTypeCases } from "./disk-type-form-cases.ts";
 import { VOLUME_CASES } from "./volume-form-cases.ts";
@@ -45,6 +45,7 @@ const { state } = store;
 const web = await serveSite(t, cluster);
 const shell = await createShell(t, cluster);
 const { page } = await web.open({ width: 390, dark: true });
+await keepAlertsOpen(page);
 
 const KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada";
 /** What a command reads from its standard input. */
@@ -539,7 +540,7 @@ t.test("every form has a test case", (t) => {
   const folder = join(import.meta.dirname, "../../src/ui/forms");
   const texts = readdirSync(folder).flatMap((file) =>
     // keys.real.test.ts has the forms for keys, which only accept the right one.
-    ["form.ts", "vm-update.ts", "keys.ts"].includes(file) ? [] : readFileSync(join(folder, file), "utf8"),
+    ["form.ts", "consents.ts", "vm-update.ts", "keys.ts"].includes(file) ? [] : readFileSync(join(folder, file), "utf8"),
   );
   const forms = [...texts.join("\n").matchAll(/^export (?:async )?function (\w+)/gm)].map(([, name]) => name!);
   t.same([...new Set(Object.keys(CASES).map((name) => name.split(" ")[0]!))].toSorted(), forms.toSorted());

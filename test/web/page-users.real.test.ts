@@ -176,7 +176,8 @@ async function serveAsVoter(index: number): Promise<{ origin: string; kill: () =
 }
 
 t.test("when the serving node fails, the same page opens on another node without a login", async (t) => {
-  const [n2, n3] = [await serveAsVoter(1), await serveAsVoter(2)];
+  const n2 = await serveAsVoter(1);
+  const n3 = await serveAsVoter(2);
   const { page } = await web.open({ width: 390, dark: false }, false);
   await page.goto(`${n3.origin}/vms?q=mine`);
   await page.waitForSelector("#user");

@@ -59,7 +59,8 @@ export class StoreMonitor implements Controller<BackupStoreRow> {
       this.#checked.delete(id);
       return { afterMs: Infinity };
     }
-    const [before, status] = [this.#checked.get(id)?.status, await this.#check(row, address)];
+    const before = this.#checked.get(id)?.status;
+    const status = await this.#check(row, address);
     const { problem, freeBytes = 0 } = status;
     if (problem !== before?.problem || Math.abs(freeBytes - (before.freeBytes ?? 0)) > MIN_CHANGE * freeBytes) {
       this.#checked.set(id, { row, status });

@@ -74,7 +74,8 @@ export class CephDaemons {
   /** Null if Ceph is not installed. */
   async describe(): Promise<{ ceph: NodeCeph; memoryMib: number } | null> {
     const { store, nodeId } = this.#effects;
-    const [node, version] = [store.view().nodes.get(nodeId), await this.#version.read()];
+    const node = store.view().nodes.get(nodeId);
+    const version = await this.#version.read();
     if (version === null || node === undefined || node.witness === true) return null;
     const local = selectLocalCeph(store.view(), nodeId);
     const address = await this.#findAddress(node.apiAddress, local?.network ?? null);

@@ -50,7 +50,8 @@ export async function inspectStorageHost(
     listBlockDevices(),
   ]);
   const missingPackages = Object.keys(PACKAGES).filter((name) => !existsSync(PACKAGES[name]!));
-  const [cephVersion, strayOsds] = [(await new CephVersion().read()) ?? "", await listStrayOsds(dataDir, view, node.id, devices)];
+  const cephVersion = (await new CephVersion().read()) ?? "";
+  const strayOsds = await listStrayOsds(dataDir, view, node.id, devices);
   return { missingPackages, cephVersion, address: address ?? "", freeBytes: bavail * bsize, devices, strayOsds };
 }
 

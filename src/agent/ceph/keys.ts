@@ -29,7 +29,8 @@ export async function createFoundingKeys(effects: CoordinatorEffects, ceph: Ceph
 
 /** Resolves to true if it has changed anything. */
 export async function reconcileKeys(effects: CoordinatorEffects, client: CephClient, ceph: Ceph, seen: Observation): Promise<boolean> {
-  const [{ store, admin, log }, { maps }] = [effects, seen];
+  const { store, admin, log } = effects;
+  const { maps } = seen;
   const { due, obsolete } = planKeys(store.view(), ceph);
   const next = chooseNextKeys(store.view(), ceph, seen, due);
   const wrong = Object.keys(ceph.keys).filter((name) => !next.includes(name) && formatIfMissing(maps, name, admin.readKey(name)) !== "");

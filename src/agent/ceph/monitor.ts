@@ -146,7 +146,8 @@ async function createMonitor(workspace: Workspace): Promise<void> {
 /** @param diskId the disk whose maps it starts with */
 async function formatStore(workspace: Workspace, store: string, diskId: string | null): Promise<void> {
   const { effects, local } = workspace;
-  const [map, keyring] = [workspace.path("monmap"), workspace.path("mon.keyring")];
+  const map = workspace.path("monmap");
+  const keyring = workspace.path("mon.keyring");
   await workspace.writeKeyring("admin", ADMIN_KEY);
   if (local.isFormed && diskId === null) await writeFile(map, await workspace.ask({ prefix: "mon getmap" }));
   else {

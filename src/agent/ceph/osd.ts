@@ -42,7 +42,8 @@ export async function reconcileOsd(
     await workspace.stop(OSD_PREFIX + id);
     return null;
   }
-  const [dir, keyring] = [workspace.path(`osd-${id}`), workspace.path(`osd-${id}.keyring`)];
+  const dir = workspace.path(`osd-${id}`);
+  const keyring = workspace.path(`osd-${id}.keyring`);
   const { address } = workspace;
   return await workspace.ensure({
     name: OSD_PREFIX + id,

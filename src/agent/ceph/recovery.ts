@@ -89,7 +89,8 @@ export async function markStore(workspace: Workspace, store: string): Promise<vo
 /** Fills `store` with a copy of the former one, in which this monitor is the only one. */
 export async function copyFormerStore(workspace: Workspace, store: string, address: string): Promise<void> {
   const { nodeId } = workspace.effects;
-  const [map, monitor] = [workspace.path("monmap"), ["--id", nodeId, "--mon-data", store]];
+  const map = workspace.path("monmap");
+  const monitor = ["--id", nodeId, "--mon-data", store];
   await cp(workspace.path(FORMER_STORE), store, { recursive: true });
   await workspace.runTool("sync", ["--file-system", store]);
   await workspace.runTool("ceph-mon", [...monitor, "--extract-monmap", map]);

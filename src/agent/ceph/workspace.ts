@@ -59,7 +59,8 @@ const TOOL_TIMEOUT_MS = 300_000;
 export const STORE_TIMEOUT_MS = 6 * 3_600_000;
 
 export function selectLocalCeph(view: View, nodeId: string): LocalCeph | null {
-  const [ceph, node] = [findCeph(view), view.nodes.get(nodeId)];
+  const ceph = findCeph(view);
+  const node = view.nodes.get(nodeId);
   if (ceph === null || node === undefined || node.witness === true) return null;
   const { fsid, profile, network, monitors, isFormed, rebuiltIn = 0, rebuild = null } = ceph;
   const wantsMonitor = node.role === "voter" && node.removing === undefined;
@@ -100,7 +101,8 @@ export class Workspace {
   }
 
   async writeConfig(): Promise<void> {
-    const [path, text] = [this.path("ceph.conf"), formatConfig(this.local, this.path(), this.address)];
+    const path = this.path("ceph.conf");
+    const text = formatConfig(this.local, this.path(), this.address);
     if ((await readFile(path, "utf8").catch(ignore(ANY_ERRNO))) === text) return;
     await mkdir(this.path("run"), { recursive: true, mode: 0o700 });
     await writeDurably(path, text);
@@ -115,7 +117,8 @@ export class Workspace {
 
   /** If the file does not have the state's key, deletes it and stops its daemon, whose next start writes it again. */
   async dropStaleKeyring(file: string, keyName: string, service: string | null): Promise<void> {
-    const [{ services, readKey, log }, path] = [this.effects, this.path(file)];
+    const { services, readKey, log } = this.effects;
+    const path = this.path(file);
     const isStale = async (): Promise<boolean> => {
       const text = await readFile(path, "utf8").catch(ignore("ENOENT", null));
       return text === null ? service !== null && (await services.list(service)).length > 0 : !text.includes(await readKey(keyName));
@@ -135,7 +138,8 @@ export class Workspace {
   /** Only monitors with quorum respond. */
   async ask(words: CephCommand): Promise<Buffer> {
     const stored = /^key = (\S+)$/m.exec(await readFile(this.path("admin.keyring"), "utf8").catch(ignore("ENOENT", "")))?.[1];
-    const [{ store, nodeId, readKey }, monitors] = [this.effects, formatMonitorHosts(this.local.monitors)];
+    const { store, nodeId, readKey } = this.effects;
+    const monitors = formatMonitorHosts(this.local.monitors);
     const { role, removing } = store.view().nodes.get(nodeId) ?? {};
     // A demoted node's admin key may have been rotated since. A node that is being removed loses its client key instead.
     const entity = stored !== undefined && (role === "voter" || removing) ? ADMIN_KEY : getClientKey(findCeph(store.view())!, nodeId);

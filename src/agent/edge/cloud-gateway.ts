@@ -100,7 +100,8 @@ export class CloudGatewayService implements EdgeService {
   async #route(wireguard: EdgeWireguard, gateway: string): Promise<void> {
     const { namespace } = this.#context;
     const ips = this.#peers.map(({ ip }) => ip);
-    const [intoTunnel, viaNode] = [ips.map((ip) => `${ip} dev ${wireguard.device}`), ips.map((ip) => `${ip} via ${gateway} dev eth0`)];
+    const intoTunnel = ips.map((ip) => `${ip} dev ${wireguard.device}`);
+    const viaNode = ips.map((ip) => `${ip} via ${gateway} dev eth0`);
     await wireguard.setRoutes(viaNode, HAIRPIN_TABLE);
     const hasRule = (await namespace.run(["ip", "rule"])).includes(wireguard.device);
     const steps = [

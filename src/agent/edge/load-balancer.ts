@@ -30,7 +30,8 @@ export class LoadBalancerService implements EdgeService {
     const hasIpv6 = [balancer.networkId, balancer.memberNetworkId].some((network) => view.networks.get(network)?.subnet6 !== undefined);
     const certificates = listCertificates(view, balancer);
     const settings = formatSettings(balancer, certificates, hasIpv6);
-    const [loaded, servers] = [await haproxy.readSettings(), await haproxy.listServers()];
+    const loaded = await haproxy.readSettings();
+    const servers = await haproxy.listServers();
     // The last working settings come first, so that it keeps serving the right members even if HAProxy rejects the new ones.
     if (servers !== null) await haproxy.setMembers(addresses, servers, balancer.drainTimeoutMs);
     else if (loaded !== undefined) await haproxy.load(loaded, addresses);

@@ -20,11 +20,13 @@ export class VpnService implements EdgeService {
 
   async configure(view: View, { id, ports: [outer] }: Edge): Promise<void> {
     const vpn = view.vpns.get(id);
-    const [lan, inner] = [view.networks.get(vpn?.networkId ?? ""), view.networks.get(vpn?.innerNetworkId ?? "")];
+    const lan = view.networks.get(vpn?.networkId ?? "");
+    const inner = view.networks.get(vpn?.innerNetworkId ?? "");
     if (vpn === undefined || lan === undefined || inner === undefined || outer === undefined) return;
     const wireguard = (this.#wireguard = new EdgeWireguard(this.#context.namespace, outer.ip));
     const { device } = wireguard;
-    const [address, gateway] = [getTunnelAddress(vpn), getGateway(inner) ?? ""];
+    const address = getTunnelAddress(vpn);
+    const gateway = getGateway(inner) ?? "";
     this.#peers = listPeers(view, id);
     const rules = formatRules({ device, address, gateway, port: vpn.port, reachable: listReachableAddresses(view, vpn) });
     const peers = this.#peers.map(

@@ -12,6 +12,7 @@ import type { Command } from "../../state/commands.ts";
 import type { Propose } from "../vm/status-reporter.ts";
 import { wasSuspended } from "../../model/vm/memory-image.ts";
 import type { QuiesceRequest } from "../../model/vm/records.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 /** The poll interval is a tenth of the time since the last change, within these limits. */
 const POLL_MS = { least: 3_000, most: 60_000 };
@@ -79,7 +80,7 @@ export class Guest {
     if (vm.state === "paused" || pauses !== this.#pauses) this.#clockStaleSinceMs = this.#lastChangeMs = this.#nextPollMs = nowMs;
     this.#pauses = pauses;
     if (this.#queued > 0 || vm.state === "paused" || vm.memoryImage !== undefined) return null;
-    const quiesced = vm.guest?.quiesced;
+    const quiesced = getGuest(vm).quiesced;
     if (quiesced === undefined) return vm.state === "running" && nowMs >= this.#nextPollMs ? this.#nextPollMs : null;
     const hold = this.#getHold(quiesced);
     if (nowMs >= Math.max(hold.endsMs, this.#unquiesceMs)) {
@@ -158,23 +159,26 @@ export class Guest {
   }
 
   /** True if a thaw is overdue, or if something other than roost froze the guest's file systems. */
-  async isLeftQuiesced({ guest }: Vm): Promise<boolean> {
-    if (guest?.quiesced !== undefined) return this.#nowMs > this.#getHold(guest.quiesced).endsMs + THAW_GRACE_MS;
+  async isLeftQuiesced(vm: Vm): Promise<boolean> {
+    const { quiesced } = getGuest(vm);
+    if (quiesced !== undefined) return this.#nowMs > this.#getHold(quiesced).endsMs + THAW_GRACE_MS;
     return this.#wasPollRefused && (await this.#enqueue(() => this.#deps.agents.isQuiesced(this.ref)));
   }
 
   /** Does not cut short a quiesce that someone has requested in the meantime. */
   thawLeftover(): Promise<void> {
-    return this.#enqueue(async ({ guest }) => {
-      const hold = guest?.quiesced === undefined ? null : this.#getHold(guest.quiesced);
+    return this.#enqueue(async (vm) => {
+      const { quiesced } = getGuest(vm);
+      const hold = quiesced === undefined ? null : this.#getHold(quiesced);
       if (hold === null) await this.#deps.agents.unquiesce(this.ref);
       else if (this.#nowMs >= hold.endsMs) await this.#thaw(hold, "expired");
     });
   }
 
-  async #requestQuiesce({ state, guest }: Vm): Promise<void> {
-    if (state !== "running") throw precondition("guest-not-running", "the guest is not running");
-    if (guest?.quiesced !== undefined) throw precondition("already-quiesced", `the guest is already quiesced by ${guest.quiesced.owner}`);
+  async #requestQuiesce(vm: Vm): Promise<void> {
+    const { quiesced } = getGuest(vm);
+    if (vm.state !== "running") throw precondition("guest-not-running", "the guest is not running");
+    if (quiesced !== undefined) throw precondition("already-quiesced", `the guest is already quiesced by ${quiesced.owner}`);
     // Guests without a working agent should cause no Raft entries and no events.
     await this.#deps.agents.addresses(this.ref).catch((thrown: unknown) => {
       if (!isRefusal(thrown)) throw thrown;
@@ -217,13 +221,15 @@ export class Guest {
     if (this.#clockStaleSinceMs === lateMs) this.#clockStaleSinceMs = null;
   }
 
-  async #reportAddresses({ definition: { nics }, guest }: Vm): Promise<void> {
+  async #reportAddresses(vm: Vm): Promise<void> {
+    const { nics } = vm.definition;
     const { agents, propose } = this.#deps;
     const restedMs = Math.max(this.#rateResetMs, this.#nowMs) + REPORT_RATE.everyMs;
     const isTooSoon = restedMs - this.#nowMs > REPORT_RATE.atOnce * REPORT_RATE.everyMs;
     if (nics.length === 0 || isTooSoon) return;
     const addresses = filterGuestAddresses(nics, await agents.addresses(this.ref));
-    if (guest?.addresses !== undefined && JSON.stringify(addresses) === JSON.stringify(filterGuestAddresses(nics, guest.addresses))) return;
+    const known = getGuest(vm).addresses;
+    if (known !== undefined && JSON.stringify(addresses) === JSON.stringify(filterGuestAddresses(nics, known))) return;
     await propose({ type: "guest.addresses", ...this.ref, addresses });
     this.#rateResetMs = restedMs;
     this.#lastChangeMs = this.#nowMs;
@@ -239,7 +245,8 @@ export class Guest {
   }
 
   #requireHold(vm: Vm): QuiesceHold {
-    const hold = vm.guest?.quiesced === undefined ? null : this.#getHold(vm.guest.quiesced);
+    const { quiesced } = getGuest(vm);
+    const hold = quiesced === undefined ? null : this.#getHold(quiesced);
     if (hold === null || this.#nowMs >= hold.endsMs) throw notQuiescedError(vm);
     return hold;
   }
@@ -269,8 +276,8 @@ function isRefusal(thrown: unknown): boolean {
 }
 
 /** A string that changes whenever the VM is frozen or paused, also by a suspend. */
-function pauseFingerprint({ frozen, history, memoryImage }: Vm): string {
-  return `${frozen?.endedMs} ${memoryImage?.volumeId} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
+function pauseFingerprint({ claim, history, memoryImage }: Vm): string {
+  return `${claim?.thawedAtMs} ${memoryImage?.volumeId} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
 }
 
 export function vmGoneError(): RoostError {

@@ -119,7 +119,8 @@ function createDomainControl(log: Logger): DomainControl {
 /** Takes back a registration. */
 function restoreVm(state: KeeperState, vmId: string, before: KeeperState): KeeperState {
   const vms = new Map(state.vms);
-  const [now, earlier] = [vms.get(vmId), before.vms.get(vmId)];
+  const now = vms.get(vmId);
+  const earlier = before.vms.get(vmId);
   if (now === undefined || earlier === undefined) vms.delete(vmId);
   else vms.set(vmId, { ...now, deadline: earlier.deadline });
   return { ...state, vms };

@@ -341,7 +341,8 @@ export class NetworkReconciler {
     const found = new Map([...new Set(lans.map(({ bridge }) => bridge))].map((bridge) => [bridge, checkLink(bridge)]));
     this.#links = new Map();
     for (const { id, bridge } of lans) {
-      const [problem = null, last] = [found.get(bridge), before.get(id)];
+      const problem = found.get(bridge) ?? null;
+      const last = before.get(id);
       const isUnconfirmed = last !== undefined && (last.problem === null) !== (problem === null) && last.polls + 1 < LINK_POLLS;
       this.#links.set(id, isUnconfirmed ? { ...last, polls: last.polls + 1 } : { problem, polls: 0 });
     }

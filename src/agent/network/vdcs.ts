@@ -67,7 +67,8 @@ function buildZones(view: View): Map<string, Zone> {
 function buildRecords(view: View, leases: readonly Lease[]): DnsRecord[] {
   const named = leases.flatMap((lease) => {
     const { ip, networkId, holder, vmId } = lease;
-    const [network, name] = [view.networks.get(networkId), holder?.name ?? view.vms.get(vmId)?.definition.name];
+    const network = view.networks.get(networkId);
+    const name = holder?.name ?? view.vms.get(vmId)?.definition.name;
     return network === undefined || name === undefined ? [] : [{ ip, name, network, vmId, owner: rankNameOwner(lease) }];
   });
   const owners = new Map(named.toSorted((a, b) => b.owner - a.owner).map(({ name, owner }) => [name, owner]));

@@ -104,7 +104,8 @@ export class Replicator {
   /** A failure is recorded in the replica's row, which has its own finding. */
   async #update({ signal }: Run, vmId: string): Promise<Requeue | void> {
     const { store, log } = this.#deps;
-    const [vm, replica] = [store.view().vms.get(vmId), store.view().diskReplicas.get(vmId)];
+    const vm = store.view().vms.get(vmId);
+    const replica = store.view().diskReplicas.get(vmId);
     if (vm === undefined || replica === undefined) return;
     const progress = this.#progress.get(vmId) ?? { failures: 0, usedRevision: null, merged: null };
     this.#progress.set(vmId, progress);
@@ -138,7 +139,8 @@ export class Replicator {
 
   /** True if the VM is running here on disks that may have failed, and has a replica to fail over to. */
   #isInDoubt(view: View, vmId: string): boolean {
-    const [vm, replica] = [view.vms.get(vmId), view.diskReplicas.get(vmId)];
+    const vm = view.vms.get(vmId);
+    const replica = view.diskReplicas.get(vmId);
     if (vm?.claim?.nodeId !== this.#deps.nodeId || replica === undefined) return false;
     if (!isSteady(vm) || checkReplicaAvailable(view, replica) !== null) return false;
     return replica.failure !== undefined || vm.diskTrouble?.cause === "io-error" || findLostPool(view, vm) !== null;
@@ -186,7 +188,8 @@ export class Replicator {
   async #sync(vmId: string, progress: Progress, stopped: AbortSignal): Promise<void> {
     const { store, nodeId } = this.#deps;
     const view = await store.read({ timeoutMs: READ_TIMEOUT_MS });
-    const [vm, replica] = [view.vms.get(vmId), view.diskReplicas.get(vmId)];
+    const vm = view.vms.get(vmId);
+    const replica = view.diskReplicas.get(vmId);
     if (vm === undefined || replica === undefined || !this.#isDue(view, vm, replica)) return;
     const { revision } = replica;
     const report = async (fields: Report): Promise<void> => {

@@ -12,7 +12,8 @@ export function chooseEndpoint(
   hostAddresses = listHostIps,
 ): ReturnType<TransportDeps["endpoint"]> {
   const toTransfer = (address: string) => ({ host: splitListen(address).host, port: transferPort(splitListen(address).port) });
-  const [listen, advertise] = [toTransfer(node.apiListen), toTransfer(node.apiAddress)];
+  const listen = toTransfer(node.apiListen);
+  const advertise = toTransfer(node.apiAddress);
   // The cluster address comes first, because the host may have others in the same subnet that move, such as a floating IP.
   const host = network === "" ? advertise.host : findAddress(network, [advertise.host, ...hostAddresses()]);
   if (host === advertise.host) return { listen, advertise };

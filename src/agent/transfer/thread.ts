@@ -200,7 +200,8 @@ async function spread({ socketPath, targets }: RoleOf<"spread">, scope: Scope): 
 }
 
 function exchangeHeartbeats(socket: Socket, scope: Scope): void {
-  let [missed, seenBytes] = [0, 0];
+  let missed = 0;
+  let seenBytes = 0;
   const tick = (): void => {
     missed = socket.bytesRead > seenBytes ? 0 : missed + 1;
     seenBytes = socket.bytesRead;

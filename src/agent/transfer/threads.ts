@@ -41,7 +41,8 @@ export class ThreadPool {
     const role = createRole(index);
     const thread = (this.#threads[index] ??= this.#start(index));
     const id = ++this.#lastId;
-    const [ready, closed] = [Promise.withResolvers<number>(), Promise.withResolvers<string>()];
+    const ready = Promise.withResolvers<number>();
+    const closed = Promise.withResolvers<string>();
     clearTimeout(thread.idleTimer);
     thread.worker.ref();
     thread.listeners.set(id, (message) => {

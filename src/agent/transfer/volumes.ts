@@ -86,7 +86,8 @@ export class VolumeTransfers {
     if ([...this.#exports].filter((other) => other.peerId === peerId).length >= MAX_EXPORTS_PER_NODE)
       throw unavailable("too-many-transfers", `the calling node is already reading ${MAX_EXPORTS_PER_NODE} volumes from this node`);
 
-    const [entry, revoked] = [{ peerId }, new AbortController()];
+    const entry = { peerId };
+    const revoked = new AbortController();
     const unsubscribe = store.subscribe(() => findAllowed() === undefined && revoked.abort(denied("job-ended", "the job has ended")));
     const release = (): void => {
       unsubscribe();

@@ -14,6 +14,7 @@ import type { Hypervisor } from "../hypervisor.ts";
 import type { Propose } from "./status-reporter.ts";
 import { capDisks, capNicLimits, findIoCaps, type IoCaps } from "../../model/access/io-caps.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 interface DeviceWatcherDeps {
   nodeId: string;
@@ -119,7 +120,7 @@ export class DeviceWatcher {
       ...vm.definition.disks.flatMap(({ target, device }) => (device === "cdrom" || disks.includes(target) ? [] : target)),
       ...vm.definition.nics.flatMap(({ mac }) => (nics.some((nic) => nic.mac === mac) ? [] : mac)),
     ];
-    const known = vm.detachedDevices ?? [];
+    const known = getGuest(vm).detachedDevices ?? [];
     const isLayoutKnown =
       layout === undefined ||
       (missing.length > 0 && vm.layout !== undefined) ||

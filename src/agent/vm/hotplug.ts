@@ -4,6 +4,7 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import { withoutLimits } from "../../model/vm/hardware.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 export interface DeviceChanges {
   /** Targets of disks to remove, and of drives to eject. */
@@ -63,11 +64,11 @@ export interface UnplugPlan {
   pending: string[];
 }
 
-export function planUnplugs(vm: Pick<Vm, "definition" | "pendingUnplugs">, has: DomainDevices, changes: DeviceChanges): UnplugPlan {
+export function planUnplugs(vm: Pick<Vm, "definition" | "claim">, has: DomainDevices, changes: DeviceChanges): UnplugPlan {
   const isPci = ({ bus }: DiskDefinition): boolean => bus === "virtio";
   const removedDisks = vm.definition.disks.filter((disk) => isPci(disk) && changes.removedDisks.includes(disk.target));
   const removed = [...removedDisks.map(({ target }) => target), ...changes.removedNics];
-  const earlier = filterAttached(vm.pendingUnplugs ?? [], has);
+  const earlier = filterAttached(getGuest(vm).pendingUnplugs ?? [], has);
   const endangered = earlier.filter((name) => !removed.includes(name));
   if (endangered.length === 0) return { endangered, blocked: [], pending: removed };
   const added = [...changes.addedDisks.filter(isPci).map(({ target }) => target), ...changes.addedNics.map(({ mac }) => mac)];

@@ -4,18 +4,15 @@ import { settled } from "../../base/failures.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { chooseMachineType, countSockets } from "../../model/vm/machine-layout.ts";
-import { findNetworkByName, nicPortName } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { type JobProgress, mayBeStall, type TaskError, toStallError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
 import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
-import { getSystemUuid, type Claim, type NicDefinition, type Vm } from "../../model/vm/vm.ts";
+import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
 import type { NicUpHook } from "../network/nic-scripts.ts";
-import { computeCpuPlacement } from "./cpu-affinity.ts";
 import { sharedDiskPaths } from "./disks/pending-writes.ts";
 import { type ReconcileCache, unreportedSteps } from "./reconcile-cache.ts";
 import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./hotplug.ts";
@@ -27,13 +24,10 @@ import { type LocateCopy, switchDisks } from "./disks/switch-disks.ts";
 import type { BootFileCarrier } from "../migration/boot-files.ts";
 import type { LocalFile } from "../migration/local-disks.ts";
 import { applyCaps } from "./device-watcher.ts";
-import { capDisks, findIoCaps } from "../../model/access/io-caps.ts";
-import { pick } from "../../base/pick.ts";
-import { listVmFieldNames } from "../../model/vm/fields.ts";
-import { chooseCpu } from "../../model/placement/cpu-baseline.ts";
-import { deriveVolumeId } from "../../model/volume/names.ts";
+import { getGuest } from "../../model/vm/guest.ts";
+import { buildDomainSpec, toNicAttachment } from "./domain-spec.ts";
 
-/** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
+/** Prepares and deletes a VM's disks in their pools. All methods are idempotent. `createVmVolumes` wires them to disks/disks.ts. */
 export interface VmVolumes extends Partial<BootFileCarrier> {
   prepare(vm: Vm, call: VolumeCall & { only?: string }): Promise<Attachments>;
   /** Deletes what the VM's current generation created. */
@@ -145,13 +139,13 @@ export class Operations {
 
   /** @param always the operation must be done even if another plan replaces this one */
   async run(action: Action, always = false): Promise<void> {
-    const { hypervisor: daemon, keeper, killRecipe, volumes, reporter, cache } = this.#deps;
+    const { hypervisor, keeper, killRecipe, volumes, reporter, cache } = this.#deps;
     const { ref } = this;
     const { job } = this.#plan;
     const limit: Timeout = always || job === null ? SHORT_TIMEOUT_MS : "job";
     const awaitReport = (what: Promise<void>): Promise<void> =>
       this.#withTimeout("reporting to the cluster", SHORT_TIMEOUT_MS, null, () => what);
-    const hypervisor = async (what: string, run: (session: Session) => Promise<void>): Promise<void> => {
+    const inSession = async (what: string, run: (session: Session) => Promise<void>): Promise<void> => {
       await this.#withTimeout(what, limit, always ? null : this.#signal, async () => run(await this.session()));
     };
     const onVolumes = async <T>(what: string, run: (call: VolumeCall) => Promise<T>): Promise<T> => {
@@ -169,13 +163,13 @@ export class Operations {
       case "prepare-devices":
         return await this.#prepareDevices(onVolumes);
       case "plug":
-        await hypervisor("updating devices", (session) => this.#hotplug(session));
+        await inSession("updating devices", (session) => this.#hotplug(session));
         return volumes.recordClients?.(ref);
       case "switch-disks": {
         const vm = this.#requireVm();
         if (vm.diskMove?.phase !== "switching") return;
         let targets: string[] = [];
-        await hypervisor(
+        await inSession(
           "switching disks",
           async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref, volumes.locateCopy)),
         );
@@ -208,19 +202,19 @@ export class Operations {
         return this.#step(STEPS.begun, "");
       case "define": {
         const vm = this.#requireVm();
-        await hypervisor("defining the domain", (session) => session.define(this.#spec(vm)));
+        await inSession("defining the domain", (session) => session.define(this.#spec(vm)));
         return this.#step(STEPS.defined, "");
       }
       case "start-paused":
         try {
-          await hypervisor("starting the domain", (session) => this.#startPaused(session));
+          await inSession("starting the domain", (session) => this.#startPaused(session));
         } catch (error) {
-          daemon.reportStartFailure();
+          hypervisor.reportStartFailure();
           throw error;
         }
         volumes.recordClients?.(ref);
         if (this.#deps.nicsUp !== undefined)
-          await hypervisor("running NIC scripts", (session) => this.#nicsUp(session, this.#requireVm().definition.nics));
+          await inSession("running NIC scripts", (session) => this.#nicsUp(session, this.#requireVm().definition.nics));
         return this.#step(STEPS.startedPaused, "");
       case "confirm":
         this.#requireVm();
@@ -229,26 +223,26 @@ export class Operations {
       case "resume":
         // For a domain that has arrived by live migration.
         volumes.recordClients?.(ref);
-        await hypervisor("resuming the domain", (session) => {
+        await inSession("resuming the domain", (session) => {
           if (mayHaveImage(this.#deps.view(), ref.vmId)) throw unavailable("memory-image-exists", "the VM still has a memory image");
           Object.assign(cache.entry(ref), { resumed: true, ended: false });
           return session.resume(ref);
         });
         return this.#step(STEPS.resumed, "");
       case "pause":
-        await hypervisor("pausing the domain", (session) => session.pause(ref));
+        await inSession("pausing the domain", (session) => session.pause(ref));
         return this.#step(STEPS.paused, "");
       case "discard-image":
         return await awaitReport(reporter.report(ref.vmId, ref.generation, { kind: "image-obsolete" }));
       case "save":
         return await onVolumes("saving the VM's memory", (call) => this.#save(call));
       case "abort-save":
-        return await hypervisor("aborting the suspend", async (session) => {
+        return await inSession("aborting the suspend", async (session) => {
           if (!(await this.#abortSave(session))) throw unavailable("domain-ended", "the domain ended before the suspend was aborted");
           await volumes.unstageMemoryImage?.(ref.vmId);
         });
       case "report-saved":
-        return await hypervisor("checking the memory image", async (session) => {
+        return await inSession("checking the memory image", async (session) => {
           const path = await volumes.findMemoryImage(this.#requireVm(), "inspect");
           const isComplete = path !== null && (await session.isSaved(ref, path));
           if (isComplete) await volumes.storeMemoryImage?.(this.#requireVm());
@@ -259,16 +253,16 @@ export class Operations {
         return await this.#requireSafeToClose(() => true);
       case "shutdown":
         cache.entry(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
-        await hypervisor("asking the guest to shut down", (session) => session.shutdown(ref));
+        await inSession("asking the guest to shut down", (session) => session.shutdown(ref));
         return this.#step(STEPS.askedToPowerOff, "");
       case "reboot":
-        await hypervisor("asking the guest to reboot", (session) => {
+        await inSession("asking the guest to reboot", (session) => {
           if (job !== null) cache.trackJob(ref, job).acted = true;
           return session.reboot(ref);
         });
         return this.#step(STEPS.askedToReboot, "");
       case "reset":
-        await hypervisor("resetting the domain", (session) => {
+        await inSession("resetting the domain", (session) => {
           if (job !== null) cache.trackJob(ref, job).acted = true;
           return session.reset(ref);
         });
@@ -282,7 +276,7 @@ export class Operations {
         return;
       }
       case "undefine":
-        await hypervisor("undefining the domain", (session) => session.undefine(ref));
+        await inSession("undefining the domain", (session) => session.undefine(ref));
         return await volumes.detach(ref);
       case "unregister":
         await this.#callKeeper(keeper.unregister(ref));
@@ -405,7 +399,7 @@ export class Operations {
 
   async #recordUnplugs(devices: readonly string[]): Promise<void> {
     const { reporter } = this.#deps;
-    if (isDeepEqual(devices, this.#requireVm().pendingUnplugs ?? [])) return;
+    if (isDeepEqual(devices, getGuest(this.#requireVm()).pendingUnplugs ?? [])) return;
     await reporter.pendingUnplugs(this.ref.vmId, this.ref.generation, devices);
   }
 
@@ -547,54 +541,4 @@ export class Operations {
       signal?.removeEventListener("abort", onAbort);
     }
   }
-}
-
-/** Builds the domain specification for the driver. */
-export function buildDomainSpec(
-  vm: Vm,
-  { vmId, generation }: DomainRef,
-  attachments: Attachments,
-  { clusterId, nodeId, view, serialLogPath }: Pick<OperationDeps, "clusterId" | "nodeId" | "view" | "serialLogPath">,
-): DomainSpec {
-  const { name, cpus, memoryMib, nics } = vm.definition;
-  const smbiosUuid = getSystemUuid(vm);
-  const [sockets, machineType] = [countSockets(vm), chooseMachineType(view(), vm)];
-  return {
-    vmId,
-    generation,
-    clusterId,
-    nodeId,
-    name,
-    cpus,
-    ...(sockets === null ? {} : { sockets }),
-    ...pick(vm.definition, listVmFieldNames("hypervisor")),
-    ...(smbiosUuid !== vm.id && { smbiosUuid }),
-    ...(vm.tuned === true && { tuned: true as const }),
-    generationId: deriveVolumeId(`generation/${vm.id}/${vm.rewoundAtMs ?? 0}`),
-    ...(machineType === null ? {} : { machineType }),
-    ...(vm.layout === undefined ? {} : { layout: vm.layout }),
-    cpu: chooseCpu(view(), vm, nodeId),
-    cpuPlacement: computeCpuPlacement(view(), vm, nodeId),
-    ...(vm.definition.bootOrder === undefined ? {} : { bootOrder: vm.definition.bootOrder }),
-    ...(vm.claim?.hostDevices !== undefined && { hostDevices: vm.claim.hostDevices }),
-    memoryMib,
-    // A direct kernel boot prints to the serial console. Every other VM needs a display for its firmware and installer.
-    ...(vm.definition.boot === null ? { screen: true as const } : {}),
-    ...attachments,
-    disks: capDisks(attachments.disks, findIoCaps(view(), vm)),
-    nics: nics.map((nic) => toNicAttachment(view(), nodeId, nic)),
-    ...(vm.hardware === undefined ? {} : { hardware: vm.hardware }),
-    ...(vm.adoptedFrom === nodeId && { isOriginalHost: true as const }),
-    serialLogPath: serialLogPath(vm),
-  };
-}
-
-/** Resolves the NIC's network to this node's bridge. */
-function toNicAttachment(view: View, nodeId: string, nic: NicDefinition): NicAttachment {
-  const { network: name, mac, bridge, model, slot, target } = nic;
-  const guest = { mac, model, ...(slot !== undefined && { slot }) };
-  const network = name === undefined ? null : findNetworkByName(view, name);
-  if (network === null) return { ...guest, bridge, ...(target !== undefined && { port: target }) };
-  const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network.id);
-  return status?.mode === "outgoing" ? { ...guest, bridge: null } : { ...guest, bridge, port: nicPortName(nic), mtu: network.mtu };
 }

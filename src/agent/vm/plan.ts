@@ -122,7 +122,7 @@ export interface ReconcileInput {
    * False until the agent has read the claims linearizably after its start. Before that, a domain without a claim may belong to a newer state than
    * the view. So nothing is destroyed, started or reported, and only matching VMs are registered.
    */
-  fresh: boolean;
+  hasCurrentClaims: boolean;
   /** Why no VM can be started here now; null: VMs can be started. */
   notReady: string | null;
   /** VMs that an operator has told not to wait for the hypervisor daemon. */
@@ -139,7 +139,7 @@ export interface ReconcileInput {
   /** All domains the driver lists. */
   domains: readonly DomainStatus[];
   registered: ReadonlyMap<string, RegisteredVm>;
-  memory: ReadonlyMap<string, VmCacheEntry>;
+  cache: ReadonlyMap<string, VmCacheEntry>;
   /** VMs that were paused by an I/O error, and whose pool has recovered. */
-  helped?: ReadonlySet<string>;
+  resumable?: ReadonlySet<string>;
 }

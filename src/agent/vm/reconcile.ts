@@ -4,7 +4,7 @@
  * plan, and considers only the current state. A job is a goal, so steps that are already done are not repeated.
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
-import { needsDeadline } from "../../model/ha/claim.ts";
+import { findClaim, needsDeadline } from "../../model/ha/claim.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import type { JobKey, TaskError } from "../../model/task/task.ts";
@@ -43,7 +43,7 @@ export function reconcile(input: ReconcileInput): Plan[] {
 /** Plans the cancellation of a job in progress. Null if the job should continue. */
 export function planCancel(vmId: string, job: DispatchedJob): Plan | null {
   if (!isCancelled(job)) return null;
-  return { vmId, generation: job.generation, goal: "cancel", job, actions: [reportAction(CANCELLED)] };
+  return { vmId, generation: job.generation, goal: "cancel", job, actions: [failJob(CANCELLED)] };
 }
 
 /** Whether the VM's current work is still wanted. An aborted migration ends on both sides; after handover the target only resumes. */
@@ -60,9 +60,9 @@ export function isStillWanted(vm: Vm | null, nodeId: string, plan: { goal: Goal;
  * True if the plan stops a VM that a new keeper does not know. Its domain may already be gone while its last writes are still in flight. As
  * long as such a plan exists, even one that is waiting to retry, the keeper must not be told that it knows all domains.
  */
-export function isUnguarded(plan: Plan, { registered, memory }: Pick<ReconcileInput, "registered" | "memory">): boolean {
-  const remembered = memory.get(plan.vmId);
-  if (remembered?.generation === plan.generation && remembered.ended) return false;
+export function isUnguarded(plan: Plan, { registered, cache }: Pick<ReconcileInput, "registered" | "cache">): boolean {
+  const cached = cache.get(plan.vmId);
+  if (cached?.generation === plan.generation && cached.ended) return false;
   return registered.get(plan.vmId)?.generation !== plan.generation && plan.actions.some(({ op }) => op === "destroy");
 }
 
@@ -73,7 +73,9 @@ const POWER_OFF: readonly Action[] = [{ op: "check-only-copy" }, ...TEARDOWN];
 
 const CANCELLED: TaskError = { code: "cancelled", message: "cancelled", hint: "" };
 
-function reportAction(error: TaskError | null): Action {
+const JOB_DONE: Action = { op: "answer", error: null };
+
+function failJob(error: TaskError): Action {
   return { op: "answer", error };
 }
 
@@ -83,8 +85,8 @@ function isCancelled({ cancel, undo, name }: DispatchedJob): boolean {
 }
 
 /** Returns the error if the job can no longer succeed, or null. */
-function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: number): TaskError | null {
-  const worked = memory?.job?.id === jobId(job.key) ? memory.job : null;
+function findJobFailure(job: DispatchedJob, cached: VmCacheEntry | null, nowMs: number): TaskError | null {
+  const worked = cached?.job?.id === jobId(job.key) ? cached.job : null;
   if (worked !== null && worked.failed !== null) return worked.failed;
   if (isCancelled(job)) return CANCELLED;
   return worked !== null && nowMs - worked.sinceMs >= job.limitMs ? jobTimeoutError(job, worked.lastProblem) : null;
@@ -103,45 +105,52 @@ export function jobTimeoutError(job: DispatchedJob, lastProblem: string): TaskEr
 
 function planVm(vmId: string, domain: DomainStatus | null, input: ReconcileInput): Plan | null {
   const vm = input.vms.get(vmId) ?? null;
-  const kept = input.registered.get(vmId) ?? null;
-  const memory = input.memory.get(vmId) ?? null;
-  const claim = vm?.claim?.nodeId === input.nodeId ? vm.claim : null;
-  const migration = vm?.migration?.claim.nodeId === input.nodeId ? vm.migration : null;
-  const held = claim ?? migration?.claim ?? null;
-  const leftover = (generation: number): Plan => ({ vmId, generation, goal: "leftover", job: null, actions: [...TEARDOWN] });
+  const registration = input.registered.get(vmId) ?? null;
+  const claim = vm === null ? null : findClaim(vm, input.nodeId);
 
-  if (domain !== null && domain.generation !== held?.generation) return input.fresh ? leftover(domain.generation) : null;
-  if (kept !== null && domain === null && kept.generation !== held?.generation) return input.fresh ? leftover(kept.generation) : null;
+  const presentGeneration = (domain ?? registration)?.generation;
+  if (presentGeneration !== undefined && presentGeneration !== claim?.generation) {
+    if (!input.hasCurrentClaims) return null;
+    return { vmId, generation: presentGeneration, goal: "leftover", job: null, actions: [...TEARDOWN] };
+  }
   if (vm === null) return null;
-  if (claim === null && migration !== null) return planIncoming(vm, migration, domain, kept, input);
-  const sent = input.jobs.get(vmId) ?? null;
-  if (claim === null) return input.fresh && sent !== null ? planUnclaimed(vm, sent, memory, input.nowMs) : null;
-  const job = sent?.generation === claim.generation ? sent : null;
-  const ours = memory?.generation === claim.generation ? memory : null;
-  const at: VmContext = { vm, claim, kept, memory: ours, job, input };
-  if (domain === null || domain.state === "defined") return input.fresh ? planWithoutDomain(at) : null;
-  return planWithDomain(at, domain.state, domain.stoppedBy);
+  if (vm.migration?.claim === claim) return planIncoming(vm, vm.migration, domain, registration, input);
+
+  const job = input.jobs.get(vmId) ?? null;
+  const cached = input.cache.get(vmId) ?? null;
+  if (claim === null) return input.hasCurrentClaims && job !== null ? planUnclaimed(vm, job, cached, input.nowMs) : null;
+  const context: VmContext = {
+    vm,
+    claim,
+    registration,
+    cached: cached?.generation === claim.generation ? cached : null,
+    job: job?.generation === claim.generation ? job : null,
+    input,
+  };
+  if (domain === null || domain.state === "defined") return input.hasCurrentClaims ? planWithoutDomain(context) : null;
+  return planWithDomain(context, domain.state, domain.stoppedBy);
 }
 
+/** A VM that this node may run. Its job and cache entry are of the claim's generation. */
 interface VmContext {
   vm: Vm;
   claim: Claim;
-  kept: RegisteredVm | null;
-  memory: VmCacheEntry | null;
+  registration: RegisteredVm | null;
+  cached: VmCacheEntry | null;
   job: DispatchedJob | null;
   input: ReconcileInput;
 }
 
 /** No node has a claim. Any node that can access the VM's volumes deletes them. */
-function planUnclaimed(vm: Vm, job: DispatchedJob, memory: VmCacheEntry | null, nowMs: number): Plan | null {
+function planUnclaimed(vm: Vm, job: DispatchedJob, cached: VmCacheEntry | null, nowMs: number): Plan | null {
   // The VM was handed over during a reset, which can be neither undone nor transferred.
   if (vm.claim !== null && !JOBS[job.name].repeatable) {
     const error = job.begunBy === null ? MIGRATED_ERROR : OUTCOME_UNKNOWN;
-    return { vmId: vm.id, generation: job.generation, goal: "job", job, actions: [reportAction(error)] };
+    return { vmId: vm.id, generation: job.generation, goal: "job", job, actions: [failJob(error)] };
   }
   if (vm.claim !== null || vm.migration !== undefined || job.name !== "unconfigure" || job.generation !== vm.generation) return null;
-  const failed = findJobFailure(job, memory?.generation === vm.generation ? memory : null, nowMs);
-  const actions: Action[] = failed === null ? [{ op: "clean-disks" }, reportAction(null)] : [reportAction(failed)];
+  const failed = findJobFailure(job, cached?.generation === vm.generation ? cached : null, nowMs);
+  const actions: Action[] = failed === null ? [{ op: "clean-disks" }, JOB_DONE] : [failJob(failed)];
   return { vmId: vm.id, generation: vm.generation, goal: "job", job, actions };
 }
 
@@ -153,35 +162,36 @@ function planIncoming(
   vm: Vm,
   migration: Migration,
   domain: DomainStatus | null,
-  kept: RegisteredVm | null,
+  registration: RegisteredVm | null,
   input: ReconcileInput,
 ): Plan | null {
   const { generation } = migration.claim;
   const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation, goal, job: null, actions });
-  if (domain !== null && (kept === null || kept.generation !== generation)) return plan("adopt", [{ op: "register" }]);
-  if (!input.fresh) return null;
-  const ended = domain === null && kept !== null && kept.phase !== "live";
+  if (domain !== null && (registration === null || registration.generation !== generation)) return plan("adopt", [{ op: "register" }]);
+  if (!input.hasCurrentClaims) return null;
+  const ended = domain === null && registration !== null && registration.phase !== "live";
   if (migration.phase === "aborting" || ended) {
     const detail = ended ? "its claim expired on the target node" : "";
     return plan("end", [...TEARDOWN, { op: "report", observed: { kind: "incoming-gone", detail } }]);
   }
-  if (domain === null && kept === null) return null; // the source has not connected yet
+  if (domain === null && registration === null) return null; // the source has not connected yet
   return plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail: "the target lost its connection to the source" } }]);
 }
 
-/** There is a claim, but no domain. */
-function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): Plan | null {
+/** There is a claim, but no domain: either a start has not created it yet (`configure` and `power-on` below), or it has ended. */
+function planWithoutDomain({ vm, claim, registration, cached, job, input }: VmContext): Plan | null {
   const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
-  const gone = (observed: VmObservation & { kind: "gone" }): Plan => ({
+  const tearDown = (observed: VmObservation & { kind: "gone" }): Plan => ({
     ...plan("end", [...TEARDOWN, { op: "report", observed }]),
     job: null,
   });
-  if (kept !== null && kept.phase !== "live") return gone({ kind: "gone", cause: "fenced", detail: END_REASONS[kept.why] });
-  const ended = (otherwise: VmObservation & { kind: "gone" }): Plan => gone(memory?.gone ?? otherwise);
-  const crashed = (): Plan => ended(DISAPPEARED);
+  if (registration !== null && registration.phase !== "live")
+    return tearDown({ kind: "gone", cause: "fenced", detail: END_REASONS[registration.why] });
+  const tearDownWithCachedCause = (otherwise: VmObservation & { kind: "gone" }): Plan => tearDown(cached?.gone ?? otherwise);
+  const tearDownAsCrashed = (): Plan => tearDownWithCachedCause(DISAPPEARED);
   // The image may be complete even if the job failed or was cancelled at the last moment.
   if (vm.memoryImage?.isComplete === false)
-    return { ...plan("end", [...TEARDOWN, { op: "report-saved", otherwise: memory?.gone ?? DISAPPEARED }]), job: null };
+    return { ...plan("end", [...TEARDOWN, { op: "report-saved", otherwise: cached?.gone ?? DISAPPEARED }]), job: null };
   if (job === null) {
     switch (vm.state) {
       case "prolog":
@@ -189,7 +199,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
         // Only a job starts or stops a VM.
         return null;
       case "shutdown":
-        return ended({ kind: "gone", cause: "shutdown", detail: "" });
+        return tearDownWithCachedCause({ kind: "gone", cause: "shutdown", detail: "" });
       case "pending":
       case "running":
       case "paused":
@@ -201,21 +211,21 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
       case "failed":
       case "unknown":
       case "deleted":
-        return crashed();
+        return tearDownAsCrashed();
     }
   }
-  const failed = findJobFailure(job, memory, input.nowMs);
+  const failed = findJobFailure(job, cached, input.nowMs);
   if (job.undo) {
     switch (job.name) {
       case "configure":
         return plan("job", configureActions(job, failed));
       case "power-on":
-        return plan("job", failed === null ? [...TEARDOWN, reportAction(null)] : [reportAction(failed)]);
+        return plan("job", failed === null ? [...TEARDOWN, JOB_DONE] : [failJob(failed)]);
       case "pause":
       case "unpause":
       case "save":
       case "reconfigure":
-        return crashed();
+        return tearDownAsCrashed();
       case "place":
       case "shutdown":
       case "wait-for-power-off":
@@ -225,33 +235,35 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
       case "reset":
       case "migrate":
       case "switch-disks":
-        return plan("job", [reportAction(unsupportedJobError(job))]);
+        return plan("job", [failJob(unsupportedJobError(job))]);
     }
   }
   switch (job.name) {
     case "configure":
-      return failed === null && input.notReady !== null ? gone(startRejected(input.notReady)) : plan("job", configureActions(job, failed));
+      return failed === null && input.notReady !== null
+        ? tearDown(startRejected(input.notReady))
+        : plan("job", configureActions(job, failed));
     case "power-on":
-      if (mayHaveRun(job, memory, input)) return ended(INTERRUPTED);
-      if (failed === null && input.notReady !== null) return gone(startRejected(input.notReady));
-      return plan("job", failed === null ? startActions(vm, job) : [reportAction(failed)]);
+      if (mayHaveRun(job, cached, input)) return tearDownWithCachedCause(INTERRUPTED);
+      if (failed === null && input.notReady !== null) return tearDown(startRejected(input.notReady));
+      return plan("job", failed === null ? startActions(vm, job) : [failJob(failed)]);
     case "shutdown":
     case "wait-for-power-off":
     case "power-off":
       // Not `failed`, because the wanted state is reached.
-      return plan("job", [...TEARDOWN, reportAction(null)]);
+      return plan("job", [...TEARDOWN, JOB_DONE]);
     case "pause":
     case "unpause":
     case "save":
     case "reconfigure":
     case "reboot":
     case "reset":
-      return crashed();
+      return tearDownAsCrashed();
     case "place":
     case "unconfigure":
     case "migrate":
     case "switch-disks":
-      return plan("job", [reportAction(unsupportedJobError(job))]);
+      return plan("job", [failJob(unsupportedJobError(job))]);
   }
 }
 
@@ -265,12 +277,14 @@ const END_REASONS: Record<RegisteredVm["why"], string> = {
 };
 
 /** A generation runs only once. If its CPUs may have run, the disks stay as the guest has written them, and the claim ends. */
-function mayHaveRun(job: DispatchedJob, memory: VmCacheEntry | null, { run }: ReconcileInput): boolean {
-  return memory?.resumed === true || (job.begunBy !== null && job.begunBy !== run);
+function mayHaveRun(job: DispatchedJob, cached: VmCacheEntry | null, { run }: ReconcileInput): boolean {
+  return cached?.resumed === true || (job.begunBy !== null && job.begunBy !== run);
 }
 
 const DISAPPEARED = { kind: "gone", cause: "crashed", detail: "its domain disappeared" } as const;
 const FORCED_OFF = { kind: "gone", cause: "destroyed", detail: "" } as const;
+const FENCED_BY_OPERATOR = { kind: "gone", cause: "fenced", detail: "an operator fenced its node" } as const;
+const STRANDED = { kind: "gone", cause: "stranded", detail: "" } as const;
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
 /** Rejects the start, so that the cluster tries another node. */
@@ -279,9 +293,9 @@ function startRejected(reason: string): VmObservation & { kind: "gone" } {
 }
 
 function configureActions(job: DispatchedJob, failed: TaskError | null): Action[] {
-  if (failed !== null) return [reportAction(failed)];
-  if (job.undo) return [...cleanupActions(job), reportAction(null)];
-  return [{ op: "prepare-disks" }, reportAction(null)];
+  if (failed !== null) return [failJob(failed)];
+  if (job.undo) return [...cleanupActions(job), JOB_DONE];
+  return [{ op: "prepare-disks" }, JOB_DONE];
 }
 
 /** The guest may have written to its disks, so they stay, although this agent knows nothing about the VM. */
@@ -304,85 +318,113 @@ function startActions(vm: Vm, job: DispatchedJob): Action[] {
     { op: "define" },
     { op: "start-paused" },
     ...resumeActions(vm),
-    reportAction(null),
+    JOB_DONE,
   ];
 }
 
 /** The states of a domain that has a process. */
 type LiveState = "running" | "paused" | "shutting-down" | "unseen" | "gone";
 
-/** There is a claim, and a domain of its generation. */
-function planWithDomain(
-  { vm, claim, kept, memory, job, input }: VmContext,
-  domain: LiveState,
-  stoppedBy: DomainStatus["stoppedBy"],
-): Plan | null {
-  const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
-  // Register a running domain before anything else. This happens after an agent or keeper restart.
-  if (kept === null || kept.generation !== claim.generation) {
-    const isFrozen = (domain === "paused" && stoppedBy === "freeze") || (stoppedBy === "signal" && claim.deadline);
-    if (!isFrozen) return { ...plan("adopt", [{ op: "register" }]), job: null };
-    // An earlier keeper froze it at an unknown time.
-    const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "the keeper exited while the VM was frozen" };
-    return input.fresh ? { ...plan("end", [...TEARDOWN, { op: "report", observed }]), job: null } : null;
-  }
-  if (!input.fresh) return null;
+type StopCause = DomainStatus["stoppedBy"];
+
+/** A plan that serves no job. */
+function planAlone({ vm, claim }: VmContext, goal: Goal, actions: Action[]): Plan {
+  return { vmId: vm.id, generation: claim.generation, goal, job: null, actions };
+}
+
+/** There is a claim, and a domain of its generation. The keeper comes first, then a pause that must end, and then the job. */
+function planWithDomain(context: VmContext, domain: LiveState, stoppedBy: StopCause): Plan | null {
+  const { vm, claim, registration, job, input } = context;
+  if (registration?.generation !== claim.generation) return planRegistration(context, domain, stoppedBy);
+  if (!input.hasCurrentClaims) return null;
+  const { phase } = registration;
   // The keeper thaws or kills it.
-  if (kept.phase === "freezing" || kept.phase === "halted" || kept.phase === "frozen" || kept.phase === "thawing") return null;
+  if (phase === "freezing" || phase === "halted" || phase === "frozen" || phase === "thawing") return null;
   // It was thawed after the hypervisor was queried.
-  if (stoppedBy === "freeze" && kept.pause !== undefined) return null;
+  if (stoppedBy === "freeze" && registration.pause !== undefined) return null;
   // The keeper kills the VM and retries until it is gone, but helping does no harm.
-  if (kept.phase !== "live") return { ...plan("end", [{ op: "destroy" }]), job: null };
+  if (phase !== "live") return planAlone(context, "end", [{ op: "destroy" }]);
+
   const switching = job?.name === "power-off" || domain === "unseen" ? null : diskSwitchActions(vm);
   // It goes before any job, because nothing else may resume the guest.
-  if (switching !== null) return { ...plan("settle", switching), job: null };
+  if (switching !== null) return planAlone(context, "settle", switching);
   // A capture resumes its guest before any plan can run, so this one was cut short.
   if (stoppedBy === "capture" && !shouldStayPaused(vm) && job?.name !== "power-off" && job?.name !== "save")
-    return { ...plan("settle", [{ op: "confirm" }, { op: "resume" }]), job: null };
-  if (job === null) {
-    const { migration } = vm;
-    // A failed suspend has left it paused, and its rollback is about to be sent.
-    if (domain === "paused" && vm.memoryImage?.isComplete === false) return null;
-    if (migration?.phase === "incoming") {
-      const giveUp = (detail: string): Plan => plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
-      // The guest arrived completely, but the source is unresponsive. Only the cluster state can say whether the VM was handed over.
-      const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && shouldStayPaused(vm));
-      if (stoppedBy === "signal") return giveUp("its QEMU process was stopped by a signal (SIGSTOP)");
-      if (!isReady) return giveUp(input.notReady ?? "the agent on the source node restarted");
-      const done: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
-      return plan("emigrate", [{ op: "push" }, { op: "report", observed: done }, ...TEARDOWN]);
-    }
-    // The VM was handed over to this node, or stays here after all. The claim decides who resumes it. Another node may briefly still have
-    // its disks open. A cancelled transfer may also complete late, and pause a VM that was last seen running.
-    if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
-      return plan("end", [
-        ...TEARDOWN,
-        { op: "report", observed: { kind: "gone", cause: "fenced", detail: "an operator fenced its node" } },
-      ]);
-    if (input.stranded?.has(vm.id) === true)
-      return plan("end", [...POWER_OFF, { op: "report", observed: { kind: "gone", cause: "stranded", detail: "" } }]);
-    const before = lastKnownState(vm);
-    // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
-    if (before === "migrating" && shouldStayPaused(vm) && (domain === "paused" || domain === "running"))
-      return plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "pause" }, { op: "report", observed: { kind: "paused" } }]);
-    const goesOn = plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "report", observed: { kind: "running" } }]);
-    if (domain === "paused" && (before === "migrating" || (before === "running" && stoppedBy === "migration"))) return goesOn;
-    const trouble = typeof stoppedBy === "string" ? undefined : stoppedBy;
-    // Only resume VMs that an I/O error paused. One that a user has paused since then stays paused.
-    if (domain === "paused" && trouble !== undefined && vm.diskTrouble !== undefined && input.helped?.has(vm.id) === true) return goesOn;
-    const seen =
-      stoppedBy === "signal" ? observeSigstop(vm) : (observeChange(vm, domain, trouble) ?? observeFreeze(vm, claim, domain, kept));
-    if (seen !== null) return plan("settle", [{ op: "report", observed: seen }]);
-    // The VM gained HA while running. The keeper must enforce the deadline before the cluster may rely on it.
-    const isArmed = !needsDeadline(vm) || input.keeperCannotKill === true || (claim.deadline && kept.deadline);
-    return isArmed ? null : plan("settle", [{ op: "register" }, { op: "report", observed: { kind: "deadline-armed" } }]);
-  }
-  if (domain === "unseen") return planWithoutDaemon({ vm, claim, kept, memory, job, input }, job);
-  const failed = findJobFailure(job, memory, input.nowMs);
+    return planAlone(context, "settle", [{ op: "confirm" }, { op: "resume" }]);
+
+  if (job === null) return planWithoutJob(context, registration, domain, stoppedBy);
+  return domain === "unseen" ? planWithoutDaemon(context, job) : planJob(context, job, domain, stoppedBy);
+}
+
+/** The keeper does not know the domain, because it or the agent has restarted. */
+function planRegistration(context: VmContext, domain: LiveState, stoppedBy: StopCause): Plan | null {
+  const isFrozen = (domain === "paused" && stoppedBy === "freeze") || (stoppedBy === "signal" && context.claim.deadline);
+  if (!isFrozen) return planAlone(context, "adopt", [{ op: "register" }]);
+  // An earlier keeper froze it at an unknown time.
+  const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "the keeper exited while the VM was frozen" };
+  return context.input.hasCurrentClaims ? planAlone(context, "end", [...TEARDOWN, { op: "report", observed }]) : null;
+}
+
+/** Sends or gives up the VM if it must leave this node. Otherwise resumes it if it should run, and reports what has changed. */
+function planWithoutJob(context: VmContext, registration: RegisteredVm, domain: LiveState, stoppedBy: StopCause): Plan | null {
+  const { vm, claim, input } = context;
+  // A failed suspend has left it paused, and its rollback is about to be sent.
+  if (domain === "paused" && vm.memoryImage?.isComplete === false) return null;
+  if (vm.migration?.phase === "incoming") return planOutgoing(context, vm.migration, domain, stoppedBy);
+  if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
+    return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: FENCED_BY_OPERATOR }]);
+  if (input.stranded?.has(vm.id) === true) return planAlone(context, "end", [...POWER_OFF, { op: "report", observed: STRANDED }]);
+
+  const resuming = findResumeActions(context, domain, stoppedBy);
+  if (resuming !== null) return planAlone(context, "settle", resuming);
+  const ioError = typeof stoppedBy === "string" ? undefined : stoppedBy;
+  const observed =
+    stoppedBy === "signal" ? observeSigstop(vm) : (observeChange(vm, domain, ioError) ?? observeFreeze(claim, domain, registration));
+  if (observed !== null) return planAlone(context, "settle", [{ op: "report", observed }]);
+
+  // The VM gained HA while running. The keeper must enforce the deadline before the cluster may rely on it.
+  const isArmed = !needsDeadline(vm) || input.keeperCannotKill === true || (claim.deadline && registration.deadline);
+  return isArmed ? null : planAlone(context, "settle", [{ op: "register" }, { op: "report", observed: { kind: "deadline-armed" } }]);
+}
+
+/** The source of a live migration. */
+function planOutgoing(context: VmContext, migration: Migration, domain: LiveState, stoppedBy: StopCause): Plan {
+  const abort = (detail: string): Plan => planAlone(context, "settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
+  if (stoppedBy === "signal") return abort("its QEMU process was stopped by a signal (SIGSTOP)");
+  // In any other state, the guest may have arrived completely. Only the cluster state can say whether the VM was handed over.
+  const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && shouldStayPaused(context.vm));
+  if (!isReady) return abort(context.input.notReady ?? "the agent on the source node restarted");
+  const handedOver: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
+  return planAlone(context, "emigrate", [{ op: "push" }, { op: "report", observed: handedOver }, ...TEARDOWN]);
+}
+
+/**
+ * Ends a pause that a migration or an I/O error has left; null if there is none to end. Whether the VM was handed over to this node or stays
+ * here after all, the claim decides who resumes it. Another node may briefly still have its disks open.
+ */
+function findResumeActions({ vm, input }: VmContext, domain: LiveState, stoppedBy: StopCause): Action[] | null {
+  const before = lastKnownState(vm);
+  const resume: Action[] = [{ op: "confirm" }, { op: "resume" }];
+  // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
+  if (before === "migrating" && shouldStayPaused(vm) && (domain === "paused" || domain === "running"))
+    return [...resume, { op: "pause" }, { op: "report", observed: { kind: "paused" } }];
+  if (domain !== "paused") return null;
+  // A cancelled transfer may complete late, and pause a VM that was last seen running.
+  const isAfterMigration = before === "migrating" || (before === "running" && stoppedBy === "migration");
+  // One that a user has paused since the I/O error stays paused.
+  const isAfterIoError = typeof stoppedBy === "object" && vm.diskTrouble !== undefined && input.resumable?.has(vm.id) === true;
+  return isAfterMigration || isAfterIoError ? [...resume, { op: "report", observed: { kind: "running" } }] : null;
+}
+
+/** The job of a VM whose domain the hypervisor reports. */
+function planJob(context: VmContext, job: DispatchedJob, domain: LiveState, stoppedBy: StopCause): Plan | null {
+  const { vm, claim, cached, input } = context;
+  const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
+  const failed = findJobFailure(job, cached, input.nowMs);
   /** Plans the job: only the result if it is done or has failed, otherwise the actions followed by the result. */
   const unless = (done: boolean, actions: Action[]): Plan =>
-    plan("job", done ? [reportAction(null)] : failed === null ? [...actions, reportAction(null)] : [reportAction(failed)]);
-  const cpusRun = resumeActions(vm);
+    plan("job", done ? [JOB_DONE] : failed === null ? [...actions, JOB_DONE] : [failJob(failed)]);
+  const resume = resumeActions(vm);
   switch (job.name) {
     case "configure":
       // There is usually no domain during this job. If there is, destroy it before deleting its disks.
@@ -391,27 +433,26 @@ function planWithDomain(
       if (job.undo) return unless(false, [...TEARDOWN]);
       // An earlier attempt is still loading the guest's memory, and may yet fail.
       if (stoppedBy === "start" && vm.memoryImage !== undefined && failed === null) return null;
-      return unless(domain !== "paused", cpusRun);
+      return unless(domain !== "paused", resume);
     case "save":
-      if (job.undo && vm.desired.power === "off")
-        return { ...plan("end", [...TEARDOWN, { op: "report", observed: FORCED_OFF }]), job: null };
-      if (job.undo) return unless(false, [{ op: "abort-save" }, ...cpusRun]);
-      return plan("job", failed === null ? [{ op: "check-only-copy" }, { op: "save" }] : [reportAction(failed)]);
+      if (job.undo && vm.desired.power === "off") return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: FORCED_OFF }]);
+      if (job.undo) return unless(false, [{ op: "abort-save" }, ...resume]);
+      return plan("job", failed === null ? [{ op: "check-only-copy" }, { op: "save" }] : [failJob(failed)]);
     case "power-off":
       return unless(false, [...POWER_OFF]);
     case "shutdown":
-      if (domain === "paused") return plan("job", [reportAction(failed ?? PAUSED_ERROR)]);
+      if (domain === "paused") return plan("job", [failJob(failed ?? PAUSED_ERROR)]);
       return unless(domain === "shutting-down", [{ op: "check-only-copy" }, { op: "shutdown" }]);
     case "wait-for-power-off": {
-      if (failed !== null) return plan("job", [reportAction(failed)]);
-      const requestedMs = memory?.shutdownAskedMs ?? null;
+      if (failed !== null) return plan("job", [failJob(failed)]);
+      const requestedMs = cached?.shutdownAskedMs ?? null;
       if (domain !== "running" || (requestedMs !== null && input.nowMs - requestedMs < SHUTDOWN_RETRY_MS)) return null;
       return plan("job", [{ op: "shutdown" }]);
     }
     case "pause":
     case "unpause":
-      if ((job.name === "pause") === job.undo) return unless(domain !== "paused", cpusRun);
-      if (domain === "shutting-down") return plan("job", [reportAction(failed ?? SHUTTING_DOWN_ERROR)]);
+      if ((job.name === "pause") === job.undo) return unless(domain !== "paused", resume);
+      if (domain === "shutting-down") return plan("job", [failJob(failed ?? SHUTTING_DOWN_ERROR)]);
       return unless(domain === "paused", [{ op: "pause" }]);
     case "reconfigure":
       // The keeper must know the disks before the guest can write to them.
@@ -424,18 +465,18 @@ function planWithDomain(
     case "reboot":
     case "reset": {
       const act: Action = { op: job.name };
-      if (job.undo) return plan("job", [reportAction(unsupportedJobError(job))]);
-      const acted = memory?.job?.id === jobId(job.key) && memory.job.acted;
-      if (failed !== null) return plan("job", [reportAction(failed)]);
-      if (job.begunBy === null) return plan("job", [{ op: "begin" }, act, reportAction(null)]);
+      if (job.undo) return plan("job", [failJob(unsupportedJobError(job))]);
+      const acted = cached?.job?.id === jobId(job.key) && cached.job.acted;
+      if (failed !== null) return plan("job", [failJob(failed)]);
+      if (job.begunBy === null) return plan("job", [{ op: "begin" }, act, JOB_DONE]);
       // Whether it happened is not observable, and doing it twice would be harmful.
-      return plan("job", job.begunBy !== input.run || acted ? [reportAction(OUTCOME_UNKNOWN)] : [act, reportAction(null)]);
+      return plan("job", job.begunBy !== input.run || acted ? [failJob(OUTCOME_UNKNOWN)] : [act, JOB_DONE]);
     }
     case "place":
     case "unconfigure":
     case "migrate":
     case "switch-disks":
-      return plan("job", [reportAction(unsupportedJobError(job))]);
+      return plan("job", [failJob(unsupportedJobError(job))]);
   }
 }
 
@@ -449,32 +490,32 @@ function diskSwitchActions(vm: Vm): Action[] | null {
 }
 
 /** The hypervisor daemon is unresponsive. The VM can still be killed; everything else waits for the daemon until the job times out. */
-function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: DispatchedJob): Plan | null {
+function planWithoutDaemon({ vm, claim, cached, input }: VmContext, job: DispatchedJob): Plan | null {
   const plan = (actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal: "job", job, actions });
   const gone = (observed: VmObservation): Plan => ({ ...plan([...TEARDOWN, { op: "report", observed }]), goal: "end", job: null });
-  const failed = findJobFailure(job, memory, input.nowMs);
+  const failed = findJobFailure(job, cached, input.nowMs);
   const reason = input.notReady ?? "the hypervisor is not responding";
   switch (job.name) {
     case "configure":
-      return plan(job.undo ? [...TEARDOWN, ...cleanupActions(job), reportAction(null)] : [reportAction(null)]);
+      return plan(job.undo ? [...TEARDOWN, ...cleanupActions(job), JOB_DONE] : [JOB_DONE]);
     case "power-on":
-      if (job.undo) return plan([...TEARDOWN, reportAction(null)]);
-      if (mayHaveRun(job, memory, input)) return gone(INTERRUPTED);
-      return failed === null ? gone(startRejected(reason)) : plan([reportAction(failed)]);
+      if (job.undo) return plan([...TEARDOWN, JOB_DONE]);
+      if (mayHaveRun(job, cached, input)) return gone(INTERRUPTED);
+      return failed === null ? gone(startRejected(reason)) : plan([failJob(failed)]);
     case "power-off":
-      return plan([...POWER_OFF, reportAction(null)]);
+      return plan([...POWER_OFF, JOB_DONE]);
     case "save":
       if (job.undo && vm.desired.power === "off") return gone(FORCED_OFF);
       break;
     case "reboot":
     case "reset":
-      if (job.begunBy !== null) return plan([reportAction(OUTCOME_UNKNOWN)]);
+      if (job.begunBy !== null) return plan([failJob(OUTCOME_UNKNOWN)]);
       break;
     default:
   }
   if (failed === null) return null;
   const hint = "use `roost vm stop --force` or `roost vm delete`, which work even when the hypervisor is not responding";
-  return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
+  return plan([failJob(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
 }
 
 /** `unknown` says nothing about the VM itself. The previous state says whether its CPUs should be running. */
@@ -495,9 +536,9 @@ function observeSigstop(vm: Vm): VmObservation | null {
 }
 
 /** A freeze that has not been reported yet. Very short ones are ignored, because to a guest they look like a busy host. */
-function observeFreeze(vm: Vm, { generation }: Claim, domain: LiveState, { pause }: RegisteredVm): VmObservation | null {
+function observeFreeze({ thawedAtMs }: Claim, domain: LiveState, { pause }: RegisteredVm): VmObservation | null {
   if (domain !== "running" || pause === undefined || pause.lastedMs < MIN_REPORTED_PAUSE_MS) return null;
-  return vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs ? null : { kind: "running", pause };
+  return thawedAtMs === pause.endedMs ? null : { kind: "running", pause };
 }
 
 const MIN_REPORTED_PAUSE_MS = 1_000;

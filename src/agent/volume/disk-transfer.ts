@@ -118,7 +118,8 @@ async function copyDisk(
 ): Promise<VolumeInfo | null> {
   const { pools, view } = context;
   const { pool, file: name } = locateDisk(view(), vm.id, disk);
-  const [from, to] = [requirePool(pools, pool, `disk ${disk.target}`), requirePool(pools, copy.pool, "target of the move")];
+  const from = requirePool(pools, pool, `disk ${disk.target}`);
+  const to = requirePool(pools, copy.pool, "target of the move");
   // A volume gets its name only when it is complete.
   const existing = await to.stat(copy.file);
   if (existing !== null) return existing;

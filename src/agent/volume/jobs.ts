@@ -136,7 +136,8 @@ async function convertImage(
   writer.step?.(STEPS.copyStarted, what);
   const { importDisk } = await import("../../storage/import/convert.ts");
   const { findFile, listDirectory } = await import("../../storage/import/source.ts");
-  const [file, source] = [volume.file, formatText(volume.source)];
+  const file = volume.file;
+  const source = formatText(volume.source);
   const range = await findFile(path);
   if (range === null) throw notFound("file", source);
   // The files next to an upload or a download belong to others.

@@ -82,7 +82,8 @@ async function openDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Prom
 
 /** The cluster compares names. Only this node sees that a symbolic link gives the file a second one, under which it may be another VM's disk. */
 async function rejectAliases(view: View, saver: Vm, pool: StoragePool, file: string): Promise<void> {
-  const [path, prefix] = [await pool.file(file), `${pool.pool.name}/`];
+  const path = await pool.file(file);
+  const prefix = `${pool.pool.name}/`;
   for (const vm of listVmsWithTrashed(view))
     for (const other of listNeededFiles(vm, saver).filter((one) => one.startsWith(prefix)))
       if ((await pool.file(other.slice(prefix.length)).catch(ignore(["not-found", "invalid", "denied"], null))) === path)

@@ -56,7 +56,8 @@ async function fetchRemoteEntries(context: CallContext, node: Node, wanted: Audi
 /** A node can invent entries with any time. Returns those that it must give up to leave half of the newest page to the others. */
 function findExcess(entries: EntryMessage[], page: EntryMessage[], { name }: Node): EntryMessage[] {
   const isOwn = ({ node }: EntryMessage): boolean => node === name;
-  const [taken, half] = [page.filter(isOwn).length, Math.ceil(page.length / 2)];
+  const taken = page.filter(isOwn).length;
+  const half = Math.ceil(page.length / 2);
   if (taken <= half) return [];
   const own = selectNewest(entries.filter(isOwn), Infinity);
   const share = Math.max(half, page.length - (entries.length - own.length));

@@ -57,7 +57,7 @@ export function adaptConfig(view: View, request: ConfigRequest): { config: VmCon
   const problem = validateSchema(vmConfigSchema, manifest.config);
   if (problem !== null) throw damaged(`the configuration in backup ${backup.id} (${problem})`);
   const adapter = new Adapter(view, request);
-  const { singleSocket, tuned, layout } = manifest.config;
+  const { layout } = manifest.config;
   const definition = adapter.adaptDefinition(edit(manifest.config.definition));
   const hardware = adapter.adaptHardware();
   const instanceId = adapter.chooseInstanceId();
@@ -65,8 +65,6 @@ export function adaptConfig(view: View, request: ConfigRequest): { config: VmCon
     ...(instanceId !== undefined && { instanceId }),
     definition: withBridges(view, requireValid(definition, request)),
     ...(hardware !== undefined && { hardware }),
-    ...(singleSocket !== undefined && { singleSocket }),
-    ...(tuned !== undefined && { tuned }),
     ...(layout !== undefined && isValidLayout(layout) && hardware === manifest.config.hardware && { layout }),
   };
   return { config, warnings: [...adapter.warnings] };

@@ -56,7 +56,8 @@ export class StoragePlanner {
     this.isMixing =
       own.size < 2 && new Set([...own, ...added.flatMap(({ device, rotational }) => (device === "" ? [] : rotational))]).size > 1;
     if (this.isMixing) this.addProblem(null, false, "this mixes hard disks with SSDs, which slows down every volume");
-    const [before, after] = [getFullRatios(members), getFullRatios([...members, ...added])];
+    const before = getFullRatios(members);
+    const after = getFullRatios([...members, ...added]);
     if (after.full < before.full && (findFullestDisk(view, findCeph(view)?.status ?? null)?.ratio ?? 0) > after.nearfull)
       this.addProblem(null, true, `so small a disk would make writes stop at ${Math.round(100 * after.full)}% full`, "use a larger one");
   }

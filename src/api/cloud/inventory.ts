@@ -55,7 +55,8 @@ export async function planAdoption(
   const violations: Violation[] = [];
   const names = new Set(view.vmIdByName.keys());
   const vms = found.flatMap(({ name: original, cpus, memoryMib, instanceId, state }) => {
-    const [id, name] = [context.newId(), request.vmName || toVmName(original)];
+    const id = context.newId();
+    const name = request.vmName || toVmName(original);
     // A deletion would destroy its disks at once, and nobody has chosen that yet.
     const input = { name, cpus, memoryMib, vdc: request.vdc, noNics: true, protected: true };
     const checked = validateDefinition(withDefaults<VmDefinition__Output>("VmDefinition", input), { vmId: id, arch: "x86_64" });

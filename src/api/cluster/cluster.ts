@@ -40,7 +40,7 @@ import { describeShortfall, getToleranceGoal } from "../../model/placement/toler
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import { requireUsable } from "../../state/cluster/join-tokens.ts";
 import { clusterLevel } from "../../state/feature-levels.ts";
-import { ADDRESS_LOST_PREFIX, type Node } from "../../model/node/node.ts";
+import { findNodeProblem, type Node } from "../../model/node/node.ts";
 import { lacksVoters } from "../../model/cluster/membership.ts";
 import type { View } from "../../model/view.ts";
 import type {
@@ -107,7 +107,7 @@ function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluste
 /** Warns about nodes that a joining node could not reach at their recorded address. */
 function listLostAddresses(view: View): string[] {
   return [...view.nodes.values()].flatMap(({ name, state, info }) =>
-    state === "removed" || info?.problems?.some((problem) => problem.startsWith(ADDRESS_LOST_PREFIX)) !== true
+    state === "removed" || findNodeProblem({ info }, "address-lost") === undefined
       ? []
       : [
           `${name} is not reachable at the address in this token; run \`roost node set ${name} --address ADDRESS\`, then create a new token`,

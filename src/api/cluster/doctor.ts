@@ -63,37 +63,41 @@ export function toFinding(view: View, problem: Problem): FindingMessage & Pick<P
   return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
 }
 
-/** Inspects the nodes, and returns the findings that need a second look to be sure. */
+/** Inspects the nodes, and returns what is wrong. It takes a few seconds only if a finding needs another look to be sure. */
 export async function confirmFindings(
   context: CallContext,
   options: InspectOptions = {},
   isWanted: (finding: Finding) => boolean = () => true,
 ): Promise<{ look: ClusterInspection; findings: Finding[] }> {
   let look = await inspectCluster(context, options);
-  const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [
-    // Comes first, because a wrong clock makes other things look wrong.
-    ...clockFindings(clocks),
-    ...diagnose(view, inspections),
-    ...leftoverFindings(view, inspections),
+  let suspected = listSuspectedFindings(look).filter(isWanted);
+  for (let round = 1; round < MAX_ROUNDS && suspected.length > 0; round++) {
+    await sleep(RECHECK_MS, context.signal);
+    if (context.signal.aborted) break;
+    look = await inspectCluster(context, options);
+    const before = new Set(suspected.map(findingKey));
+    suspected = listSuspectedFindings(look).filter((finding) => before.has(findingKey(finding)));
+  }
+  return { look, findings: [...suspected, ...listCertainFindings(context, look).filter(isWanted)] };
+}
+
+/** Work in progress can cause these, because the nodes and the state are not read at one instant. So consecutive inspections must agree. */
+function listSuspectedFindings({ view, inspections, clocks }: ClusterInspection): Finding[] {
+  // A wrong clock comes first, because it makes other things look wrong.
+  return [...clockFindings(clocks), ...diagnose(view, inspections), ...leftoverFindings(view, inspections), ...secretsFindings(view)];
+}
+
+/** These follow from the state, so another look would only find them again. */
+function listCertainFindings(context: CallContext, { view, clocks }: ClusterInspection): Finding[] {
+  return [
     ...downFindings(view),
     ...storageFindings(view, context.nowMs()),
     ...guardianFindings(view),
     ...cpuShareFindings(view),
     ...failedFindings(view),
     ...certificateFindings(view, context.nowMs() + medianOffsetMs(clocks)),
-    ...secretsFindings(view),
     ...commandFindings(context.store.eventsSince(0)),
   ];
-  let findings = findingsOf(look).filter(isWanted);
-  // Nodes and state are not read atomically, so report only what consecutive inspections agree on.
-  for (let i = 1; i < MAX_ROUNDS && findings.length > 0; i++) {
-    await sleep(RECHECK_MS, context.signal);
-    if (context.signal.aborted) break;
-    look = await inspectCluster(context, options);
-    const before = new Set(findings.map(findingKey));
-    findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
-  }
-  return { look, findings };
 }
 
 export const doctorService: ApiHandlers<"DoctorService"> = {

@@ -34,10 +34,8 @@ export async function planInPlace(
   if (blockers.length > 0) return candidate;
 
   const node = findNode(view, nodeId);
-  const [request, limits] = [
-    { pool, names: Object.values(names) },
-    { timeoutMs: timeLeftMs(context), signal: context.signal },
-  ];
+  const request = { pool, names: Object.values(names) };
+  const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
   const volumes =
     nodeId === context.nodeId
       ? await context.hooks.imports.inspect(request)

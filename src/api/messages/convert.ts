@@ -9,7 +9,7 @@ import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
 import { findStartTime } from "../../model/vm/lifecycle.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
-import { type Drain, type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
+import { formatNodeProblem, type Drain, type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
 import { computeUsage, nodeUsage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/pool/mount.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
@@ -51,6 +51,7 @@ import type { Text } from "../../model/messages/message.ts";
 import { describeBaseline } from "../../model/placement/cpu-baseline.ts";
 import { formatCpuModel } from "../../model/vm/cpu-model.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -105,7 +106,9 @@ function listRestartPending(view: View, { id, definition, nextDefinition }: Vm):
   );
 }
 
-function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnplugs = [] }: Vm): string[] {
+function deviceWarnings(vm: Vm): string[] {
+  const { name } = vm.definition;
+  const { detachedDevices = [], pendingUnplugs = [] } = getGuest(vm);
   return [
     ...detachedDevices.map(
       (device) => `${device} is detached because the guest released it. If this persists, run \`roost vm restart ${name}\``,
@@ -172,10 +175,10 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     unpinnedReason: vm.claim?.unpinned ?? "",
     policies: listVmPolicies(view, vm.id).map((policy) => policy.name),
     tasks: [...(view.tasksByObject.get(vm.id) ?? [])],
-    addresses: [...listDisplayAddresses(vm.definition.nics, vm.guest), ...listDisplayAddresses6(view, vm.definition.nics)],
-    hasGuestAgent: vm.guest?.addresses !== undefined,
-    quiescedBy: vm.guest?.quiesced?.owner ?? "",
-    quiescedUntilMs: quiescedUntilMs(vm.guest),
+    addresses: [...listDisplayAddresses(vm.definition.nics, getGuest(vm)), ...listDisplayAddresses6(view, vm.definition.nics)],
+    hasGuestAgent: getGuest(vm).addresses !== undefined,
+    quiescedBy: getGuest(vm).quiesced?.owner ?? "",
+    quiescedUntilMs: quiescedUntilMs(getGuest(vm)),
     backupDisks: [
       ...listRestoringDisks(view, vm).map(({ target, backupId, disk }) => ({
         target,
@@ -241,7 +244,10 @@ export function toNode(view: View, node: Node, leaderId: string | null, whole = 
     probeProblems: info?.probeProblems ?? [],
     plugins: info?.plugins ?? [],
     // The state of a node that is not ready already gives the reason.
-    problems: [...(info?.notReady === undefined || node.state === "not-ready" ? [] : [info.notReady.why]), ...(info?.problems ?? [])],
+    problems: [
+      ...(info?.notReady === undefined || node.state === "not-ready" ? [] : [info.notReady.why]),
+      ...(info?.problems ?? []).map(formatNodeProblem),
+    ],
     ...(info?.freeMemoryMib === undefined ? {} : { freeMemoryMib: info.freeMemoryMib }),
     ...(info?.cpuUsedPercent === undefined ? {} : { cpuUsedPercent: info.cpuUsedPercent }),
     pinnedCpus: countPinnedCpus(view, node.id),

@@ -36,7 +36,8 @@ export function describeReplicaWait(view: View, vm: Vm, nowMs: number): string |
   const atMs = replica === undefined ? null : getFailoverTime(view, vm, replica);
   if (replica === undefined || atMs === null) return null;
   const { point, failover, failure } = replica;
-  const [node, target] = [nodeName(view, vm.homeNodeId ?? ""), nodeName(view, point?.nodeId ?? "")];
+  const node = nodeName(view, vm.homeNodeId ?? "");
+  const target = nodeName(view, point?.nodeId ?? "");
   const pool = findLostPool(view, vm);
   const home = pool === null ? node : `pool ${pool} on ${node}`;
   if (failover !== undefined) return `${target} to prepare its replica${failure === undefined ? "" : ` (${failure.message})`}`;

@@ -31,7 +31,7 @@ export function describeNodeWait(view: View, node: Node, nowMs: number): string 
   }
   const costs = node.state === "draining" ? assessDisruption(view, { kind: "drain-node", node }, node.drain?.accepted) : [];
   const obstacle = findObstacle(costs);
-  if (obstacle !== undefined) return `the cluster to be able to spare it: ${describeCost(obstacle)}`;
+  if (obstacle !== undefined) return `a moment when the cluster can spare it; right now ${describeCost(obstacle)}`;
   if (node.state === "fenced") return "its agent to clean up and reconnect; no VMs are placed on it until then";
   return node.state === "joining" ? "its agent to connect for the first time" : "";
 }

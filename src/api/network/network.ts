@@ -77,7 +77,8 @@ export const firewallService: ApiHandlers<"FirewallService"> = {
     const view = unfiltered(visible);
     const connection = resolveConnection(view, [find(request.source), find(request.destination)], request.traffic, request.ipv6);
     const checks = new ConnectionExplainer(view, visible).explain(connection);
-    const [sourceAddress, destinationAddress] = [connection.source.address, connection.destination.address];
+    const sourceAddress = connection.source.address;
+    const destinationAddress = connection.destination.address;
     return { allowed: checks.every(({ allowed }) => allowed), sourceAddress, destinationAddress, checks };
   },
 
@@ -122,6 +123,7 @@ export async function addPeerKey(peer: VpnPeer, _before: unknown, _view: View, c
 
 export function revealPeerKey(peer: VpnPeer, _request: unknown, context: CallContext): { config?: string } {
   const view = context.store.view();
-  const [vpn, key] = [view.vpns.get(peer.vpnId), peerKeys.get(context)];
+  const vpn = view.vpns.get(peer.vpnId);
+  const key = peerKeys.get(context);
   return vpn === undefined || key === undefined ? {} : { config: formatPeerConfig(view, vpn, peer).replace(KEY_PLACEHOLDER, key) };
 }

@@ -57,7 +57,8 @@ function explainRole(context: CallContext, service: Service, role: Role): RoleEx
 
 function describeDecision(input: CountInput, windowMs: number): string {
   const { min, max, schedule, peaks, held } = input;
-  const [highest, latest] = [peaks[0]!, peaks.at(-1)!];
+  const highest = peaks[0]!;
+  const latest = peaks.at(-1)!;
   const { count } = decideCount(input);
   const window = formatDuration(windowMs);
   const unknown = latest.demands.find((one) => one.reporting === 0 && one.count === count);

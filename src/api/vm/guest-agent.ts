@@ -16,6 +16,7 @@ import { type ApiHandlers, type CallContext, nodeCaller, propose, readState, tim
 import { actorName } from "../auth/authenticate.ts";
 import { findVm } from "../lookup.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 /** A Linux or Windows username. The guest passes `USER:PASSWORD` to chpasswd, so a colon or newline would allow injection. */
 const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
@@ -53,7 +54,7 @@ export const guestService: ApiHandlers<"GuestService"> = {
     const vmId = place.vm.id;
     if (context.identity.kind !== "node")
       await propose(context, { type: "guest.quiesce", vmId, forMs: durationMs === 0 ? QUIESCE_MS.usual : durationMs }, requestId);
-    const untilMs = quiescedUntilMs(context.store.view().vms.get(vmId)?.guest);
+    const untilMs = quiescedUntilMs(context.store.view().vms.get(vmId)?.claim?.guest ?? {});
     await callGuest(context, place, {
       local: (guest) => guest.quiesce(),
       remote: (call, vm, limits) => call("GuestService", "QuiesceVm", { vm }, limits),
@@ -64,7 +65,7 @@ export const guestService: ApiHandlers<"GuestService"> = {
   async UnquiesceVm({ vm: reference }, context) {
     const place = await locateGuest(context, reference);
     const { name } = place.vm.definition;
-    const owner = place.vm.guest?.quiesced?.owner;
+    const owner = getGuest(place.vm).quiesced?.owner;
     if (context.identity.kind !== "node" && owner !== undefined && owner !== actorName(context.identity)) {
       const hint = `wait until it thaws automatically; run \`roost vm show ${name}\` to see when that will be`;
       throw precondition("quiesced-by-other", `VM ${name} was quiesced by ${owner}, who may be copying its disks`, hint);
@@ -102,9 +103,10 @@ async function locateGuest(context: CallContext, reference: string): Promise<Gue
   return { vm, node };
 }
 
-function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
+function requireAccount(vm: Vm, user: string): void {
+  const { name } = vm.definition;
   if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected a username in the guest, such as debian or Administrator");
-  if (guest?.quiesced !== undefined) {
+  if (getGuest(vm).quiesced !== undefined) {
     const hint = `wait until it thaws; run \`roost vm show ${name}\` to see when that will be`;
     throw precondition("vm-quiesced", `VM ${name} is quiesced, so its file systems cannot be written to`, hint);
   }

@@ -61,7 +61,8 @@ function describeAttachment(view: View, { id, vmId }: Volume): Pick<VolumeMessag
   const vm = view.vms.get(vmId ?? "") ?? view.trash.get(vmId ?? "")?.vm;
   if (vm === undefined) return {};
   const findDisk = ({ disks }: Pick<VmDefinition, "disks">) => disks.find((disk) => diskVolumeId(vm.id, disk) === id);
-  const [current, wanted] = [findDisk(vm.definition), findDisk(vm.nextDefinition ?? vm.definition)];
+  const current = findDisk(vm.definition);
+  const wanted = findDisk(vm.nextDefinition ?? vm.definition);
   if (wanted === undefined) return { target: (current ?? findDisk(vm.plugging ?? vm.definition))?.target ?? "", attachment: "detaching" };
   const attachment = current === undefined ? "attaching" : current.sizeBytes === wanted.sizeBytes ? "attached" : "resizing";
   return { target: wanted.target, attachment };

@@ -12,7 +12,8 @@ const randomSalt = (): string => [...randomBytes(SALT_LENGTH)].map((byte) => ALP
 
 /** Returns what `openssl passwd -6` prints. The cost grows with the square of the password's length, so callers must limit it. */
 export function sha512Crypt(password: string, saltText = randomSalt()): string {
-  const [key, salt] = [Buffer.from(password), Buffer.from(saltText)];
+  const key = Buffer.from(password);
+  const salt = Buffer.from(saltText);
   const alternate = sha512(key, salt, key);
   const byLengthBit: Buffer[] = [];
   for (let bits = key.length; bits > 0; bits >>= 1) byLengthBit.push(bits % 2 === 1 ? alternate : key);

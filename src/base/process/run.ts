@@ -164,9 +164,14 @@ export function describeExit(code: number | null, signal: NodeJS.Signals | null)
   return code === null ? `was killed by ${String(signal)}` : `exited with code ${code}`;
 }
 
-/** The last non-blank line. */
+/** What programs print after an error, and what only points at an earlier line. */
+const TRAILER =
+  /^(?:[\s^~]*|\s*(?:try|run|see|use) .*(?:--help| -h\b|\bhelp\b).*|\s*for more information.*|\s*(?:exiting|aborting|aborted|failed)\.*)$/i;
+
+/** The last line that says something, which is usually why the program has failed. */
 export function lastOutputLine(text: string): string {
-  return (text.trim().split("\n").at(-1) ?? "").trim().slice(0, MAX_LAST_LINE_LENGTH);
+  const lines = text.trim().split("\n");
+  return (lines.findLast((line) => !TRAILER.test(line)) ?? lines.at(-1) ?? "").trim().slice(0, MAX_LAST_LINE_LENGTH);
 }
 
 /**

@@ -166,7 +166,8 @@ export class CallListener {
       return share;
     };
     let share = authenticate(new Call({}, certificate, from));
-    let [calls, open] = [0, 0];
+    let calls = 0;
+    let open = 0;
     session.on("stream", (stream, headers) => {
       // An error also closes the stream.
       stream.on("error", () => {});

@@ -40,7 +40,9 @@ export function withPartLimit<T>(decode: (bytes: Buffer) => T): (bytes: Buffer) 
 
 /** The same check for JSON, before it is parsed. */
 export function checkJsonPartLimit(json: string): void {
-  let [parts, depth, isText] = [0, 0, false];
+  let parts = 0;
+  let depth = 0;
+  let isText = false;
   for (let i = 0; i < json.length; i++) {
     const sign = json[i];
     if (sign === '"') isText = !isText;

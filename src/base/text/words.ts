@@ -12,6 +12,13 @@ export function formatList(names: readonly string[], max = 4): string {
   return more > 1 ? `${names.slice(0, max).join(", ")} and ${more} more` : names.join(", ");
 }
 
+/** `n1, n2: pool fast is full; n3: it is fenced`. Says each distinct cause once, with its nodes, and only the first `max` causes. */
+export function formatCauses(causes: readonly { node: string; cause: string }[], max = 4): string {
+  const groups = [...Map.groupBy(causes, ({ cause }) => cause)];
+  const named = groups.slice(0, max).map(([cause, group]) => `${formatList([...new Set(group.map(({ node }) => node))])}: ${cause}`);
+  return [...named, ...(groups.length > max ? [`and ${formatCount(groups.length - max, "other cause")}`] : [])].join("; ");
+}
+
 /** `1 node`, `3 nodes`, `10,000 VMs`. */
 export function formatCount(count: number, singular: string, plural = `${singular}s`): string {
   // Not Intl.NumberFormat: appliers use this, and loading ICU slows down every CLI call.

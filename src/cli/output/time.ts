@@ -44,7 +44,8 @@ export function parseTimeRange({ since, until, follow }: TimeRangeOptions & { fo
   if (follow === true && until !== undefined) throw invalid("--until", "cannot be combined with `--follow`");
   // A time before 1970 must not turn into "no limit".
   const parse = (flag: string, text?: string): number => (text === undefined ? 0 : Math.max(1, Math.round(parseTime(flag, text, nowMs))));
-  const [sinceMs, untilMs] = [parse("--since", since), parse("--until", until)];
+  const sinceMs = parse("--since", since);
+  const untilMs = parse("--until", until);
   if (untilMs !== 0 && untilMs <= sinceMs)
     throw invalid("--until", "must be later than `--since`", "ages count backwards, as in `--since 2h --until 1h`");
   return { sinceMs, untilMs };

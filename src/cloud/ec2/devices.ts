@@ -114,7 +114,8 @@ async function syncBalancers(pass: Pass): Promise<void> {
     const all = await account.list(`Describe${kind}s`, `${kind}s`, {}, ELB);
     return new Map(all.flatMap((one) => (one.text(`${kind}Name`).startsWith(prefix) ? [[one.id(`${kind}Name`), one]] : [])));
   };
-  const [balancers, groups] = [await listOwn("LoadBalancer"), await listOwn("TargetGroup")];
+  const balancers = await listOwn("LoadBalancer");
+  const groups = await listOwn("TargetGroup");
   const memberships = Map.groupBy(
     targets.flatMap((vm) => vm.balancers.map((balancer) => ({ vm, balancer }))),
     ({ balancer: { id, port, memberPort, checkPath } }) => prefix + account.deriveToken(id, port, memberPort, checkPath).slice(0, 12),
@@ -155,7 +156,8 @@ async function syncBalancer(
   pass.resources.push(`load balancer ${existing.id("DNSName")}:${balancer.port} (${balancer.name})`);
   const check = balancer.checkPath === "" ? {} : { HealthCheckProtocol: "HTTP", HealthCheckPath: balancer.checkPath };
   group ??= await create("TargetGroup", { Protocol: "TCP", Port: balancer.memberPort, VpcId: existing.id("VpcId"), ...check });
-  const [LoadBalancerArn, TargetGroupArn] = [existing.id("LoadBalancerArn"), group.id("TargetGroupArn")];
+  const LoadBalancerArn = existing.id("LoadBalancerArn");
+  const TargetGroupArn = group.id("TargetGroupArn");
   if (group.list("LoadBalancerArns").length === 0)
     await call("CreateListener", {
       LoadBalancerArn,

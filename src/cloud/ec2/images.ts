@@ -31,9 +31,11 @@ export async function uploadImage(account: Account, upload: ImageUpload): Promis
   const SnapshotId = parseJson(started).id("SnapshotId");
   let count = 0;
   const indexes = Array.from({ length: Math.ceil(sizeBytes / BLOCK_BYTES) }).keys();
-  const [buffers, zeros] = [Array.from({ length: LANES }, () => Buffer.alloc(BLOCK_BYTES)), Buffer.alloc(BLOCK_BYTES)];
+  const buffers = Array.from({ length: LANES }, () => Buffer.alloc(BLOCK_BYTES));
+  const zeros = Buffer.alloc(BLOCK_BYTES);
   await forEachConcurrently(indexes, LANES, async (index, lane) => {
-    const [block, offset] = [buffers[lane]!.fill(0), index * BLOCK_BYTES];
+    const block = buffers[lane]!.fill(0);
+    const offset = index * BLOCK_BYTES;
     await upload.read(offset, block.subarray(0, sizeBytes - offset));
     if (block.equals(zeros)) return;
     const headers = {

@@ -33,7 +33,9 @@ export function readState(instance: Element, field = "instanceState"): InstanceS
 
 export function toInstance(instance: Element): Instance {
   const readNumber = (key: string): number => Number(/^\d{1,15}$/.exec(readTag(instance, key))?.[0] ?? 0);
-  const [state, ip, port] = [readState(instance), instance.text("ipAddress"), readNumber("roost:tunnel-port")];
+  const state = readState(instance);
+  const ip = instance.text("ipAddress");
+  const port = readNumber("roost:tunnel-port");
   return {
     id: instance.id("instanceId"),
     vmId: readTag(instance, "roost:vm"),

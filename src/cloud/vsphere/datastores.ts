@@ -11,7 +11,8 @@ export const DATASTORE_PATH = /^\[((?:[^[\]]|\[[^[\]]*\])+)\] (.+\/)?([^/]+)$/;
 
 /** The datacenter of an object, with its path, such as `europe/dc1`. An ESXi host is in `ha-datacenter`. */
 export async function findDatacenter(session: SoapSession, object: Ref): Promise<{ ref: Ref; path: string }> {
-  const [names, found]: [string[], Ref[]] = [[], []];
+  const names: string[] = [];
+  const found: Ref[] = [];
   for (let at = object, depth = 0; depth < MAX_DEPTH; depth++) {
     const properties = await session.read(at, ["name", "parent"]);
     if (at.type === "Datacenter") found.push(at);

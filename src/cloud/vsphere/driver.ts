@@ -185,7 +185,8 @@ export class VsphereDriver implements CloudDriver {
 
   /** Empty unless the VM is the cluster's. */
   async #identify({ ref, properties }: ManagedObject, known: Known): Promise<Instance[]> {
-    const [id, name] = [formatInstanceId(ref, properties.text("config.uuid")), readName(properties)];
+    const id = formatInstanceId(ref, properties.text("config.uuid"));
+    const name = readName(properties);
     const row = known.get(id);
     const mayHaveTag = id !== "" && (row === undefined ? LAUNCHED_NAME.test(name) : row.isAdopted !== true);
     if (mayHaveTag && !this.#tags.has(id)) {
@@ -197,7 +198,8 @@ export class VsphereDriver implements CloudDriver {
     const tag = this.#tags.get(id);
     const owner = row ?? (tag?.clusterId === this.#context.clusterId && tag.name === name ? tag : undefined);
     if (owner === undefined) return [];
-    const [state, ip] = [toInstanceState(properties), findAddress(properties)];
+    const state = toInstanceState(properties);
+    const ip = findAddress(properties);
     const tunnelEndpoint = state === "running" && ip !== undefined && tag?.tunnelPort ? `${ip}:${tag.tunnelPort}` : null;
     return [{ id, vmId: owner.vmId, generation: owner.generation, state, tunnelEndpoint }];
   }

@@ -35,7 +35,9 @@ export function listDisks(config: Element): VsphereDisk[] {
     .filter(({ className }) => className === "VirtualDisk")
     .map((device) => {
       const parent = devices.find((one) => one.text("key") === device.text("controllerKey"));
-      const [className, bus, unit] = [parent?.className ?? "", parent?.number("busNumber") ?? 0, device.number("unitNumber")];
+      const className = parent?.className ?? "";
+      const bus = parent?.number("busNumber") ?? 0;
+      const unit = device.number("unitNumber");
       const [prefix, kind] = CONTROLLERS[className] ?? ["scsi", "lsilogic"];
       const sizeBytes = device.number("capacityInBytes") || device.number("capacityInKB") * 1024;
       const order = (BUSES.indexOf(prefix) * 256 + bus) * 256 + unit;
@@ -103,7 +105,8 @@ export async function describeVm(session: SoapSession, ref: Ref): Promise<FoundV
     [state === "suspended", "Power", "It is suspended, so its disks are incomplete. Resume it first."],
     [hasNoTools, "Power", "It cannot be shut down without VMware Tools. Shut it down from inside the guest, or force stop it."],
     ...disks.flatMap(({ address, device }) => {
-      const [subject, backing] = [`Disk ${address}`, device.get("backing")];
+      const subject = `Disk ${address}`;
+      const backing = device.get("backing");
       return [
         [backing.has("keyId"), subject, "It is encrypted. Decrypt the VM in vSphere first."],
         [

@@ -15,10 +15,8 @@ export function openImages(session: SoapSession, clusterId: string): CloudImages
   const { cloud, signal } = session;
   const locate = async (key: string) => {
     const { ref, properties } = await findByName(session, "datastore", cloud.options?.["datastore"]);
-    const [datastore, dir] = [
-      readName(properties),
-      `roost-image-${createHash("sha256").update(`${clusterId}/${key}`).digest("hex").slice(0, 16)}`,
-    ];
+    const datastore = readName(properties);
+    const dir = `roost-image-${createHash("sha256").update(`${clusterId}/${key}`).digest("hex").slice(0, 16)}`;
     return { datacenter: await findDatacenter(session, ref), datastore, dir, path: `[${datastore}] ${dir}` };
   };
   return {

@@ -44,7 +44,8 @@ export function listVsphereLeftovers(config: Element, imported: ReadonlyMap<stri
     .flatMap((device) => {
       const name = imported.get(device.text("key"));
       if (name !== undefined) return device.flatten(name);
-      const [subject, image] = [device.text("deviceInfo", "label"), device.text("backing", "fileName")];
+      const subject = device.text("deviceInfo", "label");
+      const image = device.text("backing", "fileName");
       if (/(?:Cdrom|Floppy)$/.test(device.className))
         notes.push(...(image === "" ? [] : [{ subject, detail: `The image ${image} is not imported.` }]));
       else if (!STANDARD_DEVICES.test(device.className)) notes.push({ subject, detail: DEVICE_LOST });

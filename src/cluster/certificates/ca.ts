@@ -74,7 +74,8 @@ export async function createCa(options: { clusterId: string; nowMs: number; seri
  */
 export async function createConstrainedCa(ca: Ca, hosts: readonly string[], serial: Uint8Array): Promise<string> {
   const { subjectName, notBefore, notAfter, publicKey, extensions } = new x509.X509Certificate(ca.certificatePem);
-  const [ips, names] = [hosts.filter(isIp), [SERVER_NAME, ...hosts.filter((host) => isHost(host) && !isIp(host))]];
+  const ips = hosts.filter(isIp);
+  const names = [SERVER_NAME, ...hosts.filter((host) => isHost(host) && !isIp(host))];
   const toSubtrees = (bases: Partial<GeneralName>[]): GeneralSubtrees =>
     new GeneralSubtrees(bases.map((base) => new GeneralSubtree({ base: new GeneralName(base) })));
   const constraints = new NameConstraints({

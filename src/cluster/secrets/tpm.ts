@@ -41,7 +41,8 @@ export class Tpm {
   /** @param secret up to 128 bytes */
   async seal(secret: string): Promise<string> {
     return await this.#withParent(async (parent, dir) => {
-      const [publicPart, privatePart] = [join(dir, "public"), join(dir, "private")];
+      const publicPart = join(dir, "public");
+      const privatePart = join(dir, "private");
       const parts = ["--public", publicPart, "--private", privatePart];
       const args = ["--parent-context", parent, "--sealing-input", "-", "--attributes", SEALED_ATTRIBUTES, ...parts];
       await this.#run(dir, "tpm2_create", args, secret);
@@ -53,7 +54,9 @@ export class Tpm {
   async open(sealed: string): Promise<string> {
     const [, publicBytes = "", privateBytes = ""] = FORMAT.exec(sealed) ?? [];
     return await this.#withParent(async (parent, dir) => {
-      const [publicPart, privatePart, object] = [join(dir, "public"), join(dir, "private"), join(dir, "object")];
+      const publicPart = join(dir, "public");
+      const privatePart = join(dir, "private");
+      const object = join(dir, "object");
       await writeFile(publicPart, publicBytes, "base64");
       await writeFile(privatePart, privateBytes, "base64");
       const parts = ["--public", publicPart, "--private", privatePart];

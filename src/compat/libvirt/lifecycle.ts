@@ -72,7 +72,8 @@ export async function create(session: Session, xml: string): Promise<Vm__Output>
 
 async function saveDomain(session: Session, xml: string, { starts }: { starts: boolean }): Promise<Vm__Output> {
   const domain = readDomainXml(session, xml);
-  const [name, uuid] = [domain.name, domain.uuid ?? ""];
+  const name = domain.name;
+  const uuid = domain.uuid ?? "";
   const existing = await findByName(session, name);
   if (existing === null) {
     const other = uuid === "" ? null : await findVm(session, uuid);

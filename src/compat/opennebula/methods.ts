@@ -138,7 +138,8 @@ async function terminate({ call, user }: Caller, vm: Vm__Output, mode: "graceful
 async function runAction(caller: Caller, action: string, id: number): Promise<number> {
   const { call } = caller;
   const vm = await VMS.find(call, id);
-  const [request, force] = [{ vm: vm.id, ...once() }, action.endsWith("-hard")];
+  const request = { vm: vm.id, ...once() };
+  const force = action.endsWith("-hard");
   if (/^terminate(?:-hard)?$/.test(action)) await terminateOnce(caller, vm, force ? "hard" : "graceful");
   else if (/^(?:poweroff|undeploy)(?:-hard)?$/.test(action)) await call("VmService", "ShutdownVm", { ...request, force });
   else if (/^reboot(?:-hard)?$/.test(action)) await call("VmService", "RestartVm", { ...request, force });

@@ -26,7 +26,8 @@ export class DryRuns {
 
   /** Each dry run alone would find the name free. @throws RoostError `invalid` */
   reserveName(type: ResourceType, config: Values): void {
-    const [name, vdc = null] = [getName(type, config), config["vdc"]];
+    const name = getName(type, config);
+    const vdc = config["vdc"] ?? null;
     if (isUnknown(name) || isUnknown(vdc)) return;
     const key = JSON.stringify([type.name, name, vdc]);
     const how = type.identifiedBy === undefined ? "is also named" : "is also for";

@@ -78,7 +78,8 @@ export function defineService(fullName: string): grpc.ServiceDefinition {
   const { methodsArray } = root.lookupService(fullName.replace(/^.*\./, ""));
   return Object.fromEntries(
     methodsArray.map(({ name, requestType, responseType }) => {
-      const [request, response] = [root.lookupType(requestType), root.lookupType(responseType)];
+      const request = root.lookupType(requestType);
+      const response = root.lookupType(responseType);
       const method: grpc.MethodDefinition<object, object> = {
         path: `/${fullName}/${name}`,
         requestStream: false,

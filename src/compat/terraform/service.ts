@@ -102,7 +102,8 @@ async function write(session: Session, config: Values, dryRun = false): Promise<
   if (losses.length > 0 && config["allow_data_loss"] !== true)
     throw precondition("data-loss", losses.join(" "), "if their data can go, set `allow_data_loss = true`");
   const remote = toValues(response);
-  const [service, running] = [String(remote["name"]), config["running"] ?? remote["running"]];
+  const service = String(remote["name"]);
+  const running = config["running"] ?? remote["running"];
   async function finish(): Promise<void> {
     const method = running === remote["running"] ? null : running === true ? "StartService" : "StopService";
     const last = method === null ? task : (await call("ServiceService", method, { service, requestId: io.newId() })).task;

@@ -51,7 +51,8 @@ function inherit(config: unknown, current: unknown, previous: unknown): unknown 
 }
 
 function buildDisks(config: Values, current: Values, applied: Applied | null, isInherited: boolean): Values[] {
-  const [wanted, present] = [listObjects(config, "disks"), listObjects(current, "disks")];
+  const wanted = listObjects(config, "disks");
+  const present = listObjects(current, "disks");
   const matches = matchDisks(wanted, applied ?? { config: {}, remote: current });
   const taken = [...present, ...wanted].filter(({ target }) => typeof target === "string");
   const isRemoving = present.some(({ target }) => !matches.some((match) => match?.target === target));
@@ -80,7 +81,8 @@ function updateDisk(disk: Values, existing: Values, previous: Values | undefined
 
 /** Finds the disk of the last apply that each configured disk stands for. Undefined for a new disk. @throws RoostError `invalid` instead of guessing */
 function matchDisks(wanted: readonly Values[], { config, remote }: Applied): (DiskMatch | undefined)[] {
-  const [before, disks] = [listObjects(config, "disks"), listObjects(remote, "disks")];
+  const before = listObjects(config, "disks");
+  const disks = listObjects(remote, "disks");
   const matching = new Matching(
     wanted,
     disks.map((_, k) => before[k]),
@@ -157,7 +159,8 @@ class Matching {
 
 /** True if a disk with its own data is to be copied from another image or source. */
 export function hasNewOrigin(config: Values, applied: Applied): boolean {
-  const [wanted, disks] = [listObjects(config, "disks"), listObjects(applied.remote, "disks")];
+  const wanted = listObjects(config, "disks");
+  const disks = listObjects(applied.remote, "disks");
   return matchDisks(wanted, applied).some((match, i) => {
     const existing = disks.find(({ target }) => target === match?.target);
     const [origin, before] = [wanted[i], match?.previous].map((disk) => getChild(disk, "image") ?? getChild(disk, "source"));
@@ -169,8 +172,10 @@ export function hasNewOrigin(config: Values, applied: Applied): boolean {
 
 /** A NIC keeps the addresses that it has in its network, even if an earlier NIC is removed. */
 function buildNics(config: Values, current: Values, applied: Applied | null, isInherited: boolean): Values[] {
-  const [wanted, present] = [listObjects(config, "nics"), listObjects(current, "nics")];
-  const [before, created] = [listObjects(applied?.config, "nics"), listObjects(applied?.remote, "nics")];
+  const wanted = listObjects(config, "nics");
+  const present = listObjects(current, "nics");
+  const before = listObjects(applied?.config, "nics");
+  const created = listObjects(applied?.remote, "nics");
   const matching = new Matching(
     wanted,
     present.map(({ mac }) => before[created.findIndex((nic) => nic["mac"] === mac)]),

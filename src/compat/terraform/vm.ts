@@ -90,7 +90,8 @@ async function create(session: Session, config: Values): Promise<Written> {
   const vm = vms[0]!;
   const remote = toValues(vm);
   // Terraform requires that a list keeps the length and the order that it has in the configuration.
-  const [wanted, disks] = [listObjects(config, "disks"), listObjects(remote, "disks")];
+  const wanted = listObjects(config, "disks");
+  const disks = listObjects(remote, "disks");
   if (
     Array.isArray(config["disks"]) &&
     disks.some(({ target }, i) => wanted[i] === undefined || (wanted[i]["target"] ?? target) !== target)

@@ -30,7 +30,8 @@ export interface Activity {
 /** @param vdcs those whose activity the reader may see; null for everything */
 export function readActivity(state: State, range: TimeRange, vdcs: ReadonlySet<string> | null): Activity {
   const isShown = (atMs: number | null, vdc = ""): boolean => atMs !== null && isInRange(atMs, range) && (vdcs?.has(vdc) ?? true);
-  const [events, tasks] = [state.activity.since(0, Infinity), [...state.tasks.values()]];
+  const events = state.activity.since(0, Infinity);
+  const tasks = [...state.tasks.values()];
   const [oldestTaskId = ""] = state.taskIndex.oldest(1);
   const describeGap = (what: string, oldestMs: number): string[] => {
     const time = new Date(oldestMs).toISOString().slice(0, 16).replace("T", " ");

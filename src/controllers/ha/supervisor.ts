@@ -1,4 +1,8 @@
-/** Runs the detector on the leader and carries out its decisions. On other nodes it sleeps until the node becomes leader. */
+/**
+ * Runs the failure detector on the leader and carries out its decisions: it suspects a silent node, and later lets its claims expire. That is
+ * safe because the node's keeper has stopped the VMs by then (`expireVms` in agent/keeper/machine.ts). fencer.ts is the other way to end
+ * claims, by powering the node off. On other nodes this sleeps until the node becomes leader.
+ */
 import { type Clock, delay } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

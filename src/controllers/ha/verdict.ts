@@ -136,7 +136,8 @@ export function evaluateClusterHa(view: View, problems?: readonly Problem[]): Cl
  * @param after a copy of `before` with the change applied
  */
 export function* findHaRegressions(before: View, after: View): Steps<{ vm: Vm; reason: string }[]> {
-  const [judgeBefore, judgeAfter] = [createHaEvaluator(before), createHaEvaluator(after)];
+  const judgeBefore = createHaEvaluator(before);
+  const judgeAfter = createHaEvaluator(after);
   const regressions: { vm: Vm; reason: string }[] = [];
   // The view may be the live state, which changes during the pauses.
   const all = [...before.vms.values()];

@@ -19,6 +19,7 @@ import { findCaptureTask } from "../../model/task/conflicts.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { type DrainStep, listBlockers, planDrain } from "./drain-plan.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 const RETRY_MIN_MS = 2_000;
 const RETRY_MAX_MS = 60_000;
@@ -70,7 +71,7 @@ class Drainer {
     for (const vmId of [...restarting, ...(drain?.restarting ?? [])]) {
       const vm = this.#store.view().vms.get(vmId);
       // Its guest has not shut down in time, but may still do so.
-      if (vm?.mayStillObey === true && vm.claim?.nodeId === id) continue;
+      if (vm?.claim?.nodeId === id && getGuest(vm).mayStillObey === true) continue;
       const needsStart = vm !== undefined && !vm.desired.deleted && vm.desired.power === "off";
       const start = { type: "vm.desire", vmId, action: "start", nodeId: null } as const;
       if (!needsStart || (vm.claim === null && (await this.#propose(start)) === null)) restarted.push(vmId);

@@ -46,10 +46,8 @@ export function* diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => 
     const row = after.vms.get(vm.id);
     if (row === undefined || (row.desired.deleted && !vm.desired.deleted))
       return [{ name, would: vm.claim === null ? "be deleted" : "be force stopped and deleted" }];
-    const [was, is] = [
-      { state: before, vm },
-      { state: after, vm: row },
-    ];
+    const was = { state: before, vm };
+    const is = { state: after, vm: row };
     const nodeId = row.claim?.nodeId ?? row.homeNodeId ?? "";
     const isTouched = row !== vm || before.nodes.get(nodeId) !== after.nodes.get(nodeId);
     const moved = isTouched ? withDisksMoved(was, is) : null;
@@ -99,7 +97,8 @@ function describeMigrationCosts({ state, vm }: VmInState, is: VmInState): string
 }
 
 function describeProtection(was: VmInState, is: VmInState): string | null {
-  const [before, after] = [definitionObstacle(was.state, was.vm), definitionObstacle(is.state, is.vm)];
+  const before = definitionObstacle(was.state, was.vm);
+  const after = definitionObstacle(is.state, is.vm);
   if ((before === null) === (after === null)) return null;
   return after === null ? "become eligible for HA" : `no longer be HA-protected: ${after.why}`;
 }
@@ -173,7 +172,8 @@ function createFirewallDiff(before: State, after: State): (was: Vm, is: Vm) => (
   const changes = new Map<string[], Map<string[], (string | null)[]>>();
   return (was, is) => {
     if (!hasOtherFirewalls && was.definition.name === is.definition.name && was.definition.labels === is.definition.labels) return [];
-    const [from, to] = [describeBefore!(was), describeAfter!(is)];
+    const from = describeBefore!(was);
+    const to = describeAfter!(is);
     const known = changes.get(from) ?? new Map<string[], (string | null)[]>();
     changes.set(from, known);
     if (!known.has(to))
@@ -197,7 +197,8 @@ function describeBlockedForward(was: VmInState, is: VmInState, old: PortForward 
   const listSources = ({ state, vm }: VmInState, { protocol, vmPort }: PortForward): string[] | null =>
     listAllowedSources(listVmFirewalls(state, vm.definition), protocol, vmPort);
   const isNew = old?.vmId !== forward.vmId;
-  const [before, after] = [isNew ? null : listSources(was, old), listSources(is, forward)];
+  const before = isNew ? null : listSources(was, old);
+  const after = listSources(is, forward);
   if (after === null || before?.every((source) => after.includes(source)) === true) return null;
   const route = `through port forward ${forward.name} (${formatPort(forward)})`;
   if (after.length > 0) return `be reachable ${route} only from ${after.join(", ")}`;

@@ -40,65 +40,65 @@ interface InFlightPlan {
   vmIds: ReadonlySet<string>;
   placements: readonly PlannedPlacement[];
   reserved: ReadonlyMap<string, Reservation>;
-  landed: Promise<void>;
+  applied: Promise<void>;
 }
 
 export function createPlacementController(store: Store, effects: PlacementEffects): Controller {
   const backOff = new Backoff();
   const waiting = new PendingQueue(backOff);
-  const flying = new Set<InFlightPlan>();
+  const inFlight = new Set<InFlightPlan>();
   let changed = new Set<string>();
   /** Term in which `waiting` has followed every change; null if it missed some. */
-  let followed: number | null = null;
-  let ownTerm = 0;
+  let trackedTerm: number | null = null;
+  let backoffTerm = 0;
   let failure: unknown = null;
 
   store.subscribe(({ changedIds }) => {
-    if (followed === null) return;
-    if (!store.leadership().leading || changed.size > MAX_CHANGES) followed = null;
+    if (trackedTerm === null) return;
+    if (!store.leadership().leading || changed.size > MAX_CHANGES) trackedTerm = null;
     else for (const id of changedIds) changed.add(id);
   });
 
-  const kept = new PlannerCache();
+  const plannerCache = new PlannerCache();
 
   const propose = (term: number, kind: PlanKind, vms: readonly Vm[]): void => {
     const view = store.view();
     const vmIds = vms.map((vm) => vm.id);
-    const asked: PlanRequest = {
+    const wanted: PlanRequest = {
       vms: vmIds,
       mode: "batch",
       kind,
       scoring: null,
       avoid: nodesToAvoid(view, vmIds),
-      inFlight: sumReservations(flying),
+      inFlight: sumReservations(inFlight),
     };
     const seed = effects.newId();
-    const promised = [...flying].flatMap(({ placements }) => placements);
-    const { plan: made, request } = planWithReserve(view, asked, seed, { cache: kept, promised });
+    const promised = [...inFlight].flatMap(({ placements }) => placements);
+    const { plan, request } = planWithReserve(view, wanted, seed, { cache: plannerCache, promised });
     const longestMs = getSettings(view)["scheduler.retryMs"];
     const nowMs = effects.clock.monotonicMs();
-    for (const { vmId, reasons } of made.rejections) waiting.onRejected(view.vms.get(vmId)!, reasons, nowMs, longestMs);
-    const command = toPlaceCommand(view, made, new CloudPlacer(view, effects.clock.wallMs()));
+    for (const { vmId, reasons } of plan.rejections) waiting.onRejected(view.vms.get(vmId)!, reasons, nowMs, longestMs);
+    const command = toPlaceCommand(view, plan, new CloudPlacer(view, effects.clock.wallMs()));
     if (command === null) return;
-    command.certificate = toCertificate(made, request);
-    const flight: InFlightPlan = {
-      vmIds: new Set(made.placements.map(({ vmId }) => vmId)),
-      placements: made.placements,
-      reserved: planReservations(view, made),
-      landed: store
+    command.certificate = toCertificate(plan, request);
+    const proposed: InFlightPlan = {
+      vmIds: new Set(plan.placements.map(({ vmId }) => vmId)),
+      placements: plan.placements,
+      reserved: planReservations(view, plan),
+      applied: store
         .propose(command, { actor: "scheduler", term })
-        .then((result) => settle(result.refused ?? [], longestMs))
+        .then((result) => requeueRefused(result.refused ?? [], longestMs))
         .catch((thrown: unknown) => {
           failure = thrown;
-          settle(made.placements, longestMs);
+          requeueRefused(plan.placements, longestMs);
         })
-        .finally(() => flying.delete(flight)),
+        .finally(() => inFlight.delete(proposed)),
     };
-    flying.add(flight);
+    inFlight.add(proposed);
   };
 
   /** VMs whose placement was refused at commit are planned again soon, on the view as it is then. */
-  const settle = (refused: readonly Pick<NonNullable<CommandResult["refused"]>[number], "vmId">[], longestMs: number): void => {
+  const requeueRefused = (refused: readonly Pick<NonNullable<CommandResult["refused"]>[number], "vmId">[], longestMs: number): void => {
     for (const { vmId } of refused) {
       const vm = store.view().vms.get(vmId);
       if (vm !== undefined && vm.claim === null) waiting.onConflict(vm, effects.clock.monotonicMs(), longestMs);
@@ -111,13 +111,14 @@ export function createPlacementController(store: Store, effects: PlacementEffect
     watches: "all",
     resyncMs: 250,
     async reconcile({ term, signal }) {
-      const [noted, thrown] = [changed, failure];
+      const changedSinceLastRun = changed;
+      const thrown = failure;
       changed = new Set();
       failure = null;
-      if (followed === term) waiting.update(store.view(), noted);
+      if (trackedTerm === term) waiting.update(store.view(), changedSinceLastRun);
       else waiting.reset(store.view());
-      if (ownTerm !== term) backOff.clear();
-      followed = ownTerm = term;
+      if (backoffTerm !== term) backOff.clear();
+      trackedTerm = backoffTerm = term;
 
       // After a recovery or restore, the nodes that were left out may be running anything, so a VM placed now could run twice.
       if (listExcludedNodes(store.view()).length > 0) return;
@@ -125,16 +126,16 @@ export function createPlacementController(store: Store, effects: PlacementEffect
       for (const kind of ["recover", "start"] as const) {
         const state = kind === "recover" ? "recovering" : "pending";
         // Even with the scheduler disabled, VMs are placed on the nodes that an external scheduler requests.
-        const chooses = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
+        const mayChooseNodes = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
         const due = waiting
           .due(store.view(), state, effects.clock.monotonicMs())
           .filter(
             (vm) =>
-              (chooses || vm.desired.nodeId !== null || (vm.instance ?? vm.definition.target) !== undefined) &&
-              ![...flying].some(({ vmIds }) => vmIds.has(vm.id)),
+              (mayChooseNodes || vm.desired.nodeId !== null || (vm.instance ?? vm.definition.target) !== undefined) &&
+              ![...inFlight].some(({ vmIds }) => vmIds.has(vm.id)),
           );
         for (const batch of toBatches(due)) {
-          while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));
+          while (inFlight.size >= MAX_IN_FLIGHT) await Promise.race([...inFlight].map(({ applied }) => applied));
           signal.throwIfAborted();
           propose(term, kind, filterPending(store.view(), batch));
         }
@@ -168,9 +169,9 @@ function planReservations(view: View, { placements }: Plan): Map<string, Reserva
   return sums;
 }
 
-function sumReservations(flights: ReadonlySet<InFlightPlan>): Map<string, Reservation> {
+function sumReservations(plans: ReadonlySet<InFlightPlan>): Map<string, Reservation> {
   const sums = new Map<string, Reservation>();
-  for (const { reserved } of flights) for (const [nodeId, reservation] of reserved) addReservation(sums, nodeId, reservation);
+  for (const { reserved } of plans) for (const [nodeId, reservation] of reserved) addReservation(sums, nodeId, reservation);
   return sums;
 }
 
@@ -185,10 +186,10 @@ function addReservation(sums: Map<string, Reservation>, nodeId: string, { memory
 }
 
 /** Null if nothing is placed and the reasons are unchanged, so that pending VMs do not flood the log. */
-function toPlaceCommand(view: View, made: Plan, clouds: CloudPlacer): Command<"vm.place"> | null {
+function toPlaceCommand(view: View, plan: Plan, clouds: CloudPlacer): Command<"vm.place"> | null {
   const generationOf = (vmId: string): number => view.vms.get(vmId)?.generation ?? 0;
-  const placements = made.placements.map((placement) => ({ ...placement, generation: generationOf(placement.vmId) }));
-  const rejections = made.rejections
+  const placements = plan.placements.map((placement) => ({ ...placement, generation: generationOf(placement.vmId) }));
+  const rejections = plan.rejections
     .filter(({ vmId, reasons }) => {
       const vm = view.vms.get(vmId)!;
       // The applier places a rejected VM in a cloud, if one can take it.

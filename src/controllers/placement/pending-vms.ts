@@ -127,7 +127,8 @@ export class PendingQueue {
   }
 
   #updateNodes(view: View, nodes: readonly Node[]): void {
-    let [all, moved] = [false, false];
+    let all = false;
+    let moved = false;
     const grown: NodeSnapshot[] = [];
     for (const node of nodes) {
       const before = this.#nodes.get(node.id);

@@ -91,7 +91,8 @@ function parseStatement(words: readonly string[], text: string, column: number):
 }
 
 function parseResize(at: { text: string; column: number }, vm: string, pairs: readonly string[], wrong: string): Statement | string {
-  let [cpus, memoryMib]: (number | null)[] = [null, null];
+  let cpus: number | null = null;
+  let memoryMib: number | null = null;
   for (const pair of pairs) {
     const [key, value = ""] = pair.split("=");
     if (key === "cpus") {

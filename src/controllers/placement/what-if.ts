@@ -500,7 +500,8 @@ function sortedVms(state: State): Vm[] {
 function diffLocations(before: ReadonlyMap<string, string | null>, state: State): WhatIfMigration[] {
   const moves: WhatIfMigration[] = [];
   for (const vm of sortedVms(state)) {
-    const [from, to] = [before.get(vm.id) ?? null, currentNodeId(vm)];
+    const from = before.get(vm.id) ?? null;
+    const to = currentNodeId(vm);
     if (from !== to) moves.push({ vmId: vm.id, vmName: vm.definition.name, from, to, memoryMib: vm.definition.memoryMib });
   }
   return moves;

@@ -423,7 +423,8 @@ function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, p
   const limits = getNodeLimits(node, getSettings(state));
   const used = nodeUsage(state.usage, node.id);
   // What is left for the guest itself.
-  const [freeMib, freeCpus] = [limits.memoryMib - used.memoryMib - (vm.overheadMib ?? 0), roundCpus(limits.cpus - used.cpus)];
+  const freeMib = limits.memoryMib - used.memoryMib - (vm.overheadMib ?? 0);
+  const freeCpus = roundCpus(limits.cpus - used.cpus);
   const { definition } = vm;
   const short = {
     memoryMib: Math.max(0, countMemory(definition) - freeMib),

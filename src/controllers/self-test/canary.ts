@@ -25,7 +25,8 @@ export async function importGuest(run: TestRun, pools: readonly Pool[]): Promise
   const { nodes } = run.deps.store.view();
   const [place] = pools.flatMap((pool) => listNodesWithPool(nodes.values(), pool).map((node) => ({ pool: pool.name, node })));
   if (place === undefined) throw precondition("canary-failed", "no ready node can store the canaries' image", "see `roost pool list`");
-  const [name, data] = [getCanaryPrefix(run.test), buildGuestDisk()];
+  const name = getCanaryPrefix(run.test);
+  const data = buildGuestDisk();
   await run.call("ImageService", "UploadImage", { upload: name, image: name, data, ...place });
   const { taskId } = await run.call("ImageService", "ImportImage", { name, source: `upload:${name}/${data.length}`, ...place });
   await run.waitForTask(taskId);

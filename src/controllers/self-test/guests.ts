@@ -8,7 +8,7 @@ import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { findNetworkByName, MTU, type Network, VXLAN_OVERHEAD_BYTES } from "../../model/network/network.ts";
 import { VXLAN_PORT, WIREGUARD_PORT } from "../../model/network/port-forward.ts";
 import { hasPool } from "../../model/node/choose.ts";
-import { EMULATION_HINT, EMULATION_PROBLEM, formatNodeState, type Node } from "../../model/node/node.ts";
+import { EMULATION_HINT, EMULATION_PROBLEM, findNodeProblem, formatNodeState, type Node } from "../../model/node/node.ts";
 import { acceptsCanaries, getSettings } from "../../model/placement/constraints.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
@@ -92,8 +92,8 @@ export async function checkGuests(run: TestRun, nodes: readonly Node[]): Promise
 function judgeHypervisor({ info }: Node, signature: number): Verdict {
   if (signature === KVM_SIGNATURE) return "the guest runs on KVM";
   if (info?.hardwareAccelerated === true) return fail("the guest is emulated, although the node reports that it uses KVM");
-  return info?.problems?.includes(EMULATION_PROBLEM) === true
-    ? fail(EMULATION_PROBLEM, EMULATION_HINT)
+  return findNodeProblem({ info }, "emulation") !== undefined
+    ? fail(EMULATION_PROBLEM.what, EMULATION_HINT)
     : skip("the node is set to emulate its VMs");
 }
 
@@ -146,7 +146,8 @@ async function checkTraffic(run: TestRun, node: Node, network: Network, booted: 
   const obstacle = checkNetwork(node, network);
   if (obstacle !== null) return obstacle;
   const attached = booted.filter((canary) => findEndpoint(canary) !== undefined);
-  const [own, others] = [attached.find((canary) => canary.node === node), attached.filter((canary) => canary.node !== node)];
+  const own = attached.find((canary) => canary.node === node);
+  const others = attached.filter((canary) => canary.node !== node);
   if (own === undefined || others.length === 0) return skip("it needs working canaries on two nodes");
   const isEchoed = async (to: Canary, bytes: number): Promise<boolean> => {
     const packet = { from: findEndpoint(own)!, to: findEndpoint(to)!, bytes };
@@ -166,7 +167,8 @@ async function checkTraffic(run: TestRun, node: Node, network: Network, booted: 
       lan === undefined ? `allow UDP port ${port} between the nodes` : `check the VLANs of the switch ports behind ${lan.bridge}`;
     return fail(`no packets pass ${where}`, `${hint}, and check that no firewall of roost applies to all VMs of the vdc default`);
   }
-  let [passing, lost] = [SMALL_PACKET_BYTES, mtu];
+  let passing = SMALL_PACKET_BYTES;
+  let lost = mtu;
   while (lost - passing > 1) {
     const bytes = Math.floor((passing + lost) / 2);
     if (await isEchoed(first, bytes)) passing = bytes;

@@ -318,7 +318,8 @@ export function createServiceController(store: Store, { clock }: { clock: Clock 
 
   async function reconcile({ term }: Run, service: Service): Promise<void> {
     const { id: serviceId, name, revision = 0 } = service;
-    const [refusals, next] = [refusalsByService.get(serviceId) ?? new Map<string, Refusal>(), new Map<string, Refusal>()];
+    const refusals = refusalsByService.get(serviceId) ?? new Map<string, Refusal>();
+    const next = new Map<string, Refusal>();
     refusalsByService.set(serviceId, next);
     const options = { actor: `service:${name}`, term, timeoutMs: PROPOSE_TIMEOUT_MS };
     const propose = (step: ServiceStep): Promise<unknown> => store.propose({ type: "service.step", serviceId, revision, step }, options);

@@ -186,7 +186,8 @@ function estimateRoundRobin(pool: PoolView): RoundRobin {
 
 /** Mean time that such jobs took lately on that node, ms; null if none is known. */
 function meanDurationMs(view: View, { name }: Job, nodeId: string): number | null {
-  let [sum, count] = [0, 0];
+  let sum = 0;
+  let count = 0;
   for (const task of view.tasks.values()) {
     for (const job of task.jobs) {
       if (job.name !== name || job.nodeId !== nodeId || job.state !== "done" || job.sentAtMs === null || job.endedAtMs === null) continue;

@@ -31,7 +31,8 @@ export function createStartOrderController(store: Store, { clock, nodeId }: { cl
     resyncMs: 500,
     async reconcile({ term }) {
       const view = store.view();
-      const [before, nowMs] = [timers, clock.monotonicMs()];
+      const before = timers;
+      const nowMs = clock.monotonicMs();
       timers = new Map();
       const done: Record<string, number> = {};
       for (const [first] of Map.groupBy(view.cluster?.startQueue ?? [], ({ vdc }) => vdc).values()) {

@@ -22,7 +22,7 @@ import { maxElectionMs } from "../../model/ha/timing.ts";
 import { MAX_NODE_ADDRESSES } from "../../model/network/infrastructure.ts";
 import { isIpv6 } from "../../model/network/ipv6.ts";
 import {
-  ADDRESS_LOST_PREFIX,
+  type NodeProblem,
   type ControllerFailure,
   type NodeConnection,
   type NodeInfo,
@@ -60,7 +60,7 @@ export interface NodeInfoSources {
   unhandledError: string | undefined;
   failingControllers: ControllerFailure[];
   /** Problems reported by other parts of the agent. */
-  problems: Iterable<string>;
+  problems: Iterable<NodeProblem>;
   /** The node's advertised address if the host no longer has it; otherwise null. */
   lostAddress: string | null;
   notReady: NotReadyReason | null;
@@ -102,14 +102,13 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const { values, problems, plugins } = probes.current;
   const { guardian, watchdogMs } = await informants.keeper();
   const { lostAddress, networks, storage } = informants;
-  const wrong = [
-    ...(lostAddress === null ? [] : [`${ADDRESS_LOST_PREFIX} ${lostAddress}`]),
-    ...(informants.diskStuck ? ["disk stuck"] : []),
-    ...networks.problems(),
-    ...informants.problems,
-    ...(capabilities?.problems ?? []),
-    ...(guardian === null && wantedGuardian !== "none" ? [`no guardian: ${wantedGuardian} is not active`] : []),
-  ];
+  const wrong: NodeProblem[] = [];
+  if (lostAddress !== null) wrong.push({ code: "address-lost", what: `its host has lost the address ${lostAddress}` });
+  if (informants.diskStuck) wrong.push({ code: "disk-stuck", what: "disk stuck" });
+  for (const what of networks.problems()) wrong.push({ code: "network", what });
+  wrong.push(...informants.problems, ...(capabilities?.problems ?? []));
+  if (guardian === null && wantedGuardian !== "none")
+    wrong.push({ code: "no-guardian", what: `no guardian: ${wantedGuardian} is not active` });
   const { resetFor, before } = informants;
   const foreign = capabilities === null ? (before?.foreign ?? []) : await listUnmanagedVms(informants);
   const firmwares = runsOnHost(driver.kind) ? installedFirmwares() : [];

@@ -70,7 +70,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     add("hypervisor", "error", what, todo.map((line) => line.trim()).join("\n  "));
   }
   if (kvm === "denied") add("kvm", "error", "cannot open /dev/kvm", "run roost as root, or as a member of the kvm group");
-  if (kvm === "missing") add("kvm", "warning", EMULATION_PROBLEM, EMULATION_HINT);
+  if (kvm === "missing") add("kvm", "warning", EMULATION_PROBLEM.what, EMULATION_HINT);
   if (facts.clockSynchronized === false)
     add(
       "clock",

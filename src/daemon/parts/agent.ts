@@ -3,7 +3,7 @@ import { realpath } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { StrandedVms } from "../../controllers/ha/stranded-vms.ts";
-import { Agent } from "../../agent/agent.ts";
+import { Agent, type AgentDeps } from "../../agent/agent.ts";
 import { StoreMonitor } from "../../agent/backup/monitor.ts";
 import type { BackupStores } from "../../agent/backup/stores.ts";
 import { Captures } from "../../agent/capture/captures.ts";
@@ -42,12 +42,13 @@ import type { SerialLogs } from "../../agent/vm/console/serial-logs.ts";
 import { listEndpointProblems } from "../../agent/transfer/endpoint.ts";
 import type { Tunnels } from "../../agent/transfer/transport.ts";
 import { VolumeTransfers } from "../../agent/transfer/volumes.ts";
+import { pick } from "../../base/pick.ts";
 import { newId } from "../../base/ids.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { expiresAtMs, fingerprints, issuerFingerprint } from "../../cluster/certificates/ca.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import type { Attachments } from "../../hypervisor/driver.ts";
-import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
+import type { NodeInfo, NodeProblem, NotReadyReason } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { DEVICE_CONNECTIONS } from "../../model/task/device-jobs.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
@@ -56,7 +57,6 @@ import { openCloud } from "./clouds.ts";
 import { openDiskReader } from "../../storage/copy/read-volume.ts";
 import { decryptEdgeKey } from "../../cluster/secrets/edge-keys.ts";
 import type { Controller } from "../../cluster/controller.ts";
-import type { Pool } from "../../model/pool/pool.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import { exportUnlocked } from "../../storage/copy/export.ts";
 import { openHostImage } from "../../storage/images/header.ts";
@@ -101,11 +101,11 @@ export interface AgentPart {
   diskReplicas: ReplicaReceiver;
   hostDirs: HostDirs;
   hostAccess: HostAccess;
-  /** Problem messages from other parts of the agent, by part name. They are included in the node's next report. */
-  troubles: Map<string, string>;
+  /** Problems of other parts of the agent, by part name. They are included in the node's next report. */
+  troubles: Map<string, NodeProblem>;
   /** Identifies this run of the agent. */
   run: string;
-  reportUnhandled(problem: string): void;
+  reportUnhandled: (problem: string) => void;
   start(): void;
 }
 
@@ -121,144 +121,38 @@ export interface AgentPartDeps {
   bootId: string;
 }
 
+/** What the agent's parts need from the agent, which is created after them. */
+interface AgentHandle {
+  holdVm: Agent["holdVm"];
+  reportInfo: Agent["reportInfo"];
+  requestReport: Agent["requestReport"];
+  hypervisor: Pick<Agent["hypervisor"], "withSession" | "detachedDisks">;
+}
+
+function deferAgent(getAgent: () => Agent): AgentHandle {
+  return {
+    holdVm: (ref) => getAgent().holdVm(ref),
+    reportInfo: () => getAgent().reportInfo(),
+    requestReport: () => getAgent().requestReport(),
+    hypervisor: {
+      withSession: (work) => getAgent().hypervisor.withSession(work),
+      detachedDisks: (ref, options) => getAgent().hypervisor.detachedDisks(ref, options),
+    },
+  };
+}
+
 export async function openAgent(context: PartContext, needs: AgentPartDeps): Promise<AgentPart> {
   const { config, identity, certificate, vault, stopping, components, controllers, clock, log } = context;
-  const { replica, keeper, hypervisor, serialLogs, networks, bootId } = needs;
+  const { replica, keeper, serialLogs, networks, transport, ceph } = needs;
   const { nodeId, apiAddress, peerAddress } = identity;
-  const { driver, resetFor } = hypervisor;
-  // The agent is created last, because it needs the parts that use this.
-  const agentHypervisor: Pick<Agent["hypervisor"], "withSession" | "detachedDisks"> = {
-    withSession: (work) => agent.hypervisor.withSession(work),
-    detachedDisks: (ref, options) => agent.hypervisor.detachedDisks(ref, options),
-  };
-  const hostDirs = { allowed: config.poolDirs.split(","), data: await realpath(config.data) };
-  const known = await KnownPools.open(join(config.data, "pools"));
-  const hostAccess = { hostDirs, readSecret: () => certificate.tls.key };
-  const readSecrets = (pool: Pool, entity?: string) => readPoolSecrets(vault, certificate.tls, replica.view(), pool, entity);
-  const runDir = join(process.getuid?.() === 0 ? "/run" : tmpdir(), "roost-pools", nodeId);
-  const iscsi = await openIscsi(context, replica, runDir, (name) => pools.byName.get(name));
-  const protectsMounts = process.getuid?.() === 0 && runsOnHost(config.driver);
-  const pools: PoolManager = new PoolManager(nodeId, replica, {
-    iscsi,
-    protectsMounts,
-    known,
-    hostDirs,
-    runDir,
-    readSecrets,
-    clock,
-    log,
-    blockDevices: context.config.blockDevices,
-  });
-  controllers.start(createDiskFencer({ nodeId, store: replica, pools: () => pools.byName, clock }));
-  controllers.start(createImageExtender({ nodeId, store: replica, pools: () => pools.byName }));
-  controllers.start(
-    new DiskRescuer({ nodeId, store: replica, pools: () => pools.byName, hypervisor: agentHypervisor, clock, log: log.child("disks") }),
-  );
-  controllers.start(
-    createPoolSurveyor({
-      nodeId,
-      store: replica,
-      pools: () => pools.current(),
-      mayHaveData: (id) => pools.mayHaveData(id),
-      borrow: (pool, work) => pools.borrow(pool, work),
-      clock,
-      log: log.child("pools"),
-    }),
-  );
-  const backupStores = openBackupStores(context, replica, hostDirs);
-  const report = (): void => agent.requestReport();
-  const storeMonitor = new StoreMonitor({ store: replica, hostDirs, onChange: report });
-  const exports: BackupExports = new BackupExports(nodeId, {
-    view: () => replica.view(),
-    hypervisor: agentHypervisor,
-    openBackupDisk: (...disk) => backupStores.openDisk(...disk),
-    log: log.child("restores"),
-  });
-  const transfers = new VolumeTransfers({
-    nodeId,
-    store: replica,
-    transport: needs.transport,
-    pools: () => pools.current(),
-    connect: (node) => createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id }),
-  });
-  const seeds = new SeedStore(join(publicDir(context), "seeds"));
-  const load = new LoadMeter();
-  const plugins = config.plugins === "" ? [] : config.plugins.split(",");
-  const probes = new ProbeRunner(join(config.data, "probes"), { plugins, changed: report });
-  const captures: Captures = new Captures({
-    nodeId,
-    store: replica,
-    pools: () => pools.current(),
-    hypervisor: agentHypervisor,
-    holdVm: (ref) => agent.holdVm(ref),
-    guests: needs.guests,
-    exportVolume: exportUnlocked,
-    clock,
-    log: log.child("captures"),
-  });
-  const replication = openReplication(context, {
-    hypervisor: agentHypervisor,
-    reportInfo: () => agent.reportInfo(),
-    store: replica,
-    pools: () => pools.current(),
-    transport: needs.transport,
-    captureVm: (request, use) => captures.capture(request, use),
-  });
-  const jobs: JobWorker = new JobWorker(nodeId, replica, {
-    hypervisor: agentHypervisor,
-    applyRules: (signal) => networks.applyRules(signal),
-    restores: createRestoreServices(exports, driver, serialLogs),
-    pools: () => pools.current(),
-    hostAccess,
-    openHostImage: (path) => openHostImage(path, hostDirs),
-    transferImage: async (...args) => (await import("../../agent/node/plugins.ts")).transferImage(plugins, ...args),
-    openImage: (volume, signal) => transfers.openImage(volume, signal),
-    captureVm: (request, use) => captures.capture(request, use),
-    openVolume: (volume, signal) => transfers.open(volume, signal),
-    readVolume: async (volume, signal) => await openDiskReader(await transfers.open(volume, signal), signal),
-    openCloud: (cloud) => openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
-    decryptCloud: (cloud) => readCloud(vault, certificate.tls, replica.view(), cloud),
-    backupStores,
-    openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
-    clock,
-    log: log.child("jobs"),
-  });
-  const addressWatch = new AddressMonitor();
-  const troubles = new Map<string, string>();
-  let unhandledError: string | undefined;
-  // A witness transfers nothing.
-  const getTransferNetwork = (): string => (identity.witness === true ? "" : getSettings(replica.view())["transfer.network"]);
-  const describe = async (notReady: NotReadyReason | null): Promise<NodeInfo> => {
-    const me = replica.view().nodes.get(nodeId);
-    const info = await collectNodeInfo({
-      notReady,
-      before: me?.info ?? null,
-      config,
-      driver,
-      pools,
-      probes,
-      networks,
-      storage: await needs.ceph.describe(),
-      load,
-      bootId,
-      certificateEndsMs: expiresAtMs(certificate.tls.cert),
-      cas: { trusted: fingerprints(certificate.tls.ca), own: issuerFingerprint(certificate.tls) },
-      publicKey: vault.own.publicKey,
-      connections: identity.witness === true ? [] : DEVICE_CONNECTIONS,
-      backupStores: storeMonitor.statuses(),
-      keeper: () => keeper.client.list(),
-      wantedGuardian: keeper.guardian,
-      diskStuck: replica.diskStuck,
-      unhandledError,
-      failingControllers: controllers.listLastingFailures(),
-      problems: [...troubles.values(), ...listEndpointProblems(me?.apiAddress ?? apiAddress, getTransferNetwork())],
-      lostAddress: addressWatch.findLost(me?.apiAddress ?? apiAddress),
-      resetFor,
-      isAdopted: (id) => replica.view().vms.has(id),
-    });
-    return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : withIsolatedPools(replica.view(), info);
-  };
+  const { driver } = needs.hypervisor;
   const run = newId();
+  const handle = deferAgent(() => agent);
+
+  const storage = await openStorage(context, needs, handle);
+  const copying = openCopying(context, needs, storage, handle);
+  const jobs = createJobWorker(context, needs, { ...storage, ...copying }, handle);
+  const health = openNodeHealth(context, needs, storage, handle);
   const listeners = new ApiListeners(identity.apiListen);
   const edges = await openEdges(context, {
     listeners,
@@ -269,6 +163,10 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     keeper: keeper.client,
     onChange: () => agent.requestReconcile(),
   });
+
+  const { pools, iscsi } = storage;
+  const { captures, exports, replication } = copying;
+  const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const stranded = new StrandedVms(nodeId);
   const agent: Agent = new Agent(
     { nodeId, apiAddress, peerAddress, run, parallel: MAX_CONCURRENT_PLANS },
@@ -283,69 +181,236 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
         exports,
         seeds,
       }),
-      nodeInfo: describe,
-      listStranded: () => stranded.list(replica.view(), clock.monotonicMs(), needs.ceph.isCutOff()),
+      nodeInfo: health.describe,
+      listStranded: () => stranded.list(replica.view(), clock.monotonicMs(), ceph.isCutOff()),
       serialLogPath: (vm) => serialLogs.path(vm),
       flows: networks,
       nicsUp: createNicUpHook(join(config.data, "nic-scripts")),
       edges,
       isHostShuttingDown: () => isHostShuttingDown(),
       identity: () => certificate.tls,
-      transport: needs.transport,
+      transport,
       clock,
       log,
     },
   );
   components.add("hypervisor", () => (identity.witness === true ? null : checkHypervisor(agent, driver.kind)));
-  for (const source of [certificate, networks]) source.onChange(report);
-  needs.ceph.onChange(() => {
-    report();
+  for (const source of [certificate, networks]) source.onChange(handle.requestReport);
+  ceph.onChange(() => {
+    agent.requestReport();
     agent.requestReconcile();
   });
+
+  function start(): void {
+    const listPools = () => pools.listMaintained();
+    stopping.onStop(() => exports.close());
+    controllers.start(exports);
+    maintainIscsi(context, iscsi, pools);
+    stopping.onStop(() => agent.stop());
+    agent.start(controllers);
+    edges.start(controllers);
+    controllers.start(createPoolMonitor(replica, pools, agent));
+    controllers.start(health.watcher);
+    jobs.start(controllers);
+    stopping.onStop(() => jobs.stop());
+    controllers.start(createMarkSweeper({ store: replica, listPools, ready: agent.ready, log }));
+    controllers.start(health.probes);
+    maintainSeeds(context, replica, seeds, agent.ready);
+    if (identity.witness === true) return;
+    controllers.start(createVolumeTagger({ nodeId, store: replica, listPools, ready: agent.ready, clock, log }));
+    captures.start(controllers);
+    controllers.start(health.storeMonitor);
+    replication.replicator.start(controllers);
+  }
+
   return {
-    agent,
-    pools,
-    iscsi,
-    backupStores,
-    captures,
-    transfers,
+    ...storage,
+    ...pick(copying, ["backupStores", "captures", "transfers"]),
+    ...pick(health, ["troubles", "reportUnhandled"]),
     diskReplicas: replication.receiver,
-    hostAccess,
-    hostDirs,
-    troubles,
-    reportUnhandled(problem) {
-      unhandledError = problem;
-      report();
-    },
+    agent,
     edges,
     listeners,
     run,
-    start() {
-      stopping.onStop(() => exports.close());
-      controllers.start(exports);
-      maintainIscsi(context, iscsi, pools);
-      stopping.onStop(() => agent.stop());
-      agent.start(controllers);
-      edges.start(controllers);
-      controllers.start(createPoolMonitor(replica, pools, agent));
-      // Other nodes record that this node's disk is stuck, since it cannot write that itself.
-      controllers.start({
-        name: "node-watcher",
-        watches: whenChanged(() => `${replica.diskStuck} ${getTransferNetwork()}`),
-        reconcile: report,
-      });
-      jobs.start(controllers);
-      stopping.onStop(() => jobs.stop());
-      controllers.start(createMarkSweeper({ store: replica, listPools: () => pools.listMaintained(), ready: agent.ready, log }));
-      controllers.start(probes);
-      maintainSeeds(context, replica, seeds, agent.ready);
-      if (identity.witness === true) return;
-      controllers.start(
-        createVolumeTagger({ nodeId, store: replica, listPools: () => pools.listMaintained(), ready: agent.ready, clock, log }),
-      );
-      captures.start(controllers);
-      controllers.start(storeMonitor);
-      replication.replicator.start(controllers);
+    start,
+  };
+}
+
+type Storage = Pick<AgentPart, "pools" | "iscsi" | "hostDirs" | "hostAccess">;
+
+/** Opens the node's pools, and starts what watches over the disks in them. */
+async function openStorage(context: PartContext, { replica }: AgentPartDeps, { hypervisor }: AgentHandle): Promise<Storage> {
+  const { config, identity, certificate, vault, controllers, clock, log } = context;
+  const { nodeId } = identity;
+  const isRoot = process.getuid?.() === 0;
+  const hostDirs = { allowed: config.poolDirs.split(","), data: await realpath(config.data) };
+  const known = await KnownPools.open(join(config.data, "pools"));
+  const runDir = join(isRoot ? "/run" : tmpdir(), "roost-pools", nodeId);
+  const iscsi = await openIscsi(context, replica, runDir, (name) => pools.byName.get(name));
+  const pools: PoolManager = new PoolManager(nodeId, replica, {
+    iscsi,
+    protectsMounts: isRoot && runsOnHost(config.driver),
+    known,
+    hostDirs,
+    runDir,
+    readSecrets: (pool, entity) => readPoolSecrets(vault, certificate.tls, replica.view(), pool, entity),
+    clock,
+    log,
+    blockDevices: config.blockDevices,
+  });
+  const onNode = { nodeId, store: replica, pools: () => pools.byName, clock };
+  controllers.start(createDiskFencer(onNode));
+  controllers.start(createImageExtender(onNode));
+  controllers.start(new DiskRescuer({ ...onNode, hypervisor, log: log.child("disks") }));
+  controllers.start(
+    createPoolSurveyor({
+      ...onNode,
+      pools: () => pools.current(),
+      mayHaveData: (id) => pools.mayHaveData(id),
+      borrow: (pool, work) => pools.borrow(pool, work),
+      log: log.child("pools"),
+    }),
+  );
+  return { pools, iscsi, hostDirs, hostAccess: { hostDirs, readSecret: () => certificate.tls.key } };
+}
+
+interface Copying {
+  backupStores: BackupStores;
+  exports: BackupExports;
+  transfers: VolumeTransfers;
+  captures: Captures;
+  replication: ReturnType<typeof openReplication>;
+}
+
+/** What reads disks at one instant, and copies them to and from backup stores and other nodes. */
+function openCopying(context: PartContext, needs: AgentPartDeps, storage: Storage, agent: AgentHandle): Copying {
+  const { identity, certificate, clock, log } = context;
+  const { replica, transport, guests } = needs;
+  const { hypervisor, holdVm, reportInfo } = agent;
+  const { nodeId } = identity;
+  const onNode = { nodeId, store: replica, pools: () => storage.pools.current() };
+  const backupStores = openBackupStores(context, replica, storage.hostDirs);
+  const exports = new BackupExports(nodeId, {
+    view: () => replica.view(),
+    hypervisor,
+    openBackupDisk: (...disk) => backupStores.openDisk(...disk),
+    log: log.child("restores"),
+  });
+  const transfers = new VolumeTransfers({
+    ...onNode,
+    transport,
+    connect: (node) => createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id }),
+  });
+  const captures = new Captures({ ...onNode, hypervisor, holdVm, guests, exportVolume: exportUnlocked, clock, log: log.child("captures") });
+  const replication = openReplication(context, {
+    ...onNode,
+    hypervisor,
+    reportInfo,
+    transport,
+    captureVm: (request, use) => captures.capture(request, use),
+  });
+  return { backupStores, exports, transfers, captures, replication };
+}
+
+function createJobWorker(context: PartContext, needs: AgentPartDeps, parts: Storage & Copying, { hypervisor }: AgentHandle): JobWorker {
+  const { identity, certificate, vault, clock, log } = context;
+  const { replica, networks, serialLogs } = needs;
+  const { pools, hostAccess, hostDirs, backupStores, exports, transfers, captures } = parts;
+  return new JobWorker(identity.nodeId, replica, {
+    hypervisor,
+    applyRules: (signal) => networks.applyRules(signal),
+    restores: createRestoreServices(exports, needs.hypervisor.driver, serialLogs),
+    pools: () => pools.current(),
+    hostAccess,
+    openHostImage: (path) => openHostImage(path, hostDirs),
+    transferImage: async (...args) => (await import("../../agent/node/plugins.ts")).transferImage(listPlugins(context), ...args),
+    openImage: (volume, signal) => transfers.openImage(volume, signal),
+    captureVm: (request, use) => captures.capture(request, use),
+    openVolume: (volume, signal) => transfers.open(volume, signal),
+    readVolume: async (volume, signal) => await openDiskReader(await transfers.open(volume, signal), signal),
+    openCloud: (cloud) => openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
+    decryptCloud: (cloud) => readCloud(vault, certificate.tls, replica.view(), cloud),
+    backupStores,
+    openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
+    clock,
+    log: log.child("jobs"),
+  });
+}
+
+function listPlugins({ config }: PartContext): string[] {
+  return config.plugins === "" ? [] : config.plugins.split(",");
+}
+
+interface NodeHealth extends Pick<AgentPart, "troubles" | "reportUnhandled"> {
+  describe: AgentDeps["nodeInfo"];
+  probes: ProbeRunner;
+  storeMonitor: StoreMonitor;
+  watcher: Controller;
+}
+
+/** What the node reports about itself, and the controllers that notice when it changes. */
+function openNodeHealth(context: PartContext, needs: AgentPartDeps, { pools, hostDirs }: Storage, agent: AgentHandle): NodeHealth {
+  const { config, identity, certificate, vault, controllers } = context;
+  const { replica, keeper, hypervisor, networks, ceph, bootId } = needs;
+  const isWitness = identity.witness === true;
+  const storeMonitor = new StoreMonitor({ store: replica, hostDirs, onChange: agent.requestReport });
+  const probes = new ProbeRunner(join(config.data, "probes"), { plugins: listPlugins(context), changed: agent.requestReport });
+  const load = new LoadMeter();
+  const addresses = new AddressMonitor();
+  const troubles = new Map<string, NodeProblem>();
+  let unhandledError: string | undefined;
+  // A witness transfers nothing.
+  const getTransferNetwork = (): string => (isWitness ? "" : getSettings(replica.view())["transfer.network"]);
+
+  async function describe(notReady: NotReadyReason | null): Promise<NodeInfo> {
+    const node = replica.view().nodes.get(identity.nodeId);
+    const apiAddress = node?.apiAddress ?? identity.apiAddress;
+    const info = await collectNodeInfo({
+      notReady,
+      before: node?.info ?? null,
+      config,
+      driver: hypervisor.driver,
+      pools,
+      probes,
+      networks,
+      storage: await ceph.describe(),
+      load,
+      bootId,
+      certificateEndsMs: expiresAtMs(certificate.tls.cert),
+      cas: { trusted: fingerprints(certificate.tls.ca), own: issuerFingerprint(certificate.tls) },
+      publicKey: vault.own.publicKey,
+      connections: isWitness ? [] : DEVICE_CONNECTIONS,
+      backupStores: storeMonitor.statuses(),
+      keeper: () => keeper.client.list(),
+      wantedGuardian: keeper.guardian,
+      diskStuck: replica.diskStuck,
+      unhandledError,
+      failingControllers: controllers.listLastingFailures(),
+      problems: [
+        ...troubles.values(),
+        ...listEndpointProblems(apiAddress, getTransferNetwork()).map((what): NodeProblem => ({ code: "transfer-address", what })),
+      ],
+      lostAddress: addresses.findLost(apiAddress),
+      resetFor: hypervisor.resetFor,
+      isAdopted: (id) => replica.view().vms.has(id),
+    });
+    return isWitness ? { ...info, driver: "none", hypervisor: "" } : withIsolatedPools(replica.view(), info);
+  }
+
+  return {
+    describe,
+    probes,
+    storeMonitor,
+    troubles,
+    reportUnhandled(problem) {
+      unhandledError = problem;
+      agent.requestReport();
+    },
+    // Other nodes record that this node's disk is stuck, since it cannot write that itself.
+    watcher: {
+      name: "node-watcher",
+      watches: whenChanged(() => `${replica.diskStuck} ${getTransferNetwork()}`),
+      reconcile: agent.requestReport,
     },
   };
 }

@@ -53,6 +53,7 @@ import { connectToVoters } from "../../cluster/secrets/resource-secrets.ts";
 import type { Store } from "../../cluster/store.ts";
 import { openFileBrowser } from "./backups.ts";
 import { CodeThrottle, LoginThrottle } from "../../api/auth/login-throttle.ts";
+import { formatNodeProblem } from "../../model/node/node.ts";
 
 /** For calls that are forwarded to another node. */
 const CONNECT_TIMEOUT_MS = 2_000;
@@ -106,7 +107,7 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
   components.add("web", () => {
     // If the port is taken, a connection would reach the other process.
     const problem = agent.troubles.get("web");
-    return problem === undefined ? checkListener(listeners.own.map(webAddress)) : down(problem);
+    return problem === undefined ? checkListener(listeners.own.map(webAddress)) : down(formatNodeProblem(problem));
   });
   const mover = new Readdresser(identity, {
     listenApi: (addresses) => listeners.setOwn(addresses),

@@ -13,7 +13,8 @@ const IDLE_INTERVAL_MS = 2_000;
 export function startCephCoordinator(context: PartContext, store: Store): void {
   const { identity, vault, stopping, components, controllers, clock } = context;
   const effects = { nodeId: identity.nodeId, store, clock, log: context.log.child("ceph") };
-  const [admin, watcherAdmin] = [new CephAdmin(store, vault), new CephAdmin(store, vault)];
+  const admin = new CephAdmin(store, vault);
+  const watcherAdmin = new CephAdmin(store, vault);
   for (const one of [admin, watcherAdmin]) stopping.onStop(() => one.close());
   controllers.start(new OsdWatcher({ ...effects, admin: watcherAdmin }));
 

@@ -36,7 +36,8 @@ export async function startCephDaemons(context: PartContext, store: Store, remov
   const daemons = new CephDaemons({ ...effects, onChange: () => notify() });
 
   const isNeeded = (): boolean => findCeph(store.view()) !== null && identity.witness !== true;
-  let [isRemoved, hasWork] = [false, true];
+  let isRemoved = false;
+  let hasWork = true;
   runInBackground(
     "waiting for the node's removal",
     removed.then(() => (isRemoved = true)),
@@ -57,7 +58,8 @@ export async function startCephDaemons(context: PartContext, store: Store, remov
   const links = new LinkMonitor(effects);
   const responder = new LinkResponder();
   stopping.onStop(() => responder.listen(null));
-  let [reportedLinks, isWatching] = ["{}", false];
+  let reportedLinks = "{}";
+  let isWatching = false;
   controllers.start({
     name: "storage-links",
     watches: () => !isWatching && isNeeded(),

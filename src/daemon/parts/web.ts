@@ -7,7 +7,7 @@ import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { ControllerHandle, Requeue } from "../../cluster/controller.ts";
-import { isResponsive, WEB_DOWN_PREFIX } from "../../model/node/node.ts";
+import { isResponsive, type NodeProblem } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { createWebServer } from "../../web/server.ts";
 import type { XmlRpcGateway } from "../../web/xmlrpc.ts";
@@ -55,7 +55,7 @@ function loadWebCertificate(file: string, log: Logger): Partial<TlsIdentity> {
 export interface WebDeps {
   calls: ApiDispatcher;
   /** Listener errors are reported here. */
-  troubles: Map<string, string>;
+  troubles: Map<string, NodeProblem>;
 }
 
 /** Returns a function that rebinds the port to the API's addresses. It never throws: a busy port is reported and retried. */
@@ -86,9 +86,10 @@ export function openWeb(
       await web.listenAt(addresses);
       if (troubles.delete("web")) log.info("web UI and REST API are available again", { addresses: addresses.join(", ") });
     } catch (thrown) {
-      const { message, hint = "" } = asRoostError(thrown);
+      const { message, hint } = asRoostError(thrown);
       if (!troubles.has("web")) log.warn("web UI and REST API are unavailable on this node", { reason: message, hint });
-      troubles.set("web", `${WEB_DOWN_PREFIX}: ${message}; ${hint}`);
+      const what = `it is not serving the web UI or the REST API: ${message}`;
+      troubles.set("web", { code: "web-down", what, ...(hint !== undefined && { do: hint }) });
       return { afterMs: RETRY_MS };
     }
   };

@@ -33,7 +33,8 @@ function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Ident
 /** Returns a violation for each flag that an existing node ignores, unless the flag repeats the current value. */
 export function listIgnoredFlags(identity: Identity, flags: Partial<NodeConfig>, runs: boolean): Violation[] {
   const isAt = (given: string, own: string): boolean => {
-    const [one, other] = [splitListen(given), splitListen(own)];
+    const one = splitListen(given);
+    const other = splitListen(own);
     return one.host === other.host && one.port === other.port;
   };
   const labels = Object.entries(identity.labels).map(([key, value]) => `${key}=${value}`);

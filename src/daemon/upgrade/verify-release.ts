@@ -40,7 +40,8 @@ export async function verifyRelease(sha256: string, { checksums, signature }: Re
 
 /** Signatures never expire, so an attacker could otherwise reinstall a vulnerable release. Versions look like `0.1.0 (abcdef0)`. */
 export function rejectDowngrade({ from, to }: { from: string; to: string }): void {
-  const [running, offered] = [parseVersion(from), parseVersion(to)];
+  const running = parseVersion(from);
+  const offered = parseVersion(to);
   const compare = new Intl.Collator("en", { numeric: true }).compare;
   const order =
     compare(offered.release, running.release) ||

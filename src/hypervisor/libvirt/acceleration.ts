@@ -23,7 +23,8 @@ const HINT =
 export function watchAcceleration(mode: AccelerationMode, { hasDevice, probe, monotonicMs }: Deps): () => Promise<Acceleration> {
   const failing = (why: string): Acceleration => ({ kvm: true, notReady: { why: `KVM is not working: ${why}`, blind: false, do: HINT } });
   let verdict: Acceleration | Promise<Acceleration> | null = null;
-  let [failures, retryAtMs] = [0, Number.POSITIVE_INFINITY];
+  let failures = 0;
+  let retryAtMs = Number.POSITIVE_INFINITY;
   const test = async (): Promise<Acceleration> => {
     retryAtMs = Number.POSITIVE_INFINITY;
     const { kvm, reason } = await probe().catch((error: unknown) => ({ kvm: false, reason: asRoostError(error).message }));

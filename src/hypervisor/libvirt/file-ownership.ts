@@ -55,7 +55,7 @@ export async function prepareHost(context: LibvirtDriverContext, spec: DomainSpe
   await defineSecrets(client, [...spec.disks.map(({ source }) => source), ...(spec.firmware === undefined ? [] : [spec.firmware.nvram])]);
   const tpm = spec.tpm === undefined ? {} : { tpmSocket: tpmSocket(migrationDir, spec) };
   const hasTopoext = kvm && spec.threads !== undefined && /\btopoext\b/.test(await readFile("/proc/cpuinfo", "utf8"));
-  const hasIoThread = spec.tuned === true && (await client.call("CONNECT_GET_VERSION", null)).hv_ver >= IO_THREAD_QEMU_VERSION;
+  const hasIoThread = spec.hardware === undefined && (await client.call("CONNECT_GET_VERSION", null)).hv_ver >= IO_THREAD_QEMU_VERSION;
   const io = { hasIoThread, hasIoUring: await canUseIoUring(spec.disks) };
   return { kvm, hasTopoext, ...io, emulatorPath, arch, owner, isHandedOver: await chownForQemu(owner, spec), ...tpm };
 }

@@ -58,9 +58,9 @@ async function plugNic(client: Calls["client"], dom: NonnullDomain, nic: NicAtta
 
 /** A new device is the same as it will be after a restart. */
 function readTuning(domain: Element): DeviceOptions {
-  const isTuned = getAttributes(childElements(findChild(domain, "metadata"))[0])["@_tuned"] === "yes";
+  const isAdopted = getAttributes(childElements(findChild(domain, "metadata"))[0])["@_adopted"] === "yes";
   const hasIoThread = findChild(domain, "iothreads") !== undefined;
-  return isTuned ? { hasIoThread, tunedCpus: Number(textContent(findChild(domain, "vcpu"))) } : {};
+  return isAdopted ? {} : { hasIoThread, maxCpus: Number(textContent(findChild(domain, "vcpu"))) };
 }
 
 export async function hotAdd({ client }: Calls, dom: NonnullDomain, { cpus, memoryMib }: HotAdd): Promise<void> {

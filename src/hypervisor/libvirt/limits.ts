@@ -29,7 +29,8 @@ export async function setLimits(context: LibvirtDriverContext, dom: NonnullDomai
   }
   const listRules = (direction: "inboundMbps" | "outboundMbps", match: string): string[] =>
     limits.nics.flatMap(({ mac, limits: wanted }) => {
-      const [mbps, port = ""] = [wanted?.[direction], devices.find(({ name }) => name === mac)?.port];
+      const mbps = wanted?.[direction];
+      const port = devices.find(({ name }) => name === mac)?.port ?? "";
       // The rule stores the interface's index, so it cannot hit a later interface of the same name.
       return mbps === undefined || port === "" ? [] : `${match} "${port}" limit rate over ${mbps * BYTES_PER_MBIT} bytes/second drop;`;
     });

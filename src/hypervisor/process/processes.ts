@@ -170,7 +170,9 @@ export class ProcessTable {
     // `PID (comm) S …`: comm may contain blanks and brackets, so the fields are counted from the last bracket. The state is field 3.
     const close = text.lastIndexOf(")");
     const fields = text.slice(close + 2).split(" ");
-    const [state, flags, startTicks] = [fields[0], fields[6], fields[19]];
+    const state = fields[0];
+    const flags = fields[6];
+    const startTicks = fields[19];
     if (close < 0 || state === undefined || flags === undefined || startTicks === undefined) throw damaged(path);
     return { comm: text.slice(text.indexOf("(") + 1, close), state, flags: Number(flags), startTicks };
   }

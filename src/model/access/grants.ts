@@ -7,7 +7,7 @@ import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { Volume } from "../volume/volume.ts";
 import type { View } from "../view.ts";
-import { listDefinitions, type VmDefinition } from "../vm/vm.ts";
+import { listDefinitions, type Vm, type VmDefinition } from "../vm/vm.ts";
 import { isGranted } from "./grant-list.ts";
 import { getVdcName, type Vdc } from "./vdc.ts";
 
@@ -51,9 +51,14 @@ export function formatNetworkHint(network: string, vdc: string): string {
   return `create a private network with \`roost network create ${vdc} --vdc ${vdc}\`, or ask an admin to add ${vdc} with \`roost network set ${network} --shared-with\``;
 }
 
+/** The VMs that have a NIC in the network, now or after a pending change. */
+export function listNetworkVms({ vms }: View, { name }: Pick<Network, "name">): Vm[] {
+  return sortedRows(vms).filter((vm) => listDefinitions(vm).some(({ nics }) => nics.some((nic) => nic.network === name)));
+}
+
 /** The VMs and other resources that have a NIC or an address in the network. */
 export function listNetworkUsers(view: View, network: Pick<Network, "id" | "name">): User[] {
-  const vms = sortedRows(view.vms).filter((vm) => listDefinitions(vm).some(({ nics }) => nics.some((nic) => nic.network === network.name)));
+  const vms = listNetworkVms(view, network);
   const holders = sortedRows(view.leases).flatMap(({ networkId, holder }) => (networkId === network.id ? (holder ?? []) : []));
   return [
     ...vms.map(({ definition }) => ({ vdc: getVdcName(definition), name: `VM ${definition.name}` })),

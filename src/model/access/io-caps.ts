@@ -33,7 +33,8 @@ function capDiskLimits(own: DiskLimits = {}, { diskIops, diskBandwidthBytes }: I
     [diskIops, "iops", "readIops", "writeIops"],
     [diskBandwidthBytes, "bandwidthBytes", "readBandwidthBytes", "writeBandwidthBytes"],
   ] as const) {
-    const [reads = Infinity, writes = Infinity] = [own[read], own[write]];
+    const reads = own[read] ?? Infinity;
+    const writes = own[write] ?? Infinity;
     if (cap === undefined || reads + writes <= cap) continue;
     // QEMU takes either a total or separate limits.
     if (Math.min(reads, writes) === Infinity) limits[total] = Math.min(own[total] ?? cap, cap);

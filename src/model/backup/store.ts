@@ -109,7 +109,8 @@ export function findFreeBytes({ nodes }: Pick<View, "nodes">, { id }: BackupStor
 
 /** Keeps one sample a day for two weeks. It begins after the first backups, which are far larger than the ones that follow. */
 export function extendFreeHistory(view: View, store: BackupStoreRow, atMs: number): Required<BackupStoreRow>["freeHistory"] {
-  const [freeBytes, history] = [findFreeBytes(view, store), store.freeHistory ?? []];
+  const freeBytes = findFreeBytes(view, store);
+  const history = store.freeHistory ?? [];
   if (freeBytes === undefined || !view.vmBackupsByStore.has(store.id)) return history;
   const earlier = history.filter((sample) => Math.floor(sample.atMs / DAY_MS) < Math.floor(atMs / DAY_MS));
   return [...earlier.slice(-14), { atMs, freeBytes }];

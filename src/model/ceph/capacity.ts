@@ -80,7 +80,8 @@ export function checkCanTakeOut(view: View, diskIds: readonly string[]): string 
 export function listHeldDisks(view: View): Map<string, string> {
   const status = findCeph(view)?.status ?? null;
   const down = listDisksIn(view, status).filter((disk) => !isDiskUp(status, disk) && view.nodes.get(disk.nodeId)?.drain === undefined);
-  const [held, leaving] = [new Map<string, string>(), [] as string[]];
+  const held = new Map<string, string>();
+  const leaving = [] as string[];
   for (const disks of Map.groupBy(down, ({ nodeId }) => nodeId).values()) {
     const ids = disks.map(({ id }) => id);
     const reason = checkCanTakeOut(view, [...leaving, ...ids]);
@@ -107,7 +108,8 @@ export function measureSafeCapacity(view: View): { safeBytes: number; worstFailu
     ...largest.map((disk) => [`disk ${formatDisk(view, disk)}`, [disk]] as [string, CephDisk[]]),
     ...Map.groupBy(isAcrossZones(view) ? disks : [], ({ nodeId }) => `zone ${view.nodes.get(nodeId)?.zone}`),
   ];
-  let [fitBytes, worstFailure] = [computeUsableBytes(listFailureDomains(view, disks), nearfull), ""];
+  let fitBytes = computeUsableBytes(listFailureDomains(view, disks), nearfull);
+  let worstFailure = "";
   for (const [name, lost] of failures) {
     const remaining = disks.filter((disk) => !lost.includes(disk));
     const domains = listFailureDomains(view, remaining);

@@ -31,7 +31,8 @@ export const CLUSTER_POOL = "cluster";
 export const CEPH_CLIENT = "roost";
 /** A manager takes one of these TCP ports, and an OSD four. */
 export const DAEMON_PORTS = { first: 6800, last: 7099 };
-export const [MONITOR_KEY, ADMIN_KEY] = ["mon.", "client.admin"];
+export const MONITOR_KEY = "mon.";
+export const ADMIN_KEY = "client.admin";
 /** The major versions whose commands, options and output the agents know. */
 const RELEASES: Readonly<Record<number, string>> = { 16: "Pacific", 17: "Quincy", 18: "Reef", 19: "Squid", 20: "Tentacle" };
 export const VERSION_HINT = `install the same version on all hosts; roost supports Ceph ${Object.keys(RELEASES).join(", ")}`;

@@ -29,7 +29,9 @@ export function listBrokenLinks(view: View): [Node, Node][] {
  */
 export function planIsolation(view: View): { nodes: Node[]; obstacle: string | null } {
   const isolated = listNodes(view.nodes.values(), { state: "responsive", where: ({ info }) => info?.ceph?.isolated === true });
-  const [all, hosts, nodes] = [listBrokenLinks(view), listDaemonHosts(view), [] as Node[]];
+  const all = listBrokenLinks(view);
+  const hosts = listDaemonHosts(view);
+  const nodes = [] as Node[];
   // One node's word is enough only against itself, so that it cannot take the others out.
   const accusers = Map.groupBy(
     all.filter(([from]) => hosts.has(from.id)),

@@ -83,7 +83,8 @@ export function listIngressRules(firewalls: readonly Firewall[]): IngressRule[] 
 type Range = readonly [first: number, last: number];
 
 function compare(a: FirewallRule, b: FirewallRule, test: (a: Range, b: Range) => boolean): boolean {
-  const [left, right] = [toRanges(a), toRanges(b)];
+  const left = toRanges(a);
+  const right = toRanges(b);
   return left !== null && right !== null && left.every((range, i) => test(range, right[i]!));
 }
 

@@ -50,7 +50,8 @@ export function validateNetworkUse(view: View, vdc: string, networkId: string, f
 
 /** Returns why an edge cannot translate between these networks, or null. */
 export function checkTranslation(view: View, lanId: string, networkId: string): string | null {
-  const [lan, network] = [view.networks.get(lanId), view.networks.get(networkId)];
+  const lan = view.networks.get(lanId);
+  const network = view.networks.get(networkId);
   if (lan === undefined || network === undefined) return "the network no longer exists";
   if (network.lan !== undefined) return `network ${network.name} is a LAN, whose VMs need no NAT`;
   if (network.routed === true) return `network ${network.name} is in routed mode, so its VMs need no NAT`;

@@ -78,7 +78,8 @@ export function listReachableAddresses(view: View, vpn: Vpn): string[] {
 }
 
 export function blocksOverlap(a: string, b: string): boolean {
-  const [first, second] = [parseCidr(a), parseCidr(b)];
+  const first = parseCidr(a);
+  const second = parseCidr(b);
   return first !== null && second !== null && rangesOverlap(first, second);
 }
 

@@ -49,12 +49,12 @@ const CLAIM: Exported<Claim> = {
   unpinned: SENTENCE,
   hostDevices: { name: KEEP, members: keep("address", "id") },
   cpu: CPU,
+  guest: { ...keep("pendingUnplugs", "detachedDevices", "acceptedLosses"), ...drop("addresses", "leases", "quiesced") },
 };
 
 const VM: Exported<Vm> = {
-  ...keep("id", "state", "adoptedFrom", "definedOn", "pendingUnplugs", "detachedDevices", "instanceId", "startsAfter", "homeNodeId"),
-  ...keep("givenUp", "acceptedLosses"),
-  ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover", "guest"),
+  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId", "givenUp"),
+  ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
   ...forFields(VM_DEFINITION, "definition", "nextDefinition", "reservedDefinition"),
   plugging: { disks: DISK, nics: NIC },
   backupDisks: keep("target", "backupId", "disk"),
@@ -77,7 +77,8 @@ export const NODE_PLUGIN = { ...keep("name", "version", "schemes"), problem: SEN
 const NODE_INFO: Exported<NodeInfo> = {
   ...keep("bootId", "version", "driver", "hypervisor", "arch", "cpuModel", "cpuVendor", "cpuModels", "cpuFeatures", "machineTypes"),
   ...keep("firmwares", "actions", "guardian", "bridges", "edgeKinds", "addresses"),
-  ...sentences("rebootProblem", "cpuShareProblem", "unhandledError", "problems", "probeProblems"),
+  ...sentences("rebootProblem", "cpuShareProblem", "unhandledError", "probeProblems"),
+  problems: { code: KEEP, ...sentences("what", "do") },
   ...drop("cas", "publicKey", "wireguardKey", "failingControllers", "resetFor", "ceph"),
   values: LABELS,
   computePlugin: keep("family", "features"),

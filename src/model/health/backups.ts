@@ -136,7 +136,8 @@ function overdueFindings(view: View, schedule: BackupSchedule, nowMs: number, li
 
 function failureFindings(view: View, store: BackupStoreRow, nowMs: number): Finding[] {
   const failures = [...view.vmBackupStatus].flatMap(([vmId, { failures: byStore = {} }]) => {
-    const [vm, failure] = [view.vms.get(vmId), byStore[store.id]];
+    const vm = view.vms.get(vmId);
+    const failure = byStore[store.id];
     // Only a later backup ends the finding, so it must be possible.
     if (vm === undefined || failure === undefined || !canBackUp(vm)) return [];
     return nowMs - failure.atMs < FAILURE_SHOWN_MS ? [{ ...failure, id: vmId, vm }] : [];

@@ -2,7 +2,7 @@
  * The health of the cluster storage. Ceph reports symptoms, and one failed node causes half a dozen. This reports each cause once, and nothing
  * for work that an operator has planned.
  */
-import { formatCount, formatList } from "../../base/text/words.ts";
+import { formatCauses, formatCount, formatList } from "../../base/text/words.ts";
 import { formatBytes, formatDuration, formatMinute } from "../../base/units.ts";
 import { formatText } from "../messages/format.ts";
 import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
@@ -183,10 +183,10 @@ function describeSilence(view: View, { monitors, status }: Ceph, nodes: readonly
   const causes = nodes
     .filter(({ id }) => monitors.some(({ nodeId }) => nodeId === id))
     .flatMap((node) => {
-      const problem = findDaemonProblem(node, "mon");
-      return isResponsive(node) ? (problem === undefined ? [] : `${node.name}: ${problem}`) : `${node.name} is ${node.state}`;
+      const cause = isResponsive(node) ? findDaemonProblem(node, "mon") : node.state;
+      return cause === undefined ? [] : { node: node.name, cause };
     });
-  const why = causes.length > 0 ? causes.join("; ") : (status?.problem ?? "they have never had quorum");
+  const why = causes.length > 0 ? formatCauses(causes) : (status?.problem ?? "they have never had quorum");
   const needed = `${Math.floor(monitors.length / 2) + 1} of its ${formatCount(monitors.length, "monitor")}`;
   const todo = `get at least ${needed} running; check the storage network between the voters, and the clock and \`roost log\` on each; ${RECOVERY_HINT}`;
   return report(
@@ -324,7 +324,8 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
       found.push(add("storage-disk-slow", subject, what, `${check}; ${replace}`));
     }
   }
-  const [monitor, manager] = [findDaemonProblem(node, "mon"), findDaemonProblem(node, "mgr")];
+  const monitor = findDaemonProblem(node, "mon");
+  const manager = findDaemonProblem(node, "mgr");
   if (isOutOfQuorum) {
     const what = `${monitor ?? lacks ?? "the other monitors cannot reach it"}; ${status.quorum.length} of ${ceph.monitors.length} monitors are in quorum`;
     found.push(add("storage-monitor", "monitor", what, `${log}; check the node's clock, free disk space and storage network`));
@@ -351,7 +352,8 @@ function spaceFindings({ view, status, down }: Facts): Finding[] {
     return [report("storage-full", "error", `${usage}, so VMs are blocked when they write; they continue once there is space`, todo)];
   if (fullest.ratio >= nearfull - 0.05 || hasCheck(status, "OSD_NEARFULL", "OSD_BACKFILLFULL"))
     return [report("storage-nearly-full", "warning", `${usage}; all writes stop when any disk is ${Math.round(100 * full)}% full`, todo)];
-  const [{ usedBytes }, { safeBytes, worstFailure }] = [measureCapacity(view), measureSafeCapacity(view)];
+  const { usedBytes } = measureCapacity(view);
+  const { safeBytes, worstFailure } = measureSafeCapacity(view);
   if (down.length > 0 || worstFailure === "" || usedBytes <= EARLY_RATIO * safeBytes) return [];
   const what = `it holds ${formatBytes(usedBytes)}; above ${formatBytes(safeBytes)}, the replicas on ${worstFailure} cannot be restored if it fails`;
   return [report("storage-headroom", "warning", what, todo)];

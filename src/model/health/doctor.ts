@@ -4,7 +4,7 @@ import { formatBytes } from "../../base/units.ts";
 import { findClaim } from "../ha/claim.ts";
 import { formatText } from "../messages/format.ts";
 import { groupNicsByMac } from "../network/mac.ts";
-import { isResponsive, isWebDownProblem, type Node, type PoolStatus } from "../node/node.ts";
+import { findNodeProblem, isResponsive, type Node, type PoolStatus } from "../node/node.ts";
 import { resumeAtMs } from "../volume/io-errors.ts";
 import { poolMountFindings } from "../pool/mount.ts";
 import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
@@ -308,13 +308,10 @@ function mountFindings(view: View): Finding[] {
 /** Nodes that cannot bind the port of the web UI and REST API. */
 function webFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
-    const problem = isResponsive(node) ? node.info?.problems?.find(isWebDownProblem) : undefined;
+    const problem = isResponsive(node) ? findNodeProblem(node, "web-down") : undefined;
     if (problem === undefined) return [];
-    const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
-    const then = "the agent will start listening as soon as the port is free";
-    return [
-      { code: "web", severity: "warning", where: node.name, ...findingSubject("node", node.name), what, do: [...todo, then].join("; ") },
-    ];
+    const todo = [problem.do ?? [], "the agent will start listening as soon as the port is free"].flat().join("; ");
+    return [{ code: "web", severity: "warning", where: node.name, ...findingSubject("node", node.name), what: problem.what, do: todo }];
   });
 }
 

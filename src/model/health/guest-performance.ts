@@ -1,6 +1,6 @@
 /** What makes guests slower than their hosts allow. */
 import { formatList } from "../../base/text/words.ts";
-import { EMULATION_HINT, EMULATION_PROBLEM, isResponsive, type Node } from "../node/node.ts";
+import { EMULATION_HINT, EMULATION_PROBLEM, findNodeProblem, isResponsive, type Node } from "../node/node.ts";
 import { describeBaseline, getCpuKind } from "../placement/cpu-baseline.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
@@ -15,7 +15,7 @@ const NETFILTER_HINT =
 export function emulationFindings(view: View): Finding[] {
   return [...view.nodes.values()].filter(isResponsive).flatMap(({ id, name, info }): Finding[] => {
     const about = { code: "emulation", severity: "warning", where: name, ...findingSubject("node", name) } as const;
-    if (info?.problems?.includes(EMULATION_PROBLEM) === true) return [{ ...about, what: EMULATION_PROBLEM, do: EMULATION_HINT }];
+    if (findNodeProblem({ info }, "emulation") !== undefined) return [{ ...about, what: EMULATION_PROBLEM.what, do: EMULATION_HINT }];
     const vms = info?.hardwareAccelerated === true ? listClaimedVms(view, id).filter(({ claim }) => claim?.cpu?.kvm === false) : [];
     const what = `these VMs were started before the node had KVM: ${formatList(vms.map(({ definition }) => definition.name).toSorted())}`;
     return vms.length === 0 ? [] : [{ ...about, what, do: "run `roost vm stop VM`, then `roost vm start VM`" }];

@@ -16,7 +16,8 @@ function listLostSources(view: View): Finding[] {
     if (vm === undefined || point === null || failover !== undefined) return [];
     // Nobody reads the disks of a stopped VM, so only their pool shows that they are lost.
     if (sourceLost === undefined && (vm.claim !== null || findLostPool(view, vm) === null)) return [];
-    const [{ name }, where] = [vm.definition, nodeName(view, vm.homeNodeId ?? "")];
+    const { name } = vm.definition;
+    const where = nodeName(view, vm.homeNodeId ?? "");
     const what = `its disks on ${where} are missing or unreadable, so its replica on ${nodeName(view, point.nodeId)} is the only copy`;
     const todo = `${describeFailover(view, vm)}, or repair its disks and run \`roost vm start ${name}\``;
     return { code: "unreadable-disk", severity: "error", where, subject: `vm ${name}`, about: { kind: "vm", name }, what, do: todo };

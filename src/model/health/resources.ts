@@ -1,5 +1,5 @@
 /** Findings about resources that have stopped serving, from the state alone. src/api/resource-health.ts assigns them to the kinds. Pure. */
-import { formatList } from "../../base/text/words.ts";
+import { formatCauses, formatList } from "../../base/text/words.ts";
 import type { Finding } from "./finding.ts";
 import { DAY_MS } from "../../base/units.ts";
 import { formatExpiry, listCertificateUsers } from "../edge/certificate.ts";
@@ -34,7 +34,8 @@ export function balancerFindings(view: View): Finding[] {
     const edge = describeEdge(view, balancer.id);
     if (edge?.state !== "active" || excused.has(balancer.id)) return [];
     if (Object.values(edge.members).some((health) => health === "healthy" || health === "checking")) return [];
-    const [subject, show] = [`load balancer ${balancer.name}`, `see its members with \`roost lb show ${balancer.name}\``];
+    const subject = `load balancer ${balancer.name}`;
+    const show = `see its members with \`roost lb show ${balancer.name}\``;
     const members = selectMembers(balancer);
     if (!members.some(({ desired }) => desired.power === "on"))
       return report("warning", subject, "it has no running member", `${show}; start a VM that it selects, or delete it`);
@@ -50,7 +51,8 @@ const EXPIRY_WARNING_MS = 21 * DAY_MS;
 export function tlsCertificateFindings(view: View, nowMs: number): Finding[] {
   return sortedRows(view.certificates).flatMap((row): Finding | [] => {
     const { acme, issued, lastOrder } = row;
-    const [subject, isUsed] = [`certificate ${row.name}`, row.webUi || listCertificateUsers(view, row).length > 0];
+    const subject = `certificate ${row.name}`;
+    const isUsed = row.webUi || listCertificateUsers(view, row).length > 0;
     const advice = isUsed ? "check that its domains lead here on port 80, and that the voters have lego" : "add it to a load balancer";
     const todo = acme === undefined ? "upload a new certificate and key" : `${advice}; it is then ordered automatically`;
     const { startsAtMs = 0, expiresAtMs = 0 } = issued ?? {};
@@ -78,7 +80,8 @@ export function floatingIpFindings(view: View): Finding[] {
 
 export function portForwardFindings(view: View): Finding[] {
   return listResources(PORT_FORWARD, view).flatMap(({ name, vmId, protocol, vmPort }) => {
-    const [subject, vm] = [`port forward ${name}`, view.vms.get(vmId)?.definition];
+    const subject = `port forward ${name}`;
+    const vm = view.vms.get(vmId)?.definition;
     if (vm === undefined || listAllowedSources(listVmFirewalls(view, vm), protocol, vmPort)?.length !== 0)
       return targetFindings(view, subject, vmId);
     return report(
@@ -114,10 +117,10 @@ export function hostDeviceFindings(view: View): Finding[] {
   const groups = sortedRows(view.nodes).flatMap((node) => (isResponsive(node) ? describeDeviceGroups(view, node) : []));
   return sortedRows(view.hostDevices).flatMap((device): Finding | [] => {
     const own = groups.filter(({ hostDevice }) => hostDevice === device.name);
-    const problems = own.flatMap(({ node, problem }) => (problem === "" ? [] : `${node}: ${problem}`));
-    const isMissing = own.length === problems.length && HOST_DEVICE.usedBy!(device, view).length > 0;
+    const problems = own.flatMap(({ node, problem }) => (problem === "" ? [] : { node, cause: problem }));
+    const isMissing = own.length === problems.length && HOST_DEVICE.usedByVms!(device, view).length > 0;
     if (!isMissing && problems.length === 0) return [];
-    const what = problems.join("; ") || "no reachable node has a matching device";
+    const what = formatCauses(problems) || "no reachable node has a matching device";
     const todo = `see \`roost host-device show ${device.name}\` and \`roost docs host-devices\``;
     return report(isMissing ? "error" : "warning", `host device ${device.name}`, what, todo);
   });
@@ -126,7 +129,8 @@ export function hostDeviceFindings(view: View): Finding[] {
 export function serviceFindings(view: View, nowMs: number): Finding[] {
   return sortedRows(view.services).flatMap((service): Finding | [] => {
     if (service.power !== "on") return [];
-    const [subject, todo] = [`service ${service.name}`, `see its members with \`roost service show ${service.name}\``];
+    const subject = `service ${service.name}`;
+    const todo = `see its members with \`roost service show ${service.name}\``;
     const roles = listRoleStatus(view, service);
     const problem = findProblem(service, roles, nowMs);
     const down = roles.find(({ wanted, ready }) => wanted > 0 && ready.length === 0);

@@ -62,7 +62,8 @@ export function readDomain(text: string): Domain {
   if (root?.name !== "domain" || second !== undefined) throw invalid("", "expected one <domain> element");
   const judgments = judgeElement(root, "");
   const note: AddJudgment = (verdict, subject, why) => void judgments.push({ verdict, subject, why });
-  const [os, devices] = [find(root, "os"), find(root, "devices")];
+  const os = find(root, "os");
+  const devices = find(root, "devices");
   const memoryMib = readMib(find(root, "memory"));
   if (readMib(find(root, "currentMemory") ?? find(root, "memory")) !== memoryMib)
     note("ignored", "currentMemory", "the VM gets all of its memory");
@@ -82,7 +83,8 @@ export function readDomain(text: string): Domain {
     note("ignored", "title", "the VM has only a description");
   const maxCpus = Number(getText(root, "vcpu") ?? 1);
   const cpus = Number(read(root, "vcpu", "current") ?? maxCpus);
-  const [threads, mode] = [parseCount(read(root, "cpu/topology", "threads")) ?? 1, read(root, "cpu", "mode") ?? "custom"];
+  const threads = parseCount(read(root, "cpu/topology", "threads")) ?? 1;
+  const mode = read(root, "cpu", "mode") ?? "custom";
   const model = mode === "host-passthrough" ? "host" : mode === "custom" ? getText(find(root, "cpu"), "model") : undefined;
   const isWindows = find(root, "features/hyperv") !== undefined;
   const [kernel = "", initrd = "", cmdline = ""] = ["kernel", "initrd", "cmdline"].map((name) => getText(os, name));
@@ -156,13 +158,15 @@ function readBootOrder(os: XmlNode | undefined, drives: readonly XmlNode[]): str
 }
 
 function readDisk(disk: XmlNode, scsiModels: ScsiModels, note: AddJudgment): DomainDisk {
-  const [type, device] = [disk.attributes.get("type") ?? "file", disk.attributes.get("device") ?? "disk"];
+  const type = disk.attributes.get("type") ?? "file";
+  const device = disk.attributes.get("device") ?? "disk";
   const target = read(disk, "target", "dev") ?? "";
   const keys = type === "volume" ? ["pool", "volume"] : [type === "block" ? "dev" : "file"];
   const hasOwnKeys = ["file", "dev", "pool", "volume"].every((key) => keys.includes(key) === Boolean(read(disk, "source", key)));
   if (!hasOwnKeys && type !== "network")
     note("refused", `disk ${target}`, `expected a <source> with ${keys.join(" and ")}, because its type is ${type}`);
-  const [cache, serial] = [VM_CHOICES.diskCache.find((one) => one === read(disk, "driver", "cache")), getText(disk, "serial")];
+  const cache = VM_CHOICES.diskCache.find((one) => one === read(disk, "driver", "cache"));
+  const serial = getText(disk, "serial");
   const limit = (name: string): number => parseCount(getText(find(disk, "iotune"), `${name}_sec`)) ?? 0;
   const limits = Object.entries({
     iops: limit("total_iops"),

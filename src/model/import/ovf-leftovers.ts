@@ -86,7 +86,8 @@ export function listOvfLeftovers({ system, items, imported, ancestors }: OvfSyst
 
 /** Null unless roost gives every VM such a device, or one that does its job. */
 function nameStandardItem(item: XmlNode, index: number): string | null {
-  const [type, subtype] = [Number(getText(item, "ResourceType")), getText(item, "ResourceSubType") ?? ""];
+  const type = Number(getText(item, "ResourceType"));
+  const subtype = getText(item, "ResourceSubType") ?? "";
   if (/pci|usb\.device|nvdimm/i.test(subtype) && type !== 6) return null;
   if (!STANDARD_TYPES.has(type) && !STANDARD_SUBTYPES.test(subtype)) return null;
   return type === 24 ? "video" : type === 23 ? "usb" : /vmci/i.test(subtype) ? "vmci" : `controller${getText(item, "InstanceID") ?? index}`;

@@ -101,7 +101,8 @@ function readSystem(system: XmlNode, envelope: Envelope, ancestors: readonly Xml
   const [hardware] = findAll(system, "VirtualHardwareSection");
   const items = listItems(hardware, envelope.configuration);
   const ofType = (type: number): XmlNode[] => items.filter((item) => getType(item) === type);
-  const [cpu, memory] = [ofType(RESOURCE.cpu).at(-1), ofType(RESOURCE.memory).at(-1)];
+  const cpu = ofType(RESOURCE.cpu).at(-1);
+  const memory = ofType(RESOURCE.memory).at(-1);
   const [virtualBox] = findAll(system, "Machine");
   const systemType = getText(findAll(hardware, "System")[0], "VirtualSystemType") ?? "";
   // roost's own exports claim VMware's hardware, but name the models that the guest really had.
@@ -280,7 +281,8 @@ function readDiskData(id: string, disk: XmlNode | undefined, { files, properties
     throw invalid("", `the OVF descriptor has an unknown compression: ${compression.slice(0, 40)}`);
   const capacity = disk?.attributes.get("capacity");
   const property = properties.get(/^\$\{(.*)\}$/.exec(capacity ?? "")?.[1] ?? "\0");
-  const [chunkBytes, fileBytes] = [parseCount(file?.get("chunkSize")), parseCount(file?.get("size"))];
+  const chunkBytes = parseCount(file?.get("chunkSize"));
+  const fileBytes = parseCount(file?.get("size"));
   return {
     file: file === undefined ? null : decodePercent(file.get("href") ?? ""),
     sizeBytes: toBytes(property?.attributes.get("value") ?? capacity, disk?.attributes.get("capacityAllocationUnits") || "byte"),

@@ -19,7 +19,8 @@ export function parseIops(text: string | undefined): number | null {
 
 /** Null for an order that roost does not have. */
 export function parseStartup(order: string | undefined, delaySeconds: string | undefined): ForeignVm["settings"] | null {
-  const [startOrder, delay] = [parseCount(order) ?? 0, parseCount(delaySeconds ?? "0")];
+  const startOrder = parseCount(order) ?? 0;
+  const delay = parseCount(delaySeconds ?? "0");
   if (startOrder < 1 || startOrder > MAX_START_ORDER || delay === null || delay * 1_000 > MAX_START_DELAY_MS) return null;
   return { startOrder, ...(delay > 0 && { startDelay: `${delay}s` }) };
 }

@@ -118,7 +118,8 @@ function readNic(settings: Settings, device: string): ForeignNic {
   const get = (key: string): string | undefined => settings.take(`${device}.${key}`) || undefined;
   for (const key of ["present", "vnet"]) get(key);
   const connection = get("connectiontype")?.toLowerCase() ?? "bridged";
-  const [fixed, generated] = [parseMac(get("address")), parseMac(get("generatedaddress"))];
+  const fixed = parseMac(get("address"));
+  const generated = parseMac(get("generatedaddress"));
   return {
     model: normalizeNicModel(get("virtualdev") ?? "vlance"),
     network: decodePercent(

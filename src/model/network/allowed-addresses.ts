@@ -41,7 +41,8 @@ export function listProtectedRanges(view: View, own: Network, vdc: string): Prot
     if (hasExternalDhcp(network)) continue;
     const isOwned = getNetworkVdc(network) === vdc;
     const name = isOwned ? `network ${network.name}` : "a network of another vdc";
-    const [subnet, leases] = [subnetRange(network), leaseRange(network)];
+    const subnet = subnetRange(network);
+    const leases = leaseRange(network);
     const gateway = parseBlock(getGateway(network) ?? "");
     if (network.lan !== undefined) {
       // Several networks may be on the NIC's own LAN.

@@ -39,7 +39,10 @@ export interface Connection {
   port: number;
 }
 
-const [TCP, UDP, ICMP, ICMP6] = [6, 17, 1, 58];
+const TCP = 6;
+const UDP = 17;
+const ICMP = 1;
+const ICMP6 = 58;
 /** Stands for the source port that the guest picks. */
 const CLIENT_PORT = 49_152;
 const GROUP_NAMES = { nodes: "nodes", poolServers: "storage servers", powerDevices: "fence devices" } as const;

@@ -87,7 +87,8 @@ export class PathTracer {
         this.#balancerHops.get(`${id} ${source}`) ??
         restrictSources(this.#checkEdge("load-balancer", name, id), balancer, view.networks.get(networkId), source);
       this.#balancerHops.set(`${id} ${source}`, hop);
-      const [address, inner] = [findHeldAddress(view, id, networkId), findHeldAddress(view, id, memberNetworkId)];
+      const address = findHeldAddress(view, id, networkId);
+      const inner = findHeldAddress(view, id, memberNetworkId);
       const member = { ip: toMember(view, balancer, vm).ip, health: describeEdge(view, id)?.members[vm.definition.name] ?? "unknown" };
       const expiries = listCertificates(view, balancer).flatMap(({ issued }) => issued?.expiresAtMs ?? []);
       const hasCertificate = expiries.some((atMs) => atMs > this.#nowMs);

@@ -7,7 +7,10 @@ export const SPECIAL_BLOCKS = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "22
 export function parseIp(text: string): number | null {
   const parts = /^(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})$/.exec(text);
   if (parts === null) return null;
-  const [a, b, c, d] = [Number(parts[1]), Number(parts[2]), Number(parts[3]), Number(parts[4])];
+  const a = Number(parts[1]);
+  const b = Number(parts[2]);
+  const c = Number(parts[3]);
+  const d = Number(parts[4]);
   return Math.max(a, b, c, d) > 255 ? null : ((a * 256 + b) * 256 + c) * 256 + d;
 }
 
@@ -37,7 +40,8 @@ export function parseCidr(text: string): IpRange | null {
 }
 
 export function isInCidr(address: string, cidr: string): boolean {
-  const [ip, range] = [parseIp(address), parseCidr(cidr)];
+  const ip = parseIp(address);
+  const range = parseCidr(cidr);
   return ip !== null && range !== null && ip >= range.first && ip <= range.last;
 }
 

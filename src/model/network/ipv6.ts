@@ -49,12 +49,14 @@ export function normalizeCidr6(text: string): string | null {
 }
 
 export function isInCidr6(address: string, cidr: string): boolean {
-  const [ip, range] = [parseIp6(address), parseCidr6(cidr)];
+  const ip = parseIp6(address);
+  const range = parseCidr6(cidr);
   return ip !== null && range !== null && ip >= range.first && ip <= range.last;
 }
 
 export function cidrsOverlap6(a: string, b: string): boolean {
-  const [one, other] = [parseCidr6(a), parseCidr6(b)];
+  const one = parseCidr6(a);
+  const other = parseCidr6(b);
   return one !== null && other !== null && one.first <= other.last && other.first <= one.last;
 }
 

@@ -2,6 +2,7 @@
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { hasExternalDhcp, type Lease, type Network } from "./network.ts";
+import { getGuest } from "../vm/guest.ts";
 
 /** Its leases, and those that it got from a LAN's DHCP server. */
 export function listVmAddresses(vm: Vm): string[] {
@@ -11,13 +12,13 @@ export function listVmAddresses(vm: Vm): string[] {
 /** The leases that running VMs got from the DHCP server of this LAN. */
 export function listObservedLeases(view: View, network: Network): Lease[] {
   if (!hasExternalDhcp(network)) return [];
-  return [...view.vms.values()].flatMap(({ id, definition, guest }) =>
-    (guest?.leases ?? [])
-      .filter(({ mac }) => definition.nics.some((nic) => nic.mac === mac && nic.network === network.name))
-      .map((lease) => ({ ...lease, networkId: network.id, vmId: id })),
+  return [...view.vms.values()].flatMap((vm) =>
+    (getGuest(vm).leases ?? [])
+      .filter(({ mac }) => vm.definition.nics.some((nic) => nic.mac === mac && nic.network === network.name))
+      .map((lease) => ({ ...lease, networkId: network.id, vmId: vm.id })),
   );
 }
 
-export function findObservedAddress({ guest }: Vm, mac: string): string | undefined {
-  return guest?.leases?.find((lease) => lease.mac === mac)?.ip;
+export function findObservedAddress(vm: Vm, mac: string): string | undefined {
+  return getGuest(vm).leases?.find((lease) => lease.mac === mac)?.ip;
 }

@@ -159,17 +159,28 @@ export function listExcludedNodes(view: { readonly nodes: ReadonlyMap<string, No
   return nodes.toSorted((a, b) => a.peerId - b.peerId);
 }
 
-/** Prefix of the problem reported by a node whose address is gone. Other nodes match on it, so do not reword it. */
-export const ADDRESS_LOST_PREFIX = "its host has lost the address";
-/** Prefix of the problem reported by a node that browsers cannot reach. The reason follows, then a semicolon and the fix. */
-export const WEB_DOWN_PREFIX = "it is not serving the web UI or the REST API";
-/** The problem reported by a node that emulates its VMs although nobody chose that. */
-export const EMULATION_PROBLEM = "/dev/kvm is missing, so VMs are emulated and run at least ten times slower";
+/** Something wrong with a node itself. Code goes by `code`; `what` and `do` are for people. */
+export type NodeProblem = Infer<typeof nodeProblemSchema>;
+const nodeProblemSchema = object({
+  code: oneOf("address-lost", "disk-stuck", "emulation", "network", "no-guardian", "transfer-address", "web-down"),
+  what: text,
+  do: optional(text),
+});
+
+/** Reported by a node that emulates its VMs although nobody chose that. */
+export const EMULATION_PROBLEM = {
+  code: "emulation",
+  what: "/dev/kvm is missing, so VMs are emulated and run at least ten times slower",
+} as const satisfies NodeProblem;
 export const EMULATION_HINT =
   "enable VT-x or AMD-V in the firmware, then run `modprobe kvm_intel` or `modprobe kvm_amd`; in a VM, enable nested virtualization; or accept it with `roost up --acceleration emulation`";
 
-export function isWebDownProblem(problem: string): boolean {
-  return problem.startsWith(WEB_DOWN_PREFIX);
+export function findNodeProblem({ info }: Pick<Node, "info">, code: NodeProblem["code"]): NodeProblem | undefined {
+  return info?.problems?.find((problem) => problem.code === code);
+}
+
+export function formatNodeProblem({ what, do: hint }: NodeProblem): string {
+  return hint === undefined ? what : `${what}; ${hint}`;
 }
 
 /** The resources used by unmanaged VMs. */
@@ -382,8 +393,7 @@ export const nodeInfoSchema = object({
   actions: optional(list(text)),
   /** Why no VM can be started on the node; absent if VMs can be. The node's state follows from it. */
   notReady: optional(notReadyReasonSchema),
-  /** Short descriptions of problems with the node itself, such as a stuck disk. */
-  problems: optional(list(text)),
+  problems: optional(list(nodeProblemSchema)),
   /** Ids of the VMs that could not be killed in time, causing the guardian to reset this host before its current boot. */
   resetFor: optional(list(text)),
   /** Probe errors, for display. */

@@ -13,7 +13,7 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   plugins: (plugins, problem) => plugins.map((plugin) => ({ ...plugin, problem })),
   ceph: (ceph) => ({ ...ceph, problems: [] }),
   // They often explain the failure.
-  problems: (problems) => problems.map((problem) => `${problem} (in its last report)`),
+  problems: (problems) => problems.map((problem) => ({ ...problem, what: `${problem.what} (in its last report)` })),
   notReady: (reason) => ({ ...reason, why: `${reason.why} (in its last report)` }),
   freeMemoryMib: "drop",
   cpuUsedPercent: "drop",

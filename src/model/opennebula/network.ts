@@ -40,7 +40,8 @@ function convertAddresses(template: Section, isLan: boolean, gateway: number | u
   const mask = template.parse("NETWORK_MASK", "a netmask such as 255.255.255.0", parseNetmask);
   /** Without a netmask, this is the /24 of the addresses, or the smallest larger subnet that holds them all. */
   const findSubnet = (first: number, last: number): string => {
-    const [low, high] = [Math.min(address ?? first - 1, gateway ?? first), Math.max(last, gateway ?? last)];
+    const low = Math.min(address ?? first - 1, gateway ?? first);
+    const high = Math.max(last, gateway ?? last);
     let prefix = mask ?? (isLan ? USUAL_PREFIX : Math.min(USUAL_PREFIX, computePrefixLength(low, last - low)));
     if (mask === undefined) while (prefix > PREFIX_LENGTH.shortest && cidrRange(low, prefix).last <= high) prefix--;
     return `${formatIp(cidrRange(low, prefix).first)}/${prefix}`;

@@ -28,7 +28,10 @@ export function formatPosition(name: string, { line, column }: Position): string
 
 /** @param name of the file, for errors */
 export function parseTemplate(name: string, text: string): Attribute[] {
-  let [offset, line, lineStart, count] = [0, 1, 0, 0];
+  let offset = 0;
+  let line = 1;
+  let lineStart = 0;
+  let count = 0;
   const here = (): Position => ({ line, column: offset - lineStart + 1 });
   const fail = (message: string, position = here()): never => {
     throw invalid(formatPosition(name, position), message, "fix the template's syntax; see `roost docs opennebula`");

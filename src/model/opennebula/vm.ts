@@ -258,7 +258,8 @@ function readScript(nic: Section): string | undefined {
 
 /** Reads `KEY` or `KEY_ID`, and returns the name in roost. */
 function readReference(section: Section, key: string, rows: readonly Named[]): string | undefined {
-  const [name, id] = [section.text(key), section.integer(`${key}_ID`)];
+  const name = section.text(key);
+  const id = section.integer(`${key}_ID`);
   if (id === undefined) return name && (rows.some((row) => row.name === name) ? name : toRoostName(name));
   if (name !== undefined) return section.refuse(key, `cannot be combined with ${key}_ID`);
   return findByNumericId(rows, id)?.name ?? section.refuse(`${key}_ID`, `${key.toLowerCase()} ${id} not found`);

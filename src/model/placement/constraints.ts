@@ -69,6 +69,8 @@ export interface Rejection<Code extends string = string> {
   code: Code;
   /** For display. It starts with the node's name: `n2: bridge br1 does not exist`. */
   detail: string;
+  /** The same without the name, so that nodes with one cause can be named together. */
+  why: string;
   /** The numbers in `detail`; their names end with the unit. Empty if the reason has none. */
   numbers: Readonly<Record<string, number>>;
 }
@@ -190,7 +192,8 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     kind: "fixed",
     about: "the node and the VM are in the same partition",
     check: (_context, vm, node) => {
-      const [mine, its] = [vm.definition.partition ?? "", node.partition ?? ""];
+      const mine = vm.definition.partition ?? "";
+      const its = node.partition ?? "";
       if (mine === its) return null;
       const nodePartition = its === "" ? "no partition" : `partition ${its}`;
       return rejection("partition", node, `node is in ${nodePartition}, but the VM is in ${mine === "" ? "no partition" : mine}`);
@@ -521,8 +524,13 @@ function requireNodeInfo(node: Node): NodeInfo {
   return node.info;
 }
 
-function rejection(code: RejectionCode, node: Node, why: string, numbers: Readonly<Record<string, number>> = {}): Rejection<RejectionCode> {
-  return { code, detail: `${node.name}: ${why}`, numbers };
+export function rejection<const Code extends string>(
+  code: Code,
+  node: Node,
+  why: string,
+  numbers: Rejection["numbers"] = {},
+): Rejection<Code> {
+  return { code, detail: `${node.name}: ${why}`, why, numbers };
 }
 
 function rejectIf(code: RejectionCode, node: Node, why: string | null): Rejection<RejectionCode> | null {

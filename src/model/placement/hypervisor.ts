@@ -63,7 +63,8 @@ export function listNeededFeatures(view: View, vm: Guest): string[] {
 
 /** Why the node's hypervisor cannot run the VM, or null. */
 export function checkHypervisor(view: View, vm: Guest, info: NodeInfo): string | null {
-  const [needed, actual] = [getHypervisor(vm.definition), getNodeHypervisor(info)];
+  const needed = getHypervisor(vm.definition);
+  const actual = getNodeHypervisor(info);
   if (needed !== actual) return `node runs ${actual}, but the VM is for ${needed}`;
   const { computePlugin } = info;
   const missing = computePlugin && listNeededFeatures(view, vm).filter((name) => !computePlugin.features.includes(name));

@@ -126,8 +126,10 @@ export function computeOverload(thresholds: Pressure, ...nodes: readonly Pressur
 
 /** By how much moving the VM lowers the overload of the two nodes, in each interval. */
 export function computeGains(thresholds: Pressure, vm: readonly Load[], source: NodeLoad, target: NodeLoad): number[] {
-  const [sourceBefore, sourceAfter] = [source.pressures(), source.pressures(vm, -1)];
-  const [targetBefore, targetAfter] = [target.pressures(), target.pressures(vm, 1)];
+  const sourceBefore = source.pressures();
+  const sourceAfter = source.pressures(vm, -1);
+  const targetBefore = target.pressures();
+  const targetAfter = target.pressures(vm, 1);
   return vm.map(
     (_, i) =>
       computeOverload(thresholds, sourceBefore[i]!, targetBefore[i]!) - computeOverload(thresholds, sourceAfter[i]!, targetAfter[i]!),

@@ -13,6 +13,7 @@ import { checkIndependentOfBackups } from "../backup/dependencies.ts";
 import { describeDeviceUse } from "./host-devices.ts";
 import { formatText } from "../messages/format.ts";
 import { checkCpuNeeds, getCpuNeeds } from "../vm/cpu-model.ts";
+import { getGuest } from "../vm/guest.ts";
 
 export interface MigrationBlocker {
   /** Codes in addition to those of a placement. */
@@ -46,8 +47,9 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   if (unsavable !== null) return { code: "driver", detail: `VM ${name} cannot be live-migrated, because ${unsavable}` };
   const restoring = checkIndependentOfBackups(view, vm);
   if (restoring !== null) return { code: "under-way", detail: restoring.message };
-  if (vm.detachedDevices !== undefined) {
-    const detail = `the guest OS of VM ${name} has detached ${vm.detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
+  const { detachedDevices } = getGuest(vm);
+  if (detachedDevices !== undefined) {
+    const detail = `the guest OS of VM ${name} has detached ${detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
     return { code: "under-way", detail };
   }
   if (vm.diskMove !== undefined) return { code: "under-way", detail: `the disks of VM ${name} are being moved (${vm.diskMove.taskId})` };
@@ -71,7 +73,8 @@ export function findTargetBlocker(view: View, vm: Vm, target: Node): MigrationBl
   if (without !== null) return without;
   const full = findPoolWithoutSpace(view, vm, target, "any");
   if (full !== undefined) return { code: "local-disks", detail: `${target.name}: pool ${full} is too full for the VM's local disks` };
-  const [from, to] = [source?.info ?? null, target.info];
+  const from = source?.info ?? null;
+  const to = target.info;
   if (from === null || to === null || source === undefined) return null;
   if (from.driver !== to.driver)
     return { code: "driver", detail: `${target.name} uses the ${to.driver} driver, but ${source.name} uses ${from.driver}` };

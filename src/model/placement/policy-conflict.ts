@@ -140,7 +140,8 @@ class UnionFind {
   }
 
   union(a: string, b: string): void {
-    const [left, right] = [this.find(a), this.find(b)];
+    const left = this.find(a);
+    const right = this.find(b);
     if (left !== right) this.parent.set(right, left);
   }
 }

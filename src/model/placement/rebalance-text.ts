@@ -5,7 +5,8 @@ import type { NodePressure__Output } from "../../gen/roost/v1/scheduler.ts";
 /** One sentence on a plan, without a period. */
 export function summarizePlan(mode: string, steps: number, nodes: readonly NodePressure__Output[]): string {
   const listNodes = (wanted: string): string[] => nodes.filter(({ state }) => state === wanted).map(({ node }) => node);
-  const [overloaded, unknown] = [listNodes("overloaded"), listNodes("unknown")];
+  const overloaded = listNodes("overloaded");
+  const unknown = listNodes("unknown");
   if (steps > 0) return steps === 1 ? "1 migration is recommended" : `${steps} migrations are recommended`;
   if (mode === "off") return "Rebalancing is off";
   if (overloaded.length > 0) return `No migration can relieve ${formatList(overloaded)} now`;

@@ -135,7 +135,8 @@ function validateCapacity(view: View, { all, among, more }: FailureSet): string[
       among.map((id) => total(onNode.get(id)!, of)),
       more,
     );
-  const [memory, cpus] = [worst("memoryMib"), worst("cpus")];
+  const memory = worst("memoryMib");
+  const cpus = worst("cpus");
   const cpuStep = limited ? findCpuStep(view) : 1;
   const dead = new Set(all);
   for (const group of groupByEligibleNodes(view, concerned)) {

@@ -66,7 +66,8 @@ export function checkPoolsServed(view: PoolRows & Pick<View, "nodes" | "vms">, n
 
 /** Throws unless a new pool's settings name a backing pool that it can use. */
 export function requireValidBacking(view: PoolRows & Pick<View, "nodes">, pool: PoolConfig): void {
-  const [name, nodeName] = [getBackingName(pool), getStorageNodeName(pool)];
+  const name = getBackingName(pool);
+  const nodeName = getStorageNodeName(pool);
   if (name === undefined) return;
   const backing = findPoolByName(view, name);
   if (backing === undefined) throw invalid("backing", `pool ${name} does not exist`, "list the pools with `roost pool list`");

@@ -19,7 +19,8 @@ export function estimateCost(before: View, after: View): CostEstimate__Output | 
     const old = before.services.get(id);
     return old?.roles !== roles || old.counts !== counts;
   });
-  const [priceBefore, priceAfter] = [createPricer(before), createPricer(after)];
+  const priceBefore = createPricer(before);
+  const priceAfter = createPricer(after);
   const total = (price: Pricer, rows: readonly Vm[], owners: readonly Service[], count: "min" | "max" | "current"): number => {
     const costs = [
       ...rows.map((vm) => price(vm)),

@@ -167,7 +167,8 @@ export function getFailoverTime(view: View, vm: Vm, { stoppedAtMs = 0, sourceLos
 
 /** What a failure of its node would cost a VM that has a usable replica. Empty for any other VM. */
 export function describeReplicaFailover(view: View, { id, definition }: Vm): string {
-  const [point, maxLossMs] = [view.diskReplicas.get(id)?.point ?? null, getMaxLossMs(definition)];
+  const point = view.diskReplicas.get(id)?.point ?? null;
+  const maxLossMs = getMaxLossMs(definition);
   if (point === null || maxLossMs === null) return "";
   const after = formatDurationExact(getSettings(view)["ha.replicaAfterMs"]);
   return `it would restart from its replica on ${nodeName(view, point.nodeId)} after ${after}, and lose up to ${formatDurationExact(maxLossMs)} of writes`;

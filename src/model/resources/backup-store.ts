@@ -29,6 +29,7 @@ import { DEFAULT_VDC } from "../vm/vm.ts";
 import { listTiers } from "../backup/schedule.ts";
 import { validateExport } from "../pool/nfs.ts";
 import { isCanary } from "../self-test/canaries.ts";
+import { listBackupDependencies } from "../backup/dependencies.ts";
 
 const DEFAULT_REGION = "us-east-1";
 /** Apart from the mount points of pools, which may have the same names. */
@@ -200,6 +201,10 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
   },
   summarize: ({ address, secrets }) =>
     msg("backup-store", { address: formatStoreAddress(address), isEncrypted: secrets.key !== undefined }),
+  usedByVms: ({ id }, view) =>
+    [...view.vms.values()].filter((vm) =>
+      listBackupDependencies(view, vm).some(({ backupId }) => view.vmBackups.get(backupId)?.storeId === id),
+    ),
   usedBy: (store, view) => [
     ...[...view.backupSchedules.values()]
       .flatMap(listTiers)

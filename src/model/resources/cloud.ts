@@ -229,10 +229,9 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       throw alreadyExists("node", name, "choose another name");
   },
   summarize: ({ driver, region, endpoint, plugin = "" }) => msg("cloud", { driver, location: region || endpoint || plugin }),
+  usedByVms: ({ id, name }, { vms }) =>
+    sortedRows(vms).filter(({ instance, definition }) => instance?.cloudId === id || definition.target === name),
   usedBy: ({ id, name }, view) => [
-    ...sortedRows(view.vms).flatMap(({ instance, definition }) =>
-      instance?.cloudId === id || definition.target === name ? `VM ${definition.name}` : [],
-    ),
     ...sortedRows(view.policies).flatMap((policy) =>
       policy.target.kind === "clouds" && policy.target.clouds.includes(name) ? `policy ${policy.name}` : [],
     ),
@@ -248,7 +247,8 @@ function formatSpending({ costPerHour, maxCostPerHour }: Cloud__Output): string 
 
 function parseInstanceType(given: string, index: number): InstanceType {
   const [, name, cpus, memory = "", price = ""] = /^([\w.-]{1,64}):([1-9]\d{0,3}):([^:]+):([^:]+)$/.exec(given) ?? [];
-  const [bytes, cost] = [parseBytes(memory), parseAmount(price)];
+  const bytes = parseBytes(memory);
+  const cost = parseAmount(price);
   if (name === undefined || !bytes.ok || bytes.value < MIB || !cost.ok)
     throw invalid(
       `instanceTypes[${index}]`,

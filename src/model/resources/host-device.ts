@@ -103,7 +103,7 @@ export const HOST_DEVICE: ResourceKind<HostDevice, HostDevice__Output, Spec> = {
         "keep their vdcs in `--vdcs`, or remove the device from them first",
       );
   },
-  usedBy: ({ name }, view) => listUsers(view, name).map(({ definition }) => `VM ${definition.name}`),
+  usedByVms: ({ name }, view) => listUsers(view, name),
   summarize: ({ match, vdcs }) => msg("host-device", { match: listNames(match), vdcs: listNames(vdcs) }),
 };
 

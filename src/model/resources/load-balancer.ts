@@ -198,7 +198,8 @@ export const LOAD_BALANCER: ResourceKind<LoadBalancer, LoadBalancer__Output, Spe
   },
   toMessage(balancer, view) {
     const { id, name, vdc, protocol, port, memberPort, vms, labels, checkPath, algorithm, drainTimeoutMs, revision = 0 } = balancer;
-    const [network, memberNetwork] = [view.networks.get(balancer.networkId), view.networks.get(balancer.memberNetworkId)];
+    const network = view.networks.get(balancer.networkId);
+    const memberNetwork = view.networks.get(balancer.memberNetworkId);
     const address = findEdgeAddress(view, id, balancer.networkId);
     const members = listBackends(view, balancer);
     const edge = describeEdge(view, id);

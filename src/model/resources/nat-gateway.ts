@@ -89,7 +89,8 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
 };
 
 function validateNetworks({ vdc, networkId, lanId }: Spec, view: View): Violation[] {
-  const [network, lan] = [view.networks.get(networkId), view.networks.get(lanId)];
+  const network = view.networks.get(networkId);
+  const lan = view.networks.get(lanId);
   if (lan !== undefined && lan.lan === undefined) return [{ field: "lan", message: `network ${lan.name} has no host bridge` }];
   // It carries the traffic of all VMs in the network, so being allowed to use the network is not enough.
   if (network !== undefined && getNetworkVdc(network) !== vdc)

@@ -40,7 +40,7 @@ import type { View } from "../view.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { getShownReport } from "../node/report.ts";
 import { listNodes } from "../node/choose.ts";
-import { listNetworkUsers } from "../access/grants.ts";
+import { listNetworkUsers, listNetworkVms } from "../access/grants.ts";
 
 const NOT_CREATED = "not created yet";
 
@@ -237,6 +237,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   },
   summarize: (network) =>
     hasExternalDhcp(network) ? msg("network-with-external-dhcp") : msg("network", { size: network.size, subnet: formatSubnet(network) }),
+  usedByVms: (network, view) => listNetworkVms(view, network),
   usedBy: (network, view) => listNetworkUsers(view, network).map(({ name }) => name),
 };
 
@@ -310,7 +311,8 @@ function allocateSubnet(network: NewNetwork, view: View): NewNetwork {
 
 function parseSubnet(subnet: string): { prefix: number; block: { first: number; last: number } } {
   const [, address = "", bits] = /^(.*)\/(\d{1,2})$/.exec(subnet) ?? [];
-  const [ip, prefix] = [parseIp(address), Number(bits)];
+  const ip = parseIp(address);
+  const prefix = Number(bits);
   if (ip === null || prefix < PREFIX_LENGTH.shortest || prefix > PREFIX_LENGTH.longest)
     throw invalid(
       "subnet",

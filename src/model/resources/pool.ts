@@ -222,11 +222,10 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     isOnWholeDisk(pool)
       ? msg("pool-on-disk", { kind: pool.kind, disk: getPoolSource(pool)!, shared: pool.shared })
       : msg("pool", { kind: pool.kind, location: describeLocation(pool), shared: pool.shared }),
-  usedBy: ({ name }, { vms, snapshots, volumes, pools }) => [
+  usedByVms: ({ name }, { vms }) =>
+    [...vms.values()].filter((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name))),
+  usedBy: ({ name }, { snapshots, volumes, pools }) => [
     ...[...pools.values()].filter((pool) => getBackingName(pool) === name).map((pool) => `pool ${pool.name}`),
-    ...[...vms.values()]
-      .filter((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)))
-      .map(({ definition }) => `VM ${definition.name}`),
     ...[...snapshots.values()]
       .filter(({ disks }) => disks.some(({ volumeId }) => volumes.get(volumeId)?.pool === name))
       .map(describeSnapshot),

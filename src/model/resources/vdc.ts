@@ -192,12 +192,11 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   checkConflicts(vdc, view, before) {
     if (before !== undefined) requireGrantsKept(vdc, before, view);
   },
-  usedBy({ name }, { vmBackups, backupTrash, backupStores, backupSchedules, clouds, vms, trash, volumes, snapshots, services }) {
-    const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
+  usedByVms: ({ name }, { vms }) => sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name),
+  usedBy({ name }, { vmBackups, backupTrash, backupStores, backupSchedules, clouds, trash, volumes, snapshots, services }) {
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, role }) => vdc === name && vmId === null && role.kind !== "in-place");
     return [
-      ...live.map(({ definition }) => `VM ${definition.name}`),
       ...sortedRows(services).flatMap((service) => (service.vdc === name ? `service ${service.name}` : [])),
       ...trashed.map(({ vm }) => `VM ${vm.definition.name} in the trash`),
       ...sortedRows(snapshots)

@@ -91,7 +91,8 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
   allocators: { subnet: (vpn, view) => ({ ...vpn, subnet: findFreeSubnet(view) }) },
   toMessage(vpn, view) {
     const { id, name, vdc, port, endpoint, subnet, publicKey, networkId, innerNetworkId, revision = 0 } = vpn;
-    const [edge = null, peers] = [describeEdge(view, id), listPeers(view, id)];
+    const edge = describeEdge(view, id) ?? null;
+    const peers = listPeers(view, id);
     return {
       id,
       name,

@@ -82,7 +82,9 @@ export function getOutcome({ end, results }: SelfTest): "" | "passed" | "failed"
 
 export function summarizeSelfTest(test: SelfTest): string {
   const count = (wanted: CheckResult["status"]): number => test.results.filter(({ status }) => status === wanted).length;
-  const [passed, failed, skipped] = [count("passed"), count("failed"), count("skipped")];
+  const passed = count("passed");
+  const failed = count("failed");
+  const skipped = count("skipped");
   const counts = `${formatCount(passed, "check")} passed, ${failed} failed${skipped === 0 ? "" : `, ${skipped} skipped`}`;
   const states = {
     "": "is running",

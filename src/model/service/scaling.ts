@@ -73,7 +73,8 @@ export interface CountInput {
 
 /** Scales out to the latest demand, and scales in only to the highest of the window. Returns the count with the demands behind it. */
 export function decideCount({ current, min, max, peaks, held }: CountInput): Pick<Peak, "count" | "demands"> {
-  const [highest, latest] = [peaks[0]!, peaks.at(-1)!];
+  const highest = peaks[0]!;
+  const latest = peaks.at(-1)!;
   const isGrowing = latest.count > current;
   let count = isGrowing ? latest.count : Math.min(current, highest.count);
   if (held !== undefined) count = held.to < held.from ? Math.min(count, held.to) : Math.max(count, held.to);

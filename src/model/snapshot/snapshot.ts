@@ -4,7 +4,7 @@ import type { View } from "../view.ts";
 import { volumeName } from "../volume/volume.ts";
 import { isOmittedDisk, isOwnDisk } from "../volume/own-disk.ts";
 import type { CopyConsistency } from "../volume/copy.ts";
-import { objectSchema, oneOf, optional, text } from "../../base/schema.ts";
+import { objectSchema, optional, text } from "../../base/schema.ts";
 import { formatText } from "../messages/format.ts";
 import { type Message, msg, type Text } from "../messages/message.ts";
 import { type Machine, type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
@@ -19,8 +19,6 @@ export interface VmConfig extends Machine, Pick<Vm, "instanceId"> {
 export const vmConfigSchema = objectSchema<VmConfig>({
   definition: vmDefinitionSchema,
   hardware: optional(text),
-  singleSocket: optional(oneOf(true)),
-  tuned: optional(oneOf(true)),
   layout: optional(machineLayoutSchema),
   instanceId: optional(text),
 });
@@ -80,11 +78,9 @@ export function describeOmittedDisks({ disks }: VmDefinition): string[] {
   return omitted.map(({ target, source }) => `disk ${target} is not included, because the VM uses ${source ?? ""} in place`);
 }
 
-export function toMachine({ hardware, singleSocket, tuned, layout }: Machine): Machine {
+export function toMachine({ hardware, layout }: Machine): Machine {
   return {
     ...(hardware !== undefined && { hardware }),
-    ...(singleSocket !== undefined && { singleSocket }),
-    ...(tuned !== undefined && { tuned }),
     ...(layout !== undefined && { layout: { machineType: layout.machineType, addresses: layout.addresses } }),
   };
 }

@@ -14,7 +14,9 @@ export function desiredDefinition({ definition, nextDefinition }: Vm__Output): D
 /** One line per changed value: `memory: 1GiB → 2GiB, after a restart`. */
 export function describeChanges(before: Vm__Output, after: Vm__Output): string[] {
   const valuesIn = (definition: DefinitionInput): Values => withDevices(flattenValues(writeDefinition(definition)));
-  const [was, is, now] = [valuesIn(desiredDefinition(before)), valuesIn(desiredDefinition(after)), valuesIn(after.definition ?? {})];
+  const was = valuesIn(desiredDefinition(before));
+  const is = valuesIn(desiredDefinition(after));
+  const now = valuesIn(after.definition ?? {});
   const waits = (path: string): boolean =>
     now.get(path) !== is.get(path) && after.restartPendingFields.some((field) => path.startsWith(field));
   const changed = [...new Set([...was.keys(), ...is.keys()])].filter((path) => was.get(path) !== is.get(path));
@@ -59,7 +61,8 @@ function withDevices(values: Values): Values {
 
 /** Long values are shown from the first item that differs. */
 function formatChange(before = "none", after = "none"): string {
-  const [was, is] = [before.split(", "), after.split(", ")];
+  const was = before.split(", ");
+  const is = after.split(", ");
   const isLong = Math.max(before.length, after.length) > MAX_VALUE_LENGTH;
   const same = isLong ? [...was, null].findIndex((item, i) => item !== is[i]) : 0;
   const texts = [was, is].map((items) => (same > 0 ? items.toSpliced(0, same, "…") : items).join(", "));

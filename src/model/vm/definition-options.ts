@@ -134,7 +134,8 @@ export function parseDiskBytes(option: string, text: string): number {
 }
 
 function growSize(size: unknown, more: string): string {
-  const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(parseDiskSize("--disk-size", more))];
+  const was = parseBytes(typeof size === "string" ? size : "");
+  const added = parseBytes(parseDiskSize("--disk-size", more));
   if (!added.ok) throw invalid("--disk-size", `expected ${added.expected}`);
   if (!was.ok)
     throw invalid(

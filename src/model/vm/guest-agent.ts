@@ -30,7 +30,7 @@ export interface DisplayAddress extends GuestAddress {
 /** For a NIC with a lease only the lease counts, because the network drops other source addresses. */
 export function listDisplayAddresses(
   nics: readonly { mac: string; ip?: string }[],
-  { addresses = [], leases = [] }: Guest = {},
+  { addresses = [], leases = [] }: Guest,
 ): DisplayAddress[] {
   return nics.flatMap(({ mac, ip }): DisplayAddress[] => {
     const reported = addresses.filter((one) => one.mac === mac);
@@ -50,7 +50,7 @@ export function listDisplayAddresses6(view: View, nics: readonly { network?: str
 }
 
 /** Wall clock; 0: it is not quiesced. */
-export function quiescedUntilMs({ quiesced }: Guest = {}): number {
+export function quiescedUntilMs({ quiesced }: Guest): number {
   return quiesced === undefined ? 0 : quiesced.sinceMs + quiesced.forMs;
 }
 

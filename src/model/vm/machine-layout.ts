@@ -72,7 +72,7 @@ export function chooseMachineType(view: Pick<View, "nodes">, vm: Vm): string | n
   return common.toSorted((a, b) => b.version - a.version)[0]?.name ?? null;
 }
 
-/** The number of CPU sockets, or null to leave it to the hypervisor or to an adopted VM's own definition. */
-export function countSockets({ definition, singleSocket }: Pick<Vm, "definition" | "singleSocket">): number | null {
-  return definition.sockets ?? (singleSocket === true || definition.threads !== undefined ? 1 : null);
+/** The number of CPU sockets, or null to leave it to an adopted VM's own definition. */
+export function countSockets({ definition, hardware }: Pick<Vm, "definition" | "hardware">): number | null {
+  return definition.sockets ?? (hardware === undefined || definition.threads !== undefined ? 1 : null);
 }

@@ -30,9 +30,7 @@ export function newVm(
     number,
     definition,
     ...(by.overheadMib > 0 && { overheadMib: by.overheadMib }),
-    ...(hardware === undefined
-      ? { singleSocket: true as const, tuned: true as const }
-      : nodeId !== null && { hardware, definedOn: nodeId, adoptedFrom: nodeId }),
+    ...(hardware !== undefined && nodeId !== null && { hardware, definedOn: nodeId, adoptedFrom: nodeId }),
     createdAtMs: by.atMs,
     revision: by.index,
     desired: { power, how: "graceful", deleted: false, hold, nodeId },

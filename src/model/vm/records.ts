@@ -131,12 +131,26 @@ export interface QuiesceRequest {
   index: number;
 }
 
+/** A guest from its start to its end, on whichever node it runs. */
 export interface Guest {
   /** As last reported by the guest, which is untrusted. Absent if its agent has never responded. */
   addresses?: GuestAddress[];
   /** What a LAN's own DHCP server last assigned to each NIC, as seen by the node. */
   leases?: GuestAddress[];
   quiesced?: QuiesceRequest;
+  /**
+   * Disk targets and MAC addresses that it was asked to release and still has. QEMU cannot withdraw such a request, and the guest acts on it
+   * at the next PCI hot plug or reset.
+   */
+  pendingUnplugs?: string[];
+  /** Disks and NICs of the definition that it has released. */
+  detachedDevices?: string[];
+  /** A shutdown request timed out. If it still powers off later, that counts as intended. */
+  mayStillObey?: true;
+  /** The IDs of the disks that only QEMU holds, and that a user has agreed to lose (storage/data-loss.ts). */
+  acceptedLosses?: string[];
+  /** When its node last refused to stop it, because that would have destroyed an only copy. */
+  stopRefusedAtMs?: number;
 }
 
 export type PciAssignment = Infer<typeof pciAssignmentSchema>;

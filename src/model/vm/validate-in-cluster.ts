@@ -182,7 +182,8 @@ function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
 }
 
 function validateSize(definition: VmDefinition, { nodes, settings, overheadMib, largest, widest }: MaxCapacity): Violation[] {
-  const [memoryMib, cpus] = [countMemory(definition), roundCpus(countCpus(definition))];
+  const memoryMib = countMemory(definition);
+  const cpus = roundCpus(countCpus(definition));
   const violations: Violation[] = [];
   const where = (node: Node): string => (nodes === 1 ? `node ${node.name} has` : `the largest node, ${node.name}, has`);
   if (!fits(overheadMib, memoryMib, largest.memoryMib)) {

@@ -226,12 +226,16 @@ export type Firmware = NonNullable<VmDefinition["firmware"]>;
 /** The states of a VM. src/model/vm/lifecycle.ts lists the allowed changes between them. */
 export type VmState =
   | "pending"
+  /** Shown as "preparing": it has a node, which is creating its disks. */
   | "prolog"
+  /** Shown as "starting". */
   | "boot"
   | "running"
   | "paused"
   | "suspended"
+  /** Shown as "stopping". */
   | "shutdown"
+  /** Shown as "deleting": a node is deleting its disks. */
   | "epilog"
   | "stopped"
   | "migrating"
@@ -244,7 +248,7 @@ export type VmState =
 export interface Claim {
   nodeId: string;
   generation: number;
-  /** True for HA-protected VMs: the claim expires unless heartbeats renew it. */
+  /** True if the claim expires unless heartbeats renew it, as for most HA-protected VMs; see `hasDeadline`. */
   deadline: boolean;
   /** Wall clock of the placement, ms. */
   sinceMs: number;
@@ -256,6 +260,10 @@ export interface Claim {
   hostDevices?: AssignedDevice[];
   /** What the guest has been started with. It follows a live migration. Absent until the node has reported it. */
   cpu?: GuestCpu;
+  /** When the last reported freeze of the guest ended, by the node's boot clock, so that it is reported only once. */
+  thawedAtMs?: number;
+  /** It follows a live migration. See `getGuest` and `updateGuest`. */
+  guest?: Guest;
 }
 
 /** What a node must have to continue a guest. See cpu-model.ts. */
@@ -332,19 +340,55 @@ export interface PendingReason<Detail extends Text = string> {
 export const pendingReasonSchema = objectSchema<PendingReason>({ code: text, nodes: wholeNumber, detail: text });
 
 /** What a VM's row adds to its definition, so that the guest keeps the same virtual hardware. */
-export interface Machine extends Pick<Vm, "hardware" | "singleSocket" | "tuned"> {
+export interface Machine extends Pick<Vm, "hardware"> {
   layout?: MachineLayout;
 }
 
-export interface Vm {
+/**
+ * A VM's row. Its parts differ in who writes them, and in how long they last. What lasts only while the VM runs is in `claim`, and what lasts
+ * for one operation is in that operation's record, so that ending either drops it.
+ */
+export interface Vm extends VmIdentity, VmSpec, VmHardware, VmStatus, VmOperations, VmDisks, StartBackoff {
+  desired: DesiredState;
+  /** The node that may run it. Null if none may. */
+  claim: Claim | null;
+  /** The highest generation that a claim has had. It never goes down. */
+  generation: number;
+  /** Raft index of the last change of this row. Updates use it as their etag. */
+  revision: number;
+}
+
+/** What it is, and what it belongs to. */
+interface VmIdentity {
   id: string;
   /** A small number in order of creation. It breaks ties in HA order. */
   number: number;
+  createdAtMs: number;
+  /** Set if the VM belongs to a service. */
+  member?: Membership;
+  /** Set while the VM exists in a cloud. */
+  instance?: VmInstance;
+  /** Set on the temporary VM that tests a backup. It is deleted when the task ends. */
+  restoreTest?: { backupId: string; taskId: string; deadlineMs: number };
+  /** It belongs to a self-test, which deletes it. It may run on a node that is disabled or in maintenance. */
+  isCanary?: true;
+}
+
+/** What users have defined. A change passes through the other fields on its way to `definition`; see `redefineVm`. */
+export interface VmSpec {
   /** The current definition. While the VM has a claim, this is what it is running with. */
   definition: VmDefinition;
-  /** Host memory that it needs beyond its guest's. It counts against a node's capacity (`getVmSize`), but not in quotas or prices. */
-  overheadMib?: number;
-  /** For an imported VM: the hypervisor's original definition, so that the guest keeps the same virtual hardware. */
+  /** The definition that takes effect when the claim ends. Absent if no change is pending a restart. */
+  nextDefinition?: VmDefinition;
+  /** The configuration that a rollback or restore in progress will give it. It only holds addresses and quota until then. */
+  reservedDefinition?: VmDefinition;
+  /** Disks, NICs, vCPUs and memory that its node was asked to hot-plug, and may already have. */
+  plugging?: Devices & HotAdd;
+}
+
+/** What roost adds to the definition, so that the guest finds the same machine at every start. */
+interface VmHardware {
+  /** For an imported VM: the hypervisor's original definition. */
   hardware?: string;
   /** The node that `hardware` came from. Only there may it use host resources. */
   adoptedFrom?: string;
@@ -353,90 +397,70 @@ export interface Vm {
    * first, so that the driver can remove that definition.
    */
   definedOn?: string;
-  /** The definition that takes effect when the claim ends. Absent if no change is pending a restart. */
-  nextDefinition?: VmDefinition;
-  /** The configuration that a rollback or restore in progress will give it. It only holds addresses and quota until then. */
-  reservedDefinition?: VmDefinition;
-  /** Disks, NICs, vCPUs and memory that its node was asked to hot-plug, and may already have. */
-  plugging?: Devices & HotAdd;
-  /**
-   * Disk targets and MAC addresses that the guest was asked to release and still has. QEMU cannot withdraw such a request, and the guest acts on it at
-   * the next PCI hot plug or reset. The list follows a live migration and ends with the claim.
-   */
-  pendingUnplugs?: string[];
-  /** Disks and NICs of the definition that the running guest has released. Ends with the claim. */
-  detachedDevices?: string[];
-  /** For a VM that was restored in place of another: the id that its guest knows, as its system UUID and its cloud-init instance id. Absent: its own. */
-  instanceId?: string;
-  /**
-   * Disks of backups that are attached read-only, until its claim ends. They are not part of the definition, so no snapshot, clone or backup
-   * includes them.
-   */
-  backupDisks?: { target: string; backupId: string; disk: string }[];
-  /** Set if the VM belongs to a service. */
-  member?: Membership;
-  /** Set while the VM exists in a cloud. */
-  instance?: VmInstance;
-  /** The clouds in which it has failed to start since it last ran. */
-  cloudFailures?: CloudFailure[];
-  /** Set on the temporary VM that tests a backup. It is deleted when the task ends. */
-  restoreTest?: { backupId: string; taskId: string; deadlineMs: number };
-  /** It belongs to a self-test, which deletes it. It may run on a node that is disabled or in maintenance. */
-  isCanary?: true;
   /** Reported by the node that ran this generation. Absent until the VM has run. */
   layout?: MachineLayout & { generation: number };
-  /** The VM has one CPU socket unless its definition says otherwise. Absent: one socket per vCPU, or an adopted VM's own topology. */
-  singleSocket?: true;
-  /** It has multiqueue NICs, a random number generator, a generation ID and, if possible, an I/O thread. Absent: it is adopted, or older than those. */
-  tuned?: true;
+  /** For a VM that was restored in place of another: the id that its guest knows, as its system UUID and its cloud-init instance id. Absent: its own. */
+  instanceId?: string;
   /** When its disks last went back to an earlier state. The generation ID that its guest sees is derived from this and its id. */
   rewoundAtMs?: number;
-  /** Raft index of the last user change to the definition. Absent if it is unchanged since creation. */
-  definitionRevision?: number;
-  /** The VM is restarting to apply `nextDefinition` or to get other disks, so it starts again when its claim ends. */
-  renews?: true;
-  /** It is not placed until this task has ended: a snapshot, clone or template that was requested before its start. */
-  startsAfter?: string;
-  createdAtMs: number;
-  /** Raft index of the last change of this row. Updates use it as their etag. */
-  revision: number;
-  desired: DesiredState;
+  /** Host memory that it needs beyond its guest's. It counts against a node's capacity (`getVmSize`), but not in quotas or prices. */
+  overheadMib?: number;
+}
+
+/** How it is doing, and why. */
+interface VmStatus {
   state: VmState;
   stateSinceMs: number;
   /** Why the VM is in this state, if that is not obvious. */
   reason: Message | null;
-  pendingReasons: PendingReason<Text>[];
-  /** The scheduler's last few decisions about the VM, oldest first; absent before the first. */
-  decisions?: VmDecision[];
-  claim: Claim | null;
-  /** Absent if no migration is under way. */
-  migration?: Migration;
-  /** Set from the request to suspend the VM until its vCPUs may run again. */
-  memoryImage?: MemoryImage;
-  /** Absent if no live disk move or cold migration is under way. */
-  diskMove?: DiskMove;
-  /** Highest generation ever given; never goes down. */
-  generation: number;
-  /** Disks to which a guest may have written, by target, with the first generation that may have; see src/model/volume/written-disks.ts. */
-  written?: Record<string, number>;
-  /** Targets of disks whose data an operator wrote off, so that the next start may recreate them. */
-  givenUp?: string[];
-  /** The IDs of the disks that only QEMU holds, and that a user has agreed to lose (storage/data-loss.ts). Ends with the claim. */
-  acceptedLosses?: string[];
-  /** When its node last refused to stop it, because that would have destroyed an only copy. Ends with the claim. */
-  stopRefusedAtMs?: number;
   /** The I/O error that paused the VM. Cleared when the state changes. */
   diskTrouble?: DiskIoError;
-  /** The most recent freeze, so that it is reported only once. `endedMs` is by its node's boot clock. */
-  frozen?: { generation: number; endedMs: number };
-  /** Survives a live migration, and is cleared with the claim. */
-  guest?: Guest;
-  /** The node that has the VM's node-local volumes; null if the VM never ran or has none. */
-  homeNodeId: string | null;
+  pendingReasons: PendingReason<Text>[];
   /** True if the VM is HA-protected, given its definition and pools. */
   underHa: boolean;
   /** Persistent warnings, such as why the VM is not HA-protected. */
   warnings: Message[];
+  /** Raft index of the last user change to the definition. Absent if it is unchanged since creation. */
+  definitionRevision?: number;
+  /** The scheduler's last few decisions about the VM, oldest first; absent before the first. */
+  decisions?: VmDecision[];
+  history: HistoryEntry[];
+  /** The current or most recent failover. */
+  failover: Failover | null;
+}
+
+/** What is being done to it. Each is absent otherwise, and each can outlast a claim or precede one. */
+interface VmOperations {
+  migration?: Migration;
+  /** A live disk move or a cold migration. */
+  diskMove?: DiskMove;
+  /** Set from the request to suspend the VM until its vCPUs may run again. */
+  memoryImage?: MemoryImage;
+  /** The VM is restarting to apply `nextDefinition` or to get other disks, so it starts again when it has stopped. */
+  renews?: true;
+  /** It is not placed until this task has ended: a snapshot, clone or template that was requested before its start. */
+  startsAfter?: string;
+  /**
+   * Disks of backups that are attached read-only, for its current run or else its next one. They are not part of the definition, so no
+   * snapshot, clone or backup includes them.
+   */
+  backupDisks?: { target: string; backupId: string; disk: string }[];
+}
+
+/** Where its data is. */
+interface VmDisks {
+  /** The node of its last placement, which has its node-local volumes. It ties the VM only if it has any. Null if it was never placed. */
+  homeNodeId: string | null;
+  /** Disks to which a guest may have written, by target, with the first generation that may have; see src/model/volume/written-disks.ts. */
+  written?: Record<string, number>;
+  /** Targets of disks whose data an operator wrote off, so that the next start may recreate them. */
+  givenUp?: string[];
+}
+
+/** Why its next start has to wait. */
+interface StartBackoff {
+  /** The scheduler does not place the VM before this time, wall clock ms; 0: at once. */
+  retryAtMs: number;
   /** Failed starts since the last stable run. Determines the backoff and when to give up. */
   failures: number;
   /**
@@ -444,22 +468,14 @@ export interface Vm {
    * terminated it. Each time increases the backoff.
    */
   endedSoon?: number;
-  /** A shutdown request timed out. If the guest still powers off later, that counts as intended. */
-  mayStillObey?: true;
   /** Consecutive starts that found one of the VM's disks locked by another node. */
   heldTries?: number;
-  /** The scheduler does not place the VM before this time, wall clock ms; 0: at once. */
-  retryAtMs: number;
-  history: HistoryEntry[];
-  /** The current or most recent failover. */
-  failover: Failover | null;
+  /** The clouds in which it has failed to start since it last ran. */
+  cloudFailures?: CloudFailure[];
 }
 
 /** The hot-pluggable devices. */
 export type Devices = Pick<VmDefinition, "disks" | "nics">;
-
-/** The user-controlled parts of a VM's row. */
-export type VmSpec = Pick<Vm, "definition" | "nextDefinition" | "plugging" | "reservedDefinition">;
 
 /** The VM's current, hot-plugging, next and reserved definitions. Anything that one of them refers to is in use. */
 export function listDefinitions({ definition, nextDefinition, plugging, reservedDefinition }: VmSpec): VmDefinition[] {
@@ -500,7 +516,7 @@ export function getVmSize(vm: VmSpec & Pick<Vm, "overheadMib">): Pick<VmDefiniti
   };
 }
 
-/** The timeline of one VM's failover, in the leader's wall clock ms. `lastHeartbeatMs` is derived from its monotonic clock. */
+/** The timeline of one VM's failover, in wall clock ms. `runningMs` is by the new node's clock, and the rest by the leader's. */
 export interface Failover {
   fromNodeId: string;
   toNodeId: string | null;

@@ -14,6 +14,7 @@ import { hash32 } from "../placement/hash.ts";
 import type { Vm } from "../vm/vm.ts";
 import { describeRescue, type DetachedDisk } from "./detached-disks.ts";
 import { isTpmState } from "./nvram.ts";
+import { getGuest } from "../vm/guest.ts";
 
 export interface Loss {
   /** Identifies the data, and changes when the same disk holds other data. */
@@ -66,7 +67,8 @@ export function requireConsent(losses: readonly Loss[], acceptedIds: readonly st
     const hint = `nothing was changed; turn off deletion protection with \`roost vm unprotect ${name}\``;
     throw precondition("deletion-protected", `VM ${name} has deletion protection, and this would ${actions}`, hint);
   }
-  const [risky, accepted] = [losses.filter(needsConsent), new Set(acceptedIds)];
+  const risky = losses.filter(needsConsent);
+  const accepted = new Set(acceptedIds);
   if (risky.every(({ id }) => accepted.has(id))) return;
   const acceptLoss = computeConsentCode(risky);
   const rescue = risky.find((loss) => loss.rescue !== undefined)?.rescue;
@@ -112,6 +114,7 @@ export function listOpenDiskLosses({ vm, closes }: Closing, found: readonly Deta
 }
 
 /** True for a while after a node has refused to stop the VM, and while its data is being saved. Controllers then leave it running. */
-export function isStopRefused({ stopRefusedAtMs, diskMove }: Vm, nowMs: number): boolean {
-  return stopRefusedAtMs !== undefined && (nowMs - stopRefusedAtMs < STOP_RETRY_MS || diskMove !== undefined);
+export function isStopRefused(vm: Vm, nowMs: number): boolean {
+  const { stopRefusedAtMs } = getGuest(vm);
+  return stopRefusedAtMs !== undefined && (nowMs - stopRefusedAtMs < STOP_RETRY_MS || vm.diskMove !== undefined);
 }

@@ -133,7 +133,8 @@ export function resolveTransfers(
 ): { disk: DiskDefinition; copy: Volume }[] {
   const disks = [...definition.disks, ...listPossibleNvramDisks(definition.disks)];
   return copies.flatMap(({ target, copyId }) => {
-    const [disk, copy] = [disks.find((one) => one.target === target), volumes.get(copyId)];
+    const disk = disks.find((one) => one.target === target);
+    const copy = volumes.get(copyId);
     return disk === undefined || copy?.state !== "making" ? [] : [{ disk, copy }];
   });
 }

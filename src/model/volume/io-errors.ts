@@ -21,7 +21,9 @@ export function describeDiskIoError({ definition }: Pick<Vm, "definition">, { ca
 export function resumeAtMs({ history, stateSinceMs }: Pick<Vm, "history" | "stateSinceMs">): number | null {
   let tries = 0;
   for (let i = history.length - 1; i >= 2; i -= 2) {
-    const [before, ran, stopped] = [history[i - 2], history[i - 1], history[i]];
+    const before = history[i - 2];
+    const ran = history[i - 1];
+    const stopped = history[i];
     if (before?.state !== "paused" || ran?.state !== "running" || stopped?.state !== "paused") break;
     if (stopped.atMs - ran.atMs >= STABLE_AFTER_MS) break;
     tries++;

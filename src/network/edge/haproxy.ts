@@ -184,7 +184,8 @@ export class Haproxy {
   async listServers(): Promise<Server[] | null> {
     const servers = (await this.#readStats(STATS_TYPES.servers))?.map((get) => {
       const health = toHealth(get("status"), get("check_status"));
-      const [backend, address] = [get("# pxname"), get("svname")];
+      const backend = get("# pxname");
+      const address = get("svname");
       return { backend, address, health, connections: Number(get("scur")), ageMs: Number(get("lastchg")) * 1_000 };
     });
     return servers ?? null;

@@ -92,7 +92,8 @@ function resolverChains(networks: readonly LocalNetwork[]): string {
   const targets = networks.flatMap((network) =>
     (network.resolvers ?? []).flatMap(({ port, clients }) => {
       const from = `iifname ${quote(interfaceNames(network).bridge)}`;
-      const [gateway, [gateway6]] = [bridgeAddress(network), listBridgeAddresses6(network)];
+      const gateway = bridgeAddress(network);
+      const [gateway6] = listBridgeAddresses6(network);
       const match = (ip: string, sources: readonly unknown[], address: string): string =>
         `${from} ${ip} saddr { ${sources.join(", ")} } ${ip} daddr ${address} meta l4proto { tcp, udp }`;
       const clients6 = clients.map((ip) => toIpv6(network, ip));

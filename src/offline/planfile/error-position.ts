@@ -17,7 +17,8 @@ export function createJsonLocator(text: string): (path: string) => TextPosition 
   // JSON is YAML, and this parser records positions.
   const { contents } = parseDocument(text, { lineCounter, uniqueKeys: false });
   return (path) => {
-    let [node, offset]: [unknown, number] = [contents, contents?.range[0] ?? 0];
+    let node: unknown = contents;
+    let offset = contents?.range[0] ?? 0;
     for (const step of splitPath(path)) {
       const member = isMap(node) ? node.items.find(({ key }) => isScalar(key) && key.value === step) : undefined;
       const start = isSeq(node) ? node.get(step, true) : member?.key;

@@ -150,7 +150,8 @@ export function runSchedulerReplay(clusterText: string, requestText: string, ans
       ...one.rejections.map(({ vm }): [string, null] => [vm, null]),
       ...one.placements.map(({ vm, node }): [string, string] => [vm, node]),
     ]);
-  const [then, now] = [nodeOf(before), nodeOf(answer)];
+  const then = nodeOf(before);
+  const now = nodeOf(answer);
   const reasons = new Map(answer.rejections.map((one) => [one.vm, one.reasons]));
   const differences = [...new Set([...then.keys(), ...now.keys()])]
     .map((vm) => ({ vm, before: then.get(vm) ?? null, after: now.get(vm) ?? null, reasons: reasons.get(vm) ?? [] }))

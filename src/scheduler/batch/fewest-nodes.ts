@@ -91,7 +91,8 @@ function minNodeCount(arena: Arena, placed: readonly Item[], empty: readonly num
     const sizes = placed.map((item) => item[which]);
     const capacities = inUse.map(free);
     const more = empty.map(free).toSorted((a, b) => b - a);
-    let [low, high] = [min, more.length];
+    let low = min;
+    let high = more.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if (resourceBound(sizes, [...capacities, ...more.slice(0, middle)]) >= sizes.length) high = middle;

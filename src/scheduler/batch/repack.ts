@@ -144,8 +144,12 @@ class Repacker {
   private exchange(i: number, j: number): boolean {
     const { memory, cpus, memoryUnit, cpuUnit, alone, together } = this;
     if (this.room[i]! + this.room[j]! === 0) return false;
-    const [onI, onJ] = [this.itemsByNode[i]!, this.itemsByNode[j]!];
-    const [memoryI, memoryJ, cpusI, cpusJ] = [this.freeMemory[i]!, this.freeMemory[j]!, this.freeCpus[i]!, this.freeCpus[j]!];
+    const onI = this.itemsByNode[i]!;
+    const onJ = this.itemsByNode[j]!;
+    const memoryI = this.freeMemory[i]!;
+    const memoryJ = this.freeMemory[j]!;
+    const cpusI = this.freeCpus[i]!;
+    const cpusJ = this.freeCpus[j]!;
     const apartMemory = (memoryI - memoryJ) * memoryUnit;
     const apartCpus = (cpusI - cpusJ) * cpuUnit;
     let best = MIN_GAIN;

@@ -80,7 +80,8 @@ const scoreEvenRunning: Scorer = (arena, i, memory, cpus) => squaredLoadDelta(ar
 /** @param sums column of the memory that is counted; the next column has the vCPUs */
 function squaredLoadDelta({ cells }: Arena, i: number, memory: number, cpus: number, sums: number): number {
   const at = i * WIDTH;
-  const [m, c] = [cells[at + MEMORY]!, cells[at + CPUS]!];
+  const m = cells[at + MEMORY]!;
+  const c = cells[at + CPUS]!;
   return (memory * (2 * cells[at + sums]! + memory)) / (m * m) + (cpus * (2 * cells[at + sums + 1]! + cpus)) / (c * c);
 }
 

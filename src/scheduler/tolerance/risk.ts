@@ -198,7 +198,8 @@ export class Headroom {
         perhaps.map((one) => one[of]),
         more,
       );
-    const [memory, cpus] = [worst("memory"), worst("cpus")];
+    const memory = worst("memory");
+    const cpus = worst("cpus");
     const kinds = new Map<RequestClass, Demand>();
     for (const dying of [...certain, ...perhaps]) for (const [own, need] of dying.kinds) widen(kinds, own, need);
     for (const [own, need] of kinds) if (!this.#suffices(own, need, memory, cpus, all, among, more)) return false;

@@ -14,6 +14,7 @@ import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 /** From the end, where new disks of the VM are least likely to need them. The cloud-init seed is vdz. */
 const TARGETS = ["vdy", "vdx", "vdw", "vdv", "vdu", "vdt", "vds", "vdr"];
@@ -68,10 +69,11 @@ function requireChangeable(tx: Transaction, vmId: string): Vm {
     throw precondition("vm-state", `VM ${name} is ${formatVmState(vm.state)}`, "try again when it is running or stopped");
   requireNotSuspended(tx, vm);
   requireNoDiskMove(tx, vm);
-  if (vm.pendingUnplugs !== undefined)
+  const { pendingUnplugs } = getGuest(vm);
+  if (pendingUnplugs !== undefined)
     throw precondition(
       "unplug-pending",
-      `the guest of VM ${name} has not released ${vm.pendingUnplugs.join(", ")} yet, and would do so at any hot plug`,
+      `the guest of VM ${name} has not released ${pendingUnplugs.join(", ")} yet, and would do so at any hot plug`,
       `clear the request with \`roost vm stop ${name}\``,
     );
   return vm;

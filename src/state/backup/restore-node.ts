@@ -10,6 +10,7 @@ import { formatPoolSpace, getSpaceLevel } from "../../model/pool/pool.ts";
 import { getVmSize, type Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { findCopyTask } from "../task/volumes.ts";
+import { formatCauses } from "../../base/text/words.ts";
 
 const MAX_REASONS = 3;
 
@@ -33,11 +34,11 @@ export function chooseRestoreNode(tx: Transaction, preview: Vm, nodes: readonly 
   const findObstacle = (node: Node): string | null => {
     for (const link of PLACEMENT_CHECKS) {
       const rejection = link.kind === "fixed" ? link.check({ view, settings }, vm, node) : null;
-      if (rejection !== null) return rejection.detail;
+      if (rejection !== null) return rejection.why;
     }
     const poolIds = vm.definition.disks.map(({ pool }) => view.poolIdByName.get(pool));
     const full = node.info?.pools.find((status) => poolIds.includes(status.poolId) && getSpaceLevel(status) === "full");
-    return full === undefined ? null : `${node.name}: pool ${view.pools.get(full.poolId)?.name ?? ""} is ${formatPoolSpace(full)}`;
+    return full === undefined ? null : `pool ${view.pools.get(full.poolId)?.name ?? ""} is ${formatPoolSpace(full)}`;
   };
   const usedMib = sumExpectedMemory(tx);
   const homeNodeId = tx.get("vms", vm.id)?.homeNodeId;
@@ -53,9 +54,10 @@ export function chooseRestoreNode(tx: Transaction, preview: Vm, nodes: readonly 
     ],
   });
   if (best !== undefined) return best.id;
+  const causes = nodes.map((node) => ({ node: node.name, cause: findObstacle(node) ?? node.state }));
   throw precondition(
     "no-suitable-node",
-    `no node can run VM ${vm.definition.name}: ${nodes.slice(0, MAX_REASONS).map(findObstacle).join("; ")}`,
+    `no node can run VM ${vm.definition.name}: ${formatCauses(causes, MAX_REASONS)}`,
     "pass `--map-pool` or `--map-network`, or restore it stopped on a node of your choice with `--node`, and change it afterwards",
   );
 }

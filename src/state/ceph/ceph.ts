@@ -181,7 +181,8 @@ export function setKeys(tx: Transaction, { revision, created, deleted }: Command
   const tasks = tx.rows("tasks", ({ endedAtMs, object }) => endedAtMs === null && object.kind !== "storage").map(({ id }) => id);
   for (const { name, ...key } of created) {
     requireSealedText(tx, key.secret);
-    const [nodeId, previous] = [getClientNode(name), getClientKey(ceph, getClientNode(name))];
+    const nodeId = getClientNode(name);
+    const previous = getClientKey(ceph, getClientNode(name));
     // A node applies this command before any later claim or task, so those get the new key.
     if (nodeId !== "" && keys.has(previous))
       keys.set(previous, { ...keys.get(previous)!, usedBy: [...tx.rows("vms").flatMap((vm) => listClaimIds(vm, nodeId)), ...tasks] });

@@ -8,10 +8,12 @@ import { DEFAULT_REPLICAS, getDataPool, hasPolicies } from "../../model/pool/sto
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
 import type { Volume } from "../../model/volume/volume.ts";
+import { isRefusable } from "../authorization.ts";
+import type { CommandType } from "../commands.ts";
 import type { Transaction } from "../transaction.ts";
 
-/** `mayWeaken` means that the command will be refused unless its losses were accepted. */
-export function recordLayouts(tx: Transaction, { mayWeaken }: { mayWeaken: boolean }): void {
+/** A layout becomes weaker only through a command that is refused unless its losses were accepted. */
+export function recordLayouts(tx: Transaction, type: CommandType): void {
   const ceph = tx.get("ceph", "self");
   if (ceph === undefined) return;
   const hasPolicy = ({ pool, policy }: Volume): boolean => policy !== undefined && hasPolicies(tx.state, pool);
@@ -20,7 +22,10 @@ export function recordLayouts(tx: Transaction, { mayWeaken }: { mayWeaken: boole
     tx.writtenRows("nodes").some(({ id, zone }) => zone !== (tx.state.nodes.get(id)?.zone ?? zone)) ||
     tx.writtenRows("volumes").some((volume) => hasPolicy(volume) && ceph.layouts?.[getDataPool(volume.policy).name] === undefined);
   if (!hasChanged) return;
-  const [view, disks] = [{ nodes: new Map(tx.rows("nodes").map((node) => [node.id, node])) }, tx.rows("cephDisks")];
+  // Nobody can consent to what a report of the storage coordinator causes.
+  const mayWeaken = isRefusable(type) && type !== "ceph.report";
+  const view = { nodes: new Map(tx.rows("nodes").map((node) => [node.id, node])) };
+  const disks = tx.rows("cephDisks");
   const pools = [{}, ...tx.rows("volumes", hasPolicy).map(({ policy }) => policy)].map(getDataPool);
   const layouts: Ceph["layouts"] = {};
   const sizes = sumFailureDomains(listStorageHosts(view, disks.filter(isDiskStaying)), true);

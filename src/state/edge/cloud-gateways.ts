@@ -12,7 +12,8 @@ import { leaseAddresses } from "../network/leases.ts";
 export function updateCloudGateways(tx: Transaction, { before, after }: Change<Vm>): void {
   const findNetwork = (vm: Vm | undefined): Network | undefined =>
     vm?.instance === undefined ? undefined : findTunnelNic(tx.state, vm.definition)?.network;
-  const [left, joined] = [findNetwork(before), findNetwork(after)];
+  const left = findNetwork(before);
+  const joined = findNetwork(after);
   if (left === joined) return;
   for (const network of [left, joined].filter((one) => one !== undefined)) {
     const isNeeded = network === joined || tx.rows("vms", (vm) => findNetwork(vm) === network).length > 0;

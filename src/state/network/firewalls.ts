@@ -38,7 +38,8 @@ export function limitFirewallRules(tx: Transaction): void {
 function findChangedVdc({ state }: Transaction, change: RowChange): string | undefined {
   if (change.table === "firewalls") return change.row?.vdc;
   if (change.table !== "vms" || change.row === null || change.row.desired.deleted) return undefined;
-  const [before, after] = [state.vms.get(change.key)?.definition, change.row.definition];
+  const before = state.vms.get(change.key)?.definition;
+  const after = change.row.definition;
   const isSame = before?.name === after.name && before.vdc === after.vdc && isDeepEqual(before.labels, after.labels);
   return isSame ? undefined : getVdcName(after);
 }

@@ -25,6 +25,8 @@ import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { requireReportedVm } from "../vm/guest-agent.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
+import type { GuestAddress } from "../../model/vm/records.ts";
 
 /** Marks the holder of an address that its resource has given up. */
 const RETIRED = "retired/";
@@ -227,10 +229,11 @@ export function recordObservedLease(tx: Transaction, command: Command<"guest.lea
   // The server has reassigned the address, so the previous lease has expired.
   const isPrevious = ({ definition }: Vm, lease: { mac: string; ip: string }): boolean =>
     lease.ip === ip && definition.nics.some((nic) => nic.mac === lease.mac && nic.network === network.name);
-  for (const other of tx.rows("vms", (row) => row.id !== vm.id && row.guest?.leases?.some((lease) => isPrevious(row, lease)) === true))
-    tx.putVm({ ...other, guest: { ...other.guest, leases: (other.guest?.leases ?? []).filter((lease) => !isPrevious(other, lease)) } });
-  const kept = (vm.guest?.leases ?? []).filter((lease) => lease.mac !== mac && vm.definition.nics.some((nic) => nic.mac === lease.mac));
-  tx.putVm({ ...vm, guest: { ...vm.guest, leases: [...kept, { mac, ip }] } });
+  const listLeases = (row: Vm): GuestAddress[] => getGuest(row).leases ?? [];
+  for (const other of tx.rows("vms", (row) => row.id !== vm.id && listLeases(row).some((lease) => isPrevious(row, lease))))
+    tx.putVm(updateGuest(other, { leases: listLeases(other).filter((lease) => !isPrevious(other, lease)) }));
+  const kept = listLeases(vm).filter((lease) => lease.mac !== mac && vm.definition.nics.some((nic) => nic.mac === lease.mac));
+  tx.putVm(updateGuest(vm, { leases: [...kept, { mac, ip }] }));
   tx.emit("vm.guest", vm.id, vm.definition.name, msg("lease-observed", { ip, network: network.name }), tx.envelope.origin);
   return { ids: [vm.id] };
 }

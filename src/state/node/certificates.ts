@@ -31,7 +31,8 @@ export function markReachable(tx: Transaction, before: Node, row: Node, why: Mes
 
 /** Emits an event if the certificate expires later than the previous one. */
 export function recordRenewal(tx: Transaction, before: Node, row: Node): void {
-  const [wasMs, endsMs] = [before.info?.certificateEndsMs, row.info?.certificateEndsMs];
+  const wasMs = before.info?.certificateEndsMs;
+  const endsMs = row.info?.certificateEndsMs;
   if (wasMs === undefined || endsMs === undefined || endsMs <= wasMs) return;
   tx.emit("node.certificate", row.id, row.name, msg("certificate-renewed", { validMs: endsMs - tx.atMs }), row.id);
 }

@@ -15,7 +15,10 @@ export function transitionNode(tx: Transaction, node: Node, to: NodeState, why: 
   return { ...node, state: to, stateSinceMs: tx.atMs, stateWhy: why };
 }
 
-/** Ends the claims by a proof that covers the node. Their VMs may be placed again. */
+/**
+ * Ends the claims that the proof covers, so that their VMs may be placed again. Any proof makes the node `fenced`. But an expiry covers only
+ * claims with a deadline, so the node keeps the others, and may still be running their VMs.
+ */
 export function endClaims(
   tx: Transaction,
   node: Node,

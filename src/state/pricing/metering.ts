@@ -39,7 +39,8 @@ const MEASURES = {
   vms(tx, id) {
     const vm = tx.get("vms", id);
     if (vm === undefined || vm.claim === null) return null;
-    const [cpus, memoryMib] = [roundCpus(countCpus(vm.definition)), vm.definition.memoryMib];
+    const cpus = roundCpus(countCpus(vm.definition));
+    const memoryMib = vm.definition.memoryMib;
     const cloud = vm.instance && { cloudCostPerHour: vm.instance.costPerHour };
     return { owner: findOwner(tx, id, getVdcName(vm.definition)), allocation: { vm: { cpus, memoryMib, ...cloud } } };
   },

@@ -21,7 +21,8 @@ import { joinMessages, listNames, msg } from "../../model/messages/message.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
 export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"replica.fail-over">): CommandResult {
-  const [vm, replica] = [tx.requireVm(vmId), requireReplica(tx, vmId)];
+  const vm = tx.requireVm(vmId);
+  const replica = requireReplica(tx, vmId);
   const { name } = vm.definition;
   requireStranded(tx, vm);
   if (replica.failover !== undefined) return { ids: [vmId] };
@@ -63,7 +64,8 @@ function requireStranded(tx: Transaction, vm: Vm): void {
 
 /** The replica's node has merged the last sync into its files. */
 export function promote(tx: Transaction, { vmId, revision }: Command<"replica.promote">): CommandResult {
-  const [vm, { point, failover }] = [tx.requireVm(vmId), requireReplica(tx, vmId, revision)];
+  const vm = tx.requireVm(vmId);
+  const { point, failover } = requireReplica(tx, vmId, revision);
   if (failover === undefined || point?.nodeId !== tx.envelope.origin)
     throw denied("not-failing-over", `VM ${vm.definition.name} is not failing over to node ${tx.envelope.origin}`);
   requireStranded(tx, vm);
@@ -113,7 +115,8 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
     failover: vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, lossMs } : vm.failover,
   });
   tx.put("diskReplicas", vm.id, null);
-  const [from, to] = [tx.requireNode(vm.homeNodeId ?? ""), tx.requireNode(point.nodeId)];
+  const from = tx.requireNode(vm.homeNodeId ?? "");
+  const to = tx.requireNode(point.nodeId);
   const recreated = missing.filter((target) => !isNvram({ target }) || isWritten(vm, target));
   const parts = [
     msg("switched-to-replica", { node: to.name, lossMs }),

@@ -48,7 +48,8 @@ export function markBehind(tx: Transaction, { vmId, number, isBehind }: Command<
 /** This commit is what makes a sync count. Until then, the files that the replica's node has received are ignored. */
 export function report(tx: Transaction, command: Command<"replica.report">): CommandResult {
   const { vmId, revision, synced, failure, isLost, lostGeneration } = command;
-  const [vm, replica] = [tx.requireVm(vmId), requireReplica(tx, vmId, revision)];
+  const vm = tx.requireVm(vmId);
+  const replica = requireReplica(tx, vmId, revision);
   const { origin } = tx.envelope;
   if (origin !== vm.homeNodeId && (synced !== undefined || lostGeneration !== undefined || origin !== replica.point?.nodeId))
     throw denied("not-replica-source", `node ${origin} does not have the disks of VM ${vm.definition.name}`);
@@ -123,7 +124,8 @@ export function updateNodeReplicas(tx: Transaction, { before, after }: Change<No
 /** Keeps the replica in step with its VM, the VM's disks and their nodes. */
 export function updateReplica(tx: Transaction, vmId: string): void {
   const vm = tx.get("vms", vmId);
-  const [stored, current] = [tx.state.diskReplicas.get(vmId) ?? null, tx.get("diskReplicas", vmId) ?? null];
+  const stored = tx.state.diskReplicas.get(vmId) ?? null;
+  const current = tx.get("diskReplicas", vmId) ?? null;
   if (stored === null && current === null && vm?.definition.ha.maxLoss === undefined) return;
   // The replica of a VM in the trash stays, because the VM's own node may never return.
   const kept = vm ?? tx.get("trash", vmId)?.vm;

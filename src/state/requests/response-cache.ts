@@ -52,7 +52,8 @@ export class CallerResults extends Table<CallerRequest> {
   /** The entry to evict for a new one, or null if the cache is not full. */
   nextEviction(): CallerRequest | null {
     if (this.#resultCount < MAX_CALLER_RESULTS) return null;
-    let [whose, max] = ["", 0];
+    let whose = "";
+    let max = 0;
     for (const [by, { length }] of this.#byCaller) if (length > max || (length === max && by < whose)) [whose, max] = [by, length];
     return this.get(this.#byCaller.get(whose)?.[0]?.requestId ?? "") ?? null;
   }

@@ -44,7 +44,8 @@ export function applySpec(tx: Transaction, command: Command<"service.apply">): C
   if (!hasChangedRows && halted === undefined && isDeepEqual(before.roles, spec.roles))
     return { ids: [], taskIds: tx.listOpenTasks(spec.id).map(({ id }) => id) };
   const scalings = spec.roles.flatMap(({ name: role }) => {
-    const [from, to] = [findRole(before, role) && before.counts[role], counts[role] ?? 0];
+    const from = findRole(before, role) && before.counts[role];
+    const to = counts[role] ?? 0;
     return from === undefined || from === to ? [] : { atMs: tx.atMs, role, from, to, actor: tx.envelope.actor, demands: [] };
   });
   const service = putService(tx, {

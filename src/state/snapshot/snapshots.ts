@@ -170,7 +170,7 @@ export function importTemplate(tx: Transaction, command: Command<"template.impor
     source: { id: "", name: "" },
     vdc,
     description,
-    config: { definition, tuned: true },
+    config: { definition },
     disks: disks.map(({ disk }) => disk),
     state: disks.length === 0 ? "ready" : "making",
     consistency: null,

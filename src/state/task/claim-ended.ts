@@ -20,6 +20,7 @@ export function onClaimEnded(tx: Transaction, after: Vm, why: Message, cause: Me
     if (task.action in CLOUD_TASKS) continue;
     updateTask(tx, task, { kind: "claim-ended", again, error });
   }
+  // The scheduler goes by the VM's state (controllers/placement/controller.ts). The task records the start, and holds its later jobs.
   if (again && !tx.listOpenTasks(after.id).some(isStartTask))
     enqueue(tx, { action: after.state === "recovering" ? "recover" : "deploy", vm: after, cause });
 }

@@ -6,7 +6,7 @@ import { forgetVm } from "../placement/policies.ts";
 import { onHotplugDispatched } from "../vm/hotplug.ts";
 import { isPermanentError, onStartUndone } from "../vm/disks.ts";
 import { type ReleaseOutcome, releaseVm } from "../vm/transitions.ts";
-import { scheduleRetry, markDiskLocked, markVmRunning, markVmStarted } from "../vm/reports.ts";
+import { scheduleRetry, markDiskLocked, markVmRunning, recordFailoverStarted } from "../vm/reports.ts";
 import { releaseLeases } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
@@ -16,12 +16,14 @@ import { DATA_LOSS } from "../../model/volume/data-loss.ts";
 import { releaseProof } from "../../model/ha/claim.ts";
 import { joinMessages, type Message, msg, quote } from "../../model/messages/message.ts";
 import { markSourceLost } from "../replica/lost-source.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 
 export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boolean): void {
   const vm = tx.get("vms", task.object.id);
   if (vm === undefined || undo) return;
   if (job.name === "reconfigure") onHotplugDispatched(tx, vm);
-  if (job.name === "power-on" && vm.state === "prolog") tx.putVm(markVmStarted(tx, tx.transitionVm(vm, "boot", msg("disks-ready"))));
+  if (job.name === "power-on" && vm.state === "prolog")
+    tx.putVm(recordFailoverStarted(tx, tx.transitionVm(vm, "boot", msg("disks-ready"))));
   if ((job.name === "shutdown" || job.name === "power-off") && vm.claim !== null)
     tx.putVm(tx.transitionVm(vm, "shutdown", msg("action-requested-by", { action: task.action, actor: task.actor })));
 }
@@ -35,13 +37,13 @@ export function onJobResult(tx: Transaction, after: Task, path: string): void {
   else if (job.state === "undone") onJobUndone(tx, job, vm);
   else if (job.state === "failed" && job.error?.code === DATA_LOSS && isStopTask(after)) onStopRefused(tx, vm, quote(job.error.message));
   else if (job.state === "failed" && (job.name === "shutdown" || job.name === "wait-for-power-off"))
-    revertToRunning(tx, wasShutdownRequested(vm, job) ? { ...vm, mayStillObey: true } : vm, quote(job.error?.message ?? ""));
+    revertToRunning(tx, wasShutdownRequested(vm, job) ? updateGuest(vm, { mayStillObey: true }) : vm, quote(job.error?.message ?? ""));
   releaseIfDue(tx, after);
 }
 
 function onStopRefused(tx: Transaction, vm: Vm, why: Message): void {
   const { keepDisks: _, ...desired } = vm.desired;
-  revertToRunning(tx, { ...vm, desired, stopRefusedAtMs: tx.atMs }, why);
+  revertToRunning(tx, updateGuest({ ...vm, desired }, { stopRefusedAtMs: tx.atMs }), why);
 }
 
 /** Whether the guest may still act on a shutdown request. After a timeout, the request may have been delivered anyway. A rollback takes no such risk. */
@@ -101,7 +103,7 @@ export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   if (tx.listOpenTasks(vm.id).some((task) => isStopTask(task) && task.state !== "rolling-back")) return;
   const { renews: _, ...kept } = vm;
   // If the guest still acts on a restart request, it starts again afterwards.
-  const row: Vm = { ...(vm.mayStillObey === true ? vm : kept), desired: { ...vm.desired, power: "on", deleted: false } };
+  const row: Vm = { ...(getGuest(vm).mayStillObey === true ? vm : kept), desired: { ...vm.desired, power: "on", deleted: false } };
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }
 

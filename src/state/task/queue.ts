@@ -1,4 +1,4 @@
-/** The task queue. Every task is created and changed here, so that each change passes the reducer and emits its events. */
+/** The task queue. Every task is created and advanced here, so that each step passes the reducer and emits its events. */
 import { exhausted, formatNoun, notFound, precondition } from "../../base/errors.ts";
 import { volumeName, type Volume } from "../../model/volume/volume.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";

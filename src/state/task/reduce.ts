@@ -1,5 +1,5 @@
 /**
- * The only way to change a task: a pure function from a row and an event to the new row, or to the reason why the event is invalid. For any order
+ * The only way to advance a task: a pure function from a row and an event to the new row, or to the reason why the event is invalid. For any order
  * of events, the row stays within the table in docs/design/tasks.md.
  */
 import { backoffMs } from "../../base/backoff.ts";

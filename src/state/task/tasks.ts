@@ -56,6 +56,7 @@ export function start(tx: Transaction, { vmId, job, params }: Command<"task.star
   return { ids: [vm.id], taskIds: [enqueue(tx, { action: job, vm, cause: msg("asked"), params }).id] };
 }
 
+/** Marks jobs as sent. No call is made: each agent finds its jobs in the state (`listDispatchedJobs`). */
 export function dispatch(tx: Transaction, command: Command<"task.dispatch">): CommandResult {
   tx.requireTerm(tx.envelope.term);
   const unsent: NonNullable<CommandResult["unsent"]> = [];

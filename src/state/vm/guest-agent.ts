@@ -9,11 +9,12 @@ import type { Transaction } from "../transaction.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { listNames, type Message, msg } from "../../model/messages/message.ts";
 import { requireNotSuspended } from "./suspended.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 
 export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
   const vm = requireReportedVm(tx, command);
   const kept = filterGuestAddresses(vm.definition.nics, command.addresses);
-  return put(tx, { ...vm, guest: { ...vm.guest, addresses: kept } }, msg("guest-addresses", { ips: listNames(kept.map(({ ip }) => ip)) }));
+  return put(tx, updateGuest(vm, { addresses: kept }), msg("guest-addresses", { ips: listNames(kept.map(({ ip }) => ip)) }));
 }
 
 export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce">): CommandResult {
@@ -23,12 +24,13 @@ export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce
     throw invalid("for", `expected a duration from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
   if (vm.state !== "running") throw precondition("vm-not-running", `VM ${name} is ${formatVmState(vm.state)}`);
   requireNotSuspended(tx, vm);
-  if (vm.guest?.quiesced !== undefined) {
+  const earlier = getGuest(vm).quiesced;
+  if (earlier !== undefined) {
     const hint = `run \`roost vm show ${name}\` to see when it will be thawed`;
-    throw precondition("already-quiesced", `VM ${name} is already quiesced by ${vm.guest.quiesced.owner}`, hint);
+    throw precondition("already-quiesced", `VM ${name} is already quiesced by ${earlier.owner}`, hint);
   }
   const quiesced = { owner: tx.envelope.actor, sinceMs: tx.atMs, forMs, index: tx.index };
-  return put(tx, { ...vm, guest: { ...vm.guest, quiesced } }, msg("quiescing", { forMs }));
+  return put(tx, updateGuest(vm, { quiesced }), msg("quiescing", { forMs }));
 }
 
 export function quiesceOwn(tx: Transaction, command: Command<"guest.quiesce-own">): CommandResult {
@@ -37,9 +39,8 @@ export function quiesceOwn(tx: Transaction, command: Command<"guest.quiesce-own"
 
 export function recordThaw(tx: Transaction, command: Command<"guest.unquiesced">): CommandResult {
   const vm = requireReportedVm(tx, command);
-  const { quiesced, ...guest } = vm.guest ?? {};
-  if (quiesced?.index !== command.index) return { ids: [] };
-  return put(tx, { ...vm, guest }, msg(`thawed-${command.why}`));
+  if (getGuest(vm).quiesced?.index !== command.index) return { ids: [] };
+  return put(tx, updateGuest(vm, { quiesced: undefined }), msg(`thawed-${command.why}`));
 }
 
 /** A node can only report on guests that it is running. */

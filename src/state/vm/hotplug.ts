@@ -20,6 +20,7 @@ import type { Transaction } from "../transaction.ts";
 import { requireReportedVm } from "./guest-agent.ts";
 import { redefineVm } from "./transitions.ts";
 import { pick } from "../../base/pick.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 
 /** Queues a reconfigure if the running VM's devices differ from its definition. Returns the task ids. */
 export function requestHotplug(tx: Transaction, vm: Vm): string[] {
@@ -27,7 +28,7 @@ export function requestHotplug(tx: Transaction, vm: Vm): string[] {
   if (vm.claim === null || vm.desired.power === "off" || vm.instance !== undefined) return [];
   const expected = { ...definition, ...plugging };
   const differs = diffDefinitions(expected, nextDefinition).some((field) => listHotplugKeys(expected, nextDefinition).includes(field));
-  if (!differs && vm.detachedDevices === undefined) return [];
+  if (!differs && getGuest(vm).detachedDevices === undefined) return [];
   const waiting = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "reconfigure" && state === "waiting");
   if (waiting === undefined) return [enqueue(tx, { action: "reconfigure", vm, cause: msg("asked") }).id];
   return [setDeviceJobs(tx, waiting, listTaskDevices(tx, "reconfigure", vm)).id];
@@ -80,7 +81,7 @@ export function onHotplugDone(tx: Transaction, vmId: string, left: readonly stri
   for (const field of HOT_ADD_FIELDS) if (!left.includes(toYamlKey(field))) definition[field] = vm.plugging[field] ?? definition[field];
   const isWhole = diffDefinitions(definition, wanted).length === 0;
   // The job has reattached or removed every detached device that it did not leave.
-  const row = withDeviceList(vm, "detachedDevices", vm.detachedDevices?.filter((name) => left.includes(name)) ?? []);
+  const row = withDeviceList(vm, "detachedDevices", getGuest(vm).detachedDevices?.filter((name) => left.includes(name)) ?? []);
   tx.putVm(redefineVm(tx, row, isWhole ? { definition } : { definition, nextDefinition: wanted }));
 }
 
@@ -91,8 +92,7 @@ export function listDevices({ disks, nics }: Devices): string[] {
 
 /** An empty list is stored as an absent field. */
 export function withDeviceList(vm: Vm, field: "pendingUnplugs" | "detachedDevices", devices: string[]): Vm {
-  const { [field]: _, ...rest } = vm;
-  return devices.length === 0 ? rest : { ...vm, [field]: devices };
+  return updateGuest(vm, { [field]: devices.length === 0 ? undefined : devices });
 }
 
 const diskKey = ({ target }: DiskDefinition): string => target;
@@ -126,15 +126,15 @@ export function recordDevices(tx: Transaction, command: Command<"vm.devices">): 
   // A hot plug may have run since the node looked. The node checks again whenever the row changes.
   if (command.revision !== vm.revision) return { ids: [] };
   const missing = listDevices(vm.definition).filter((name) => command.missing.includes(name));
-  const lost = missing.filter((name) => vm.detachedDevices?.includes(name) !== true);
-  const pending = (vm.pendingUnplugs ?? []).filter((name) => !missing.includes(name));
+  const lost = missing.filter((name) => getGuest(vm).detachedDevices?.includes(name) !== true);
+  const pending = (getGuest(vm).pendingUnplugs ?? []).filter((name) => !missing.includes(name));
   let row: Vm = withDeviceList(withDeviceList(vm, "detachedDevices", missing), "pendingUnplugs", pending);
   // A detached device keeps its stored address, so that it returns to the same slot.
   if (layout !== undefined && (missing.length === 0 || vm.layout === undefined)) {
     const addresses = layout.addresses.map(({ device, address }) => ({ device, address }));
     row = { ...row, layout: { machineType: layout.machineType, addresses, generation } };
   }
-  if (cpu !== undefined && vm.claim !== null) row = { ...row, claim: { ...vm.claim, cpu: pick(cpu, ["kvm", "model", "features"]) } };
+  if (cpu !== undefined && row.claim !== null) row = { ...row, claim: { ...row.claim, cpu: pick(cpu, ["kvm", "model", "features"]) } };
   if (isDeepEqual(row, vm)) return { ids: [vm.id] };
   if (lost.length === 0) {
     tx.putVm(row);

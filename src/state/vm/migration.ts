@@ -28,6 +28,7 @@ import { withoutHomeNode } from "../../model/volume/disk-transfer.ts";
 import { type Message, msg, quote } from "../../model/messages/message.ts";
 import { addMigrationCopies, toCopyUses } from "../volume/copy-rows.ts";
 import { listCaptures } from "../task/volumes.ts";
+import { pick } from "../../base/pick.ts";
 
 export function migrate(tx: Transaction, command: Command<"vm.migrate">): CommandResult {
   const waiting = findWaitingMigration(tx, command.vmId);
@@ -156,7 +157,8 @@ export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: nu
   }
   // The VM is still migrating. It is paused until the target reports that it runs.
   const switched = switchToCopies(tx, vm, migration.copies ?? [], claim.nodeId);
-  const row: Vm = { ...withoutMigration(switched), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
+  const arrived: Claim = { ...migration.claim, sinceMs: tx.atMs, ...pick(claim, ["guest"]) };
+  const row: Vm = { ...withoutMigration(switched), claim: arrived, homeNodeId: target, reason: null };
   // The guest is the same, so its service keeps a ready member.
   if (row.member?.readyGeneration === claim.generation) row.member = { ...row.member, readyGeneration: generation };
   const { decided } = migration;

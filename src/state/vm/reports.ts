@@ -14,6 +14,7 @@ import { onDiskIoError } from "./disks.ts";
 import { releaseVm, abandonMigration } from "./transitions.ts";
 import { onImageObsolete, onSaved } from "./suspend.ts";
 import { onDiskMoveResumed, onDisksSwitched } from "../volume/disk-transfer.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -61,15 +62,15 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
 }
 
 /** Records that the guest, and with it its clock, was frozen. */
-function recordFreeze(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { pause }: VmObservation & { kind: "running" }): Vm {
-  if (pause === undefined) return vm;
-  if (vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs) return vm;
+function recordFreeze(tx: Transaction, vm: Vm, claim: Claim, { pause }: VmObservation & { kind: "running" }): Vm {
+  if (pause === undefined || claim.thawedAtMs === pause.endedMs) return vm;
+  const { nodeId, generation } = claim;
   const node = tx.get("nodes", nodeId)?.name ?? nodeId;
   const why = msg("frozen-without-quorum", { lastedMs: pause.lastedMs, node });
   tx.emit("vm.frozen", vm.id, vm.definition.name, why, nodeId);
   const entry = { state: vm.state, atMs: tx.atMs, nodeId, generation, why };
   const history = [...vm.history, entry].slice(-VM_LIMITS.historyEntries);
-  return { ...vm, history, frozen: { generation, endedMs: pause.endedMs } };
+  return { ...vm, history, claim: { ...claim, thawedAtMs: pause.endedMs } };
 }
 
 /** The node is reachable again, or the VM was unpaused. Starts and stops in progress are reported through their jobs. */
@@ -90,7 +91,7 @@ function onMigrationArrived(tx: Transaction, vm: Vm): Vm {
   return tx.transitionVm(vm, "running", vm.reason ?? msg("migration-finished"), vm.reason);
 }
 
-export function markVmStarted(tx: Transaction, vm: Vm): Vm {
+export function recordFailoverStarted(tx: Transaction, vm: Vm): Vm {
   if (vm.failover === null || vm.failover.plannedMs === null || vm.failover.startedMs !== null) return vm;
   tx.emit("failover.started", vm.id, vm.definition.name, msg("failover-started"), vm.claim?.nodeId ?? "");
   return { ...vm, failover: { ...vm.failover, startedMs: tx.atMs } };
@@ -100,7 +101,11 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
   const { heldTries: _, definedOn: _before, cloudFailures: _failures, ...rest } = vm;
   // The VM runs on the node that was asked for. From now on it may be recovered elsewhere.
   const row = rest.desired.nodeId === null ? rest : { ...rest, desired: { ...rest.desired, nodeId: null } };
-  const moved = tx.transitionVm(markVmStarted(tx, row), "running", vm.state === "unknown" ? msg("reporting-resumed") : msg("started"));
+  const moved = tx.transitionVm(
+    recordFailoverStarted(tx, row),
+    "running",
+    vm.state === "unknown" ? msg("reporting-resumed") : msg("started"),
+  );
   const { failover } = moved;
   if (failover === null || failover.toNodeId !== claim.nodeId || failover.runningMs !== null) return moved;
   tx.emit(
@@ -129,14 +134,15 @@ export function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: { caus
   switch (observed.cause) {
     case "shutdown": {
       const why = msg("guest-shut-down");
-      if (vm.mayStillObey === true) return releaseVm(tx, vm, { to: "stop", why: msg("guest-shut-down-late") });
+      if (getGuest(vm).mayStillObey === true) return releaseVm(tx, vm, { to: "stop", why: msg("guest-shut-down-late") });
       if (vm.definition.restart !== "always") return releaseVm(tx, vm, { to: "stop", why });
       const { row, ...retry } = applyCrashBackoff(tx, vm, ranWell, why);
       return releaseVm(tx, row, { to: "restart", ...retry, failures: 0 });
     }
     case "host": {
       const why = msg("terminated-by-host", { detail });
-      if (vm.mayStillObey === true || (!vm.underHa && vm.definition.restart === "never")) return releaseVm(tx, vm, { to: "stop", why });
+      if (getGuest(vm).mayStillObey === true || (!vm.underHa && vm.definition.restart === "never"))
+        return releaseVm(tx, vm, { to: "stop", why });
       const { row, ...retry } = applyCrashBackoff(tx, vm, ranWell, why);
       return releaseVm(tx, row, vm.underHa ? { ...recover, ...retry } : { to: "restart", ...retry, failures: vm.failures });
     }

@@ -15,7 +15,8 @@ export function queueStarts(tx: Transaction, vms: readonly Vm[]): void {
   if (queued.length === 0) return;
   const groups = withoutVms(tx, new Set(queued.map(({ id }) => id)));
   for (const { id, definition, generation } of queued) {
-    const [vdc, order] = [getVdcName(definition), definition.startOrder ?? MAX_START_ORDER + 1];
+    const vdc = getVdcName(definition);
+    const order = definition.startOrder ?? MAX_START_ORDER + 1;
     const group = groups.find((one) => one.vdc === vdc && one.order === order);
     if (group === undefined) groups.push({ vdc, order, vms: { [id]: generation } });
     else group.vms[id] = generation;

@@ -31,6 +31,7 @@ import { describeDeviceUse } from "../../model/placement/host-devices.ts";
 import { msg } from "../../model/messages/message.ts";
 import { startDeletion } from "../task/volumes.ts";
 import { getCpuNeeds } from "../../model/vm/cpu-model.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 export function suspend(tx: Transaction, { vmId }: Command<"vm.suspend">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -67,9 +68,10 @@ function requireSuspendable(tx: Transaction, vm: Vm): Claim {
   requireNoDiskMove(tx, vm);
   const dependency = checkIndependentOfBackups(tx.state, vm);
   if (dependency !== null) throw dependency;
-  if ((vm.nextDefinition ?? vm.plugging ?? vm.pendingUnplugs ?? vm.detachedDevices) !== undefined)
+  const guest = getGuest(vm);
+  if ((vm.nextDefinition ?? vm.plugging ?? guest.pendingUnplugs ?? guest.detachedDevices) !== undefined)
     throw refuse("it has changes that are pending a restart", `first run \`roost vm restart ${name} --wait\``);
-  if (vm.guest?.quiesced !== undefined) throw refuse("its file systems are frozen", `first run \`roost vm unquiesce ${name}\``);
+  if (guest.quiesced !== undefined) throw refuse("its file systems are frozen", `first run \`roost vm unquiesce ${name}\``);
   const files = listDiskFiles(tx, vm);
   const writesToFiles = (other: Vm): boolean =>
     other.id !== vm.id && listDefinitions(other).some((definition) => listWrittenInPlace(definition).some((file) => files.has(file)));

@@ -56,15 +56,15 @@ export type ReleaseOutcome =
   | { to: "stop"; why: Message }
   | { to: "fail"; why: Message };
 
-/** Drops the VM's claim. The desired state overrides `afterwards`: a deleted VM goes to `epilog`, a powered-off one to `stopped`. */
-export function releaseVm(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
-  const after = applyRelease(tx, vm, afterwards);
+/** Drops the VM's claim. The desired state overrides `outcome`: a deleted VM goes to `epilog`, a powered-off one to `stopped`. */
+export function releaseVm(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
+  const after = applyRelease(tx, vm, outcome);
   const max = tx.settings["ha.maxFailures"];
-  if (afterwards.to === "recover") {
-    const cause = describeClaimEnd(tx, afterwards.proof);
-    onClaimEnded(tx, after, afterwards.why ?? msg("its-node-failed"), cause);
+  if (outcome.to === "recover") {
+    const cause = describeClaimEnd(tx, outcome.proof);
+    onClaimEnded(tx, after, outcome.why ?? msg("its-node-failed"), cause);
   } else {
-    const { why } = afterwards;
+    const { why } = outcome;
     onClaimEnded(tx, after, why, after.failures > 0 ? msg("start-attempt", { attempt: after.failures + 1, max, why }) : why);
   }
   return after;
@@ -84,36 +84,35 @@ function describeClaimEnd(tx: Transaction, proof: Proof): Message {
   }
 }
 
-function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
+function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
   assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
-  const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, backupDisks: _backups, ...rest } = vm;
-  const { acceptedLosses: _accepted, stopRefusedAtMs: _refused, renews, ...ended } = rest;
+  const { backupDisks: _, renews, ...ended } = vm;
   // A failed node may have created disks without reporting it.
-  if (afterwards.to === "recover") setVolumesPrepared(tx, vm, true);
+  if (outcome.to === "recover") setVolumesPrepared(tx, vm, true);
   const unclaimed = endClaim(
     abandonMigration(tx, ended, msg("stopped-on-source")),
-    afterwards.to === "recover" ? afterwards.proof : releaseProof(vm.claim),
+    outcome.to === "recover" ? outcome.proof : releaseProof(vm.claim),
   );
   const released =
     vm.definitionRevision === undefined && vm.plugging === undefined
       ? unclaimed
       : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
   if (vm.desired.deleted) return tx.transitionVm(released, "epilog", msg("being-deleted"));
-  const staysOff = vm.desired.power === "off" || afterwards.to === "stop" || afterwards.to === "fail";
+  const staysOff = vm.desired.power === "off" || outcome.to === "stop" || outcome.to === "fail";
   if (isSaved(vm) && staysOff) {
-    const failure = afterwards.to === "fail" ? msg("resume-failed", { why: afterwards.why, vm: vm.definition.name }) : null;
+    const failure = outcome.to === "fail" ? msg("resume-failed", { why: outcome.why, vm: vm.definition.name }) : null;
     const off = { failures: 0, retryAtMs: 0, desired: { ...vm.desired, power: "off" as const } };
     return tx.transitionVm({ ...released, ...off }, "suspended", failure ?? msg("memory-saved"), failure);
   }
   if (vm.desired.power === "off") {
-    const reason = afterwards.to === "recover" ? msg("its-node-failed") : msg("shut-down");
+    const reason = outcome.to === "recover" ? msg("its-node-failed") : msg("shut-down");
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);
   }
-  if (renews === true && afterwards.to !== "recover")
+  if (renews === true && outcome.to !== "recover")
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", msg("restarting-for-changes"));
-  switch (afterwards.to) {
+  switch (outcome.to) {
     case "recover": {
-      const { proof, lastHeartbeatMs, leaderChanged, suspectMs } = afterwards;
+      const { proof, lastHeartbeatMs, leaderChanged, suspectMs } = outcome;
       const failover = {
         fromNodeId: proof.nodeId,
         toNodeId: null,
@@ -135,25 +134,25 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
       );
       const arriving = tx.get("nodes", released.migration?.claim.nodeId ?? "")?.name;
       const waits = arriving === undefined ? null : msg("awaiting-incoming-cleanup", { node: arriving });
-      const { why = describeClaimEnd(tx, proof), retryAtMs = 0 } = afterwards;
-      return tx.transitionVm({ ...released, failover, retryAtMs }, "recovering", why, waits ?? afterwards.why ?? null);
+      const { why = describeClaimEnd(tx, proof), retryAtMs = 0 } = outcome;
+      return tx.transitionVm({ ...released, failover, retryAtMs }, "recovering", why, waits ?? outcome.why ?? null);
     }
     case "restart":
       return tx.transitionVm(
-        { ...released, retryAtMs: afterwards.retryAtMs, failures: afterwards.failures },
+        { ...released, retryAtMs: outcome.retryAtMs, failures: outcome.failures },
         "pending",
-        afterwards.why,
-        afterwards.why,
+        outcome.why,
+        outcome.why,
       );
     case "wait": {
       const recovers = vm.failover !== null && vm.failover.runningMs === null;
-      const { why, retryAtMs } = afterwards;
+      const { why, retryAtMs } = outcome;
       return tx.transitionVm({ ...released, retryAtMs }, recovers ? "recovering" : "pending", why, why);
     }
     case "stop":
-      return tx.transitionVm({ ...released, desired: { ...vm.desired, power: "off" } }, "stopped", afterwards.why);
+      return tx.transitionVm({ ...released, desired: { ...vm.desired, power: "off" } }, "stopped", outcome.why);
     case "fail":
-      return tx.transitionVm({ ...released, desired: { ...vm.desired, power: "off" } }, "failed", afterwards.why, afterwards.why);
+      return tx.transitionVm({ ...released, desired: { ...vm.desired, power: "off" } }, "failed", outcome.why, outcome.why);
   }
 }
 

@@ -1,11 +1,11 @@
 /** Applies changes to VM definitions. Changes that cannot be applied live wait until the claim ends (`redefineVm` in transitions.ts). */
 import { alreadyExists, conflict, invalid, precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
+import { formatCauses, formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
 import { countCpus } from "../../model/vm/cpu-share.ts";
 import { findHotAdd, listHotplugKeys } from "../../model/vm/hardware.ts";
-import { checkCapacity, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
+import { checkCapacity, listRequiredPools } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { diskVolumeId, inheritVolumeIds } from "../../model/volume/volume.ts";
@@ -28,6 +28,7 @@ import { findCloud, isInHypervisor, requireOnHost } from "../../model/cloud/clou
 import { chooseType } from "../../model/cloud/offer.ts";
 import { requireNotMovingHome } from "../cloud/instances.ts";
 import { msg } from "../../model/messages/message.ts";
+import { listRejections } from "../../model/placement/rejections.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -114,7 +115,8 @@ function requireInstanceChange(tx: Transaction, vm: Vm, wanted: VmDefinition): v
   if (!canResize || diffDefinitions(live, wanted).length === 0) return;
   const offer = chooseType(findCloud(tx.state, vm)!, wanted, "");
   if (!offer.ok) throw precondition("no-instance-type", offer.detail, "nothing was changed");
-  const [before, after] = [live.disks[0]?.sizeBytes ?? 0, disks[0]?.sizeBytes ?? 0];
+  const before = live.disks[0]?.sizeBytes ?? 0;
+  const after = disks[0]?.sizeBytes ?? 0;
   if (after < before) throw invalid("disks[0].size", `expected ${formatBytesExact(before)} or more: a disk can only grow`);
   if (after > before && tx.rows("snapshots", ({ source }) => source.id === vm.id).length > 0)
     throw precondition(
@@ -195,12 +197,12 @@ function requireHotAddFits(tx: Transaction, vm: Vm, wanted: VmDefinition): void 
 /** A change must not keep a running VM from restarting. If no node could run it before either, the change is allowed. */
 function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
-  const refusals = (definition: VmDefinition): string[] => {
+  const refusals = (definition: VmDefinition): { node: string; cause: string }[] => {
     const free: Vm = { ...vm, definition, desired: { ...vm.desired, nodeId: null } };
-    return nodes.flatMap((node) => checkPlacement(tx.state, free, node, { usage: tx.state.usage })?.detail ?? []);
+    return listRejections(tx.state, free, nodes);
   };
   const reasons = refusals(wanted);
   if (reasons.length < nodes.length || refusals(vm.definition).length === nodes.length) return;
   const hint = "nothing was changed; free up capacity first, or request fewer resources";
-  throw precondition("no-suitable-node", `no node could start VM ${vm.definition.name} after this change: ${formatList(reasons)}`, hint);
+  throw precondition("no-suitable-node", `no node could start VM ${vm.definition.name} after this change: ${formatCauses(reasons)}`, hint);
 }

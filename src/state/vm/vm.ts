@@ -1,33 +1,27 @@
 /** VMs: what users want, what the scheduler decides, and what agents report. */
-import { grantClaim, hasDeadline, isUnclaimed, type UnclaimedVm } from "../../model/ha/claim.ts";
-import { isStartBlocked } from "../../model/replica/replica.ts";
+import { isUnclaimed } from "../../model/ha/claim.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { alreadyExists, conflict, denied, exhausted, invalid, precondition, RoostError } from "../../base/errors.ts";
-import { formatCount, formatList } from "../../base/text/words.ts";
+import { formatCount } from "../../base/text/words.ts";
 import { formatVmActions, formatVmState, allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
-import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { newVm } from "../../model/vm/new-vm.ts";
-import { listExcludedNodes } from "../../model/node/node.ts";
-import { verifyPlacement, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
-import { getVmOverheadMib, type Reservation } from "../../model/placement/capacity.ts";
+import { checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
+import { getVmOverheadMib } from "../../model/placement/capacity.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
 import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/vm/trash.ts";
-import { numaMemoryMib } from "../../model/placement/cpu-pinning.ts";
 import type { Task } from "../../model/task/task.ts";
-import { getVmSize, type Claim, type Vm } from "../../model/vm/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import { type AddressCursors, allocateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { cancelDrainRestart } from "../node/transitions.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
-import { listTaskDevices } from "../task/devices.ts";
-import { updateTask, enqueue, setDeviceJobs } from "../task/queue.ts";
+import { updateTask, enqueue } from "../task/queue.ts";
 import { addVolumes } from "../task/vm-volumes.ts";
 import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { recordAgentRun } from "../node/node.ts";
 import { requireNoShutdown } from "../cluster/shutdown.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
-import { createDecisionRecorder } from "./decisions.ts";
 import { startCleanup, listLocalPools } from "./transitions.ts";
 import { observeIncoming } from "./migration.ts";
 import { applyObservation } from "./reports.ts";
@@ -40,15 +34,13 @@ import { listLocalDisks, withoutHomeNode } from "../../model/volume/disk-transfe
 import { startColdMigration } from "../volume/disk-transfer.ts";
 import { skipStartQueue } from "./start-order.ts";
 import { requireNotSuspended } from "./suspended.ts";
-import { type CloudChoice, CloudPlacer, mergeReasons, describeChoice } from "../../model/cloud/bursting.ts";
-import { grantCloudClaim, requireNotMovingHome } from "../cloud/instances.ts";
-import { assignDevices } from "../../model/placement/host-devices.ts";
-import { countCpus } from "../../model/vm/cpu-share.ts";
+import { requireNotMovingHome } from "../cloud/instances.ts";
 import { addSaveJobs } from "../volume/save.ts";
 import { getFairShare, hasFairShare } from "../access/fair-share.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { joinMessages, type Message, msg, quoteError } from "../../model/messages/message.ts";
+import { msg, quoteError } from "../../model/messages/message.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -82,6 +74,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     // A local volume gives the VM a home node before its other disks exist.
     addVolumes(tx, { ...row, homeNodeId: created.homeNodeId });
     tx.emit("vm.created", id, definition.name, msg("created"));
+    // The scheduler picks up every `pending` VM (controllers/placement/controller.ts), and place.ts completes the task's first job.
     if (power === "on") taskIds.push(enqueue(tx, { action: "deploy", vm: row, cause: msg("asked") }).id);
   }
   tx.put("cluster", "self", { ...tx.requireCluster(), nextVmNumber: number });
@@ -249,131 +242,10 @@ function requireTrashSpace(tx: Transaction, vdc: string): void {
 
 /** Withdraws an earlier shutdown request, even if the guest still acts on it. */
 function cancelShutdown(tx: Transaction, vm: Vm): void {
-  const { mayStillObey, renews, ...row } = vm;
+  const { renews, ...row } = vm;
   // The stop of a rollback or restore goes ahead, so the VM must still start after it.
   if (vm.reservedDefinition !== undefined) return;
-  if (mayStillObey !== undefined || renews !== undefined) tx.putVm(row);
-}
-
-export function place(tx: Transaction, command: Command<"vm.place">): CommandResult {
-  const placed: string[] = [];
-  const refused: NonNullable<CommandResult["refused"]> = [];
-  const inFlight = new Map<string, Reservation>();
-  const touched = new Set<string>();
-  const decided = createDecisionRecorder(tx, command.certificate);
-  const unknown = listExcludedNodes(tx.state);
-  if (command.placements.length > 0 && unknown.length > 0) {
-    throw precondition(
-      "nodes-excluded",
-      `VMs cannot be placed until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
-      "bring each node back with `roost cluster rejoin`, or run `roost node fence` to confirm that it is powered off",
-    );
-  }
-  const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
-  for (const { vmId, nodeId, generation, cpus, unpinned } of command.placements) {
-    const vm = tx.get("vms", vmId);
-    const node = tx.get("nodes", nodeId);
-    const waits =
-      vm !== undefined &&
-      (vm.state === "pending" || vm.state === "recovering") &&
-      vm.claim === null &&
-      vm.migration === undefined &&
-      !isStartBlocked(tx.state, vm) &&
-      vm.desired.power === "on";
-    if (!waits || vm.generation !== generation || !isUnclaimed(vm)) {
-      refused.push({ vmId, code: "not-waiting", detail: "the VM changed after the placement was planned" });
-      continue;
-    }
-    if (node === undefined) {
-      refused.push({ vmId, code: "node-unknown", detail: "the node no longer exists" });
-      continue;
-    }
-    const refusal = verifyPlacement(tx.state, vm, node, { cpus, unpinned }, { usage: tx.state.usage, inFlight });
-    if (refusal !== null) {
-      refused.push({ vmId, code: refusal.code, detail: refusal.detail });
-      continue;
-    }
-    const hostDevices = assignDevices({ view: tx.state, inFlight }, vm, node);
-    const held = inFlight.get(nodeId) ?? { memoryMib: 0, cpus: 0 };
-    inFlight.set(nodeId, {
-      memoryMib: held.memoryMib + getVmSize(vm).memoryMib,
-      cpus: held.cpus + countCpus(vm.definition),
-      hostDevices: [...(held.hostDevices ?? []), ...(vm.definition.hostDevices ?? [])],
-      pinned: [...(held.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }])],
-    });
-    touched.add(nodeId);
-    placed.push(vmId);
-    // Higher than any generation that the other nodes may have given without this state knowing.
-    const next = Math.max(vm.generation, floor) + 1;
-    const claim: Claim = {
-      nodeId,
-      generation: next,
-      deadline: hasDeadline(tx.state, vm, nodeId),
-      sinceMs: tx.atMs,
-      ...(cpus === undefined ? {} : { cpus }),
-      ...(unpinned === undefined ? {} : { unpinned }),
-      ...(hostDevices.length > 0 && { hostDevices }),
-    };
-    const failover =
-      vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
-    const row = grantClaim({ ...vm, ...decided(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
-    if (vm.state === "recovering")
-      tx.emit("failover.planned", vm.id, vm.definition.name, msg("failover-planned", { node: node.name, generation: next }), nodeId);
-    const why = msg("placed-on-node", { node: node.name });
-    tx.emit("vm.placed", vm.id, vm.definition.name, msg("with-generation", { what: why, generation: next }), nodeId);
-    tx.putVm(tx.transitionVm(row, "prolog", why));
-    // Every waiting VM has a start task. A cluster that was written as a file has no tasks.
-    const start = findStartTask(tx, vmId) ?? enqueue(tx, { action: "deploy", vm: row, cause: msg("placed") });
-    const planned = setDeviceJobs(tx, start, listTaskDevices(tx, start.action, row));
-    updateTask(tx, planned, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
-  }
-  for (const nodeId of touched) tx.touchClaims(nodeId);
-  const clouds = new CloudPlacer(tx.state, tx.atMs);
-  for (const { vmId, generation, reasons } of command.rejections) {
-    const vm = tx.get("vms", vmId);
-    if (vm === undefined || vm.generation !== generation || (vm.state !== "pending" && vm.state !== "recovering")) continue;
-    if (isStartBlocked(tx.state, vm)) continue;
-    const row = { ...vm, ...decided(vm) };
-    const verdict = clouds.choose(vm, reasons);
-    if (verdict.choice !== null && isUnclaimed(row) && unknown.length === 0) {
-      placeInCloud(
-        tx,
-        row,
-        verdict.choice,
-        Math.max(vm.generation, floor) + 1,
-        describeChoice(tx.state, vm, verdict.choice, verdict.reasons),
-      );
-      placed.push(vmId);
-      continue;
-    }
-    const pendingReasons = mergeReasons(vm, reasons, verdict);
-    tx.putVm({ ...row, pendingReasons });
-    tx.emit(
-      "vm.pending",
-      vm.id,
-      vm.definition.name,
-      joinMessages(
-        pendingReasons.map(({ detail }) => detail),
-        "; ",
-      ),
-    );
-  }
-  return { ids: placed, refused };
-}
-
-function placeInCloud(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number, why: Message): void {
-  const nodeId = choice.cloudId;
-  const row = grantCloudClaim(tx, vm, choice, generation);
-  tx.emit("vm.placed", vm.id, vm.definition.name, msg("with-generation", { what: why, generation }), nodeId);
-  tx.putVm(tx.transitionVm(row, "prolog", why));
-  const start = findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: msg("placed") });
-  const planned = setDeviceJobs(tx, start, listTaskDevices(tx, start.action, row));
-  updateTask(tx, planned, { kind: "placed", nodeId, generation, prepared: vm.instance !== undefined });
-}
-
-/** If the disks were prepared in the current generation and not deleted since, configure can be skipped. Power-on rechecks them. */
-function hasRun({ history, generation }: Vm): boolean {
-  return history.some((entry) => entry.state === "running" && entry.generation === generation);
+  if (getGuest(vm).mayStillObey === true || renews === true) tx.putVm(updateGuest(row, { mayStillObey: undefined }));
 }
 
 export function report(tx: Transaction, command: Command<"vm.report">): CommandResult {

@@ -166,7 +166,7 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     swapFile(tx, { ...old, vmId: vm.id, state: "ready" }, { ...volume, nodeId: place, sizeBytes }, null);
   }
   const { reservedDefinition: _reserved, ...current } = vm;
-  const { hardware: _hardware, singleSocket: _singleSocket, tuned: _tuned, layout: _layout, instanceId: _instanceId, ...bare } = current;
+  const { hardware: _hardware, layout: _layout, instanceId: _instanceId, ...bare } = current;
   const { layout, ...rest } = machine ?? {};
   const rebuilt: Vm =
     machine === undefined ? current : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };

@@ -25,6 +25,7 @@ import { requireReportedVm } from "../vm/guest-agent.ts";
 import { getDiskVolume } from "./copy-rows.ts";
 import { checkHypervisor, getHypervisor, requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -156,7 +157,8 @@ function requireNoOtherRescue(tx: Transaction, { nodeId }: Claim, pool: Pool): v
 
 /** Only a restart may end an unfinished hot plug, and that would lose a rescued disk. So a rescue waits only for what concerns its disks. */
 function requireSettledDevices(tx: Transaction, vm: Vm, pool: Pool, disks: readonly DiskDefinition[], isRescue: boolean): void {
-  const { plugging, detachedDevices = [] } = vm;
+  const { plugging } = vm;
+  const { detachedDevices = [] } = getGuest(vm);
   const { name } = vm.definition;
   // The end of a hot plug would put the earlier definition of a disk back.
   const isAffected = (disk: DiskDefinition): boolean =>

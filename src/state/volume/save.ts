@@ -96,7 +96,8 @@ export function recordSaves(tx: Transaction, task: Task, before: Task): void {
 /** Calls off the deletion of a VM whose disks have not all been saved. */
 export function keepUnsavedVm(tx: Transaction, task: Task): void {
   const { object, jobs, error } = task;
-  const [vm, target] = [tx.get("vms", object.id), findUnsavedJob(jobs)?.path];
+  const vm = tx.get("vms", object.id);
+  const target = findUnsavedJob(jobs)?.path;
   if (vm?.state !== "epilog" || target === undefined) return;
   const why = msg("save-failed", { target, why: error?.message ?? "" });
   const hint = msg("save-hint", { vm: vm.definition.name, target });

@@ -3,8 +3,7 @@
  * copy-result.ts switches its disks in the command that ends its claim. So whatever fails, the VM is not left stopped.
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
-import { checkPlacement } from "../../model/placement/constraints.ts";
+import { formatCauses } from "../../base/text/words.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { canStartJob, isStopTask } from "../../model/task/flow.ts";
 import { FINISHED_STATES, type Job, type Task, toStoredError } from "../../model/task/task.ts";
@@ -24,6 +23,8 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
+import { updateGuest } from "../../model/vm/guest.ts";
+import { listRejections } from "../../model/placement/rejections.ts";
 
 /** In these, the switch waits for the VM's next state. */
 const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot", "migrating", "unknown"]);
@@ -55,11 +56,11 @@ export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefini
   const { instance: _, ...onHosts } = vm;
   const switched: Vm = { ...onHosts, definition, homeNodeId: nodeId ?? vm.homeNodeId, desired: { ...vm.desired, nodeId: null } };
   const nodes = tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true);
-  const reasons = nodes.flatMap((node) => checkPlacement(tx.state, switched, node, { usage: tx.state.usage })?.detail ?? []);
+  const reasons = listRejections(tx.state, switched, nodes);
   if (reasons.length < nodes.length) return;
   const { name } = vm.definition;
   const hint = `it is still running, and nothing was changed; to accept that it stays off, first run \`roost vm stop ${name} --wait\``;
-  throw precondition("no-suitable-node", `no node could start VM ${name} again: ${formatList(reasons)}`, hint);
+  throw precondition("no-suitable-node", `no node could start VM ${name} again: ${formatCauses(reasons)}`, hint);
 }
 
 /** A disk that ties the VM to its node, because it is local and the copy does not replace it. */
@@ -152,5 +153,6 @@ export function cancelRestart(tx: Transaction, { id }: Task, vmId: string): void
   const { state } = tryUpdateTask(tx, stop, { kind: "cancel", by: id });
   if (state !== "rolling-back" && !FINISHED_STATES.has(state)) return;
   const wasAsked = stop.jobs.some(({ name, attempt }) => name === "shutdown" && attempt > 0);
-  revertToRunning(tx, { ...tx.requireVm(vmId), ...(wasAsked && { mayStillObey: true }) }, msg("task-ended", { task: id }));
+  const vm = tx.requireVm(vmId);
+  revertToRunning(tx, wasAsked ? updateGuest(vm, { mayStillObey: true }) : vm, msg("task-ended", { task: id }));
 }

@@ -48,7 +48,9 @@ export async function listChangedRanges(repository: Repository, disk: DiskRoot, 
   const ranges: ByteRange[] = [];
   for await (const { chunks } of diffIndexes(repository, disk, base.index))
     for (const { chunk } of chunks) {
-      const [last, offset, length] = [ranges.at(-1), chunk * CHUNK_BYTES, getChunkLength(disk.sizeBytes, chunk)];
+      const last = ranges.at(-1);
+      const offset = chunk * CHUNK_BYTES;
+      const length = getChunkLength(disk.sizeBytes, chunk);
       if (last !== undefined && last.offset + last.length === offset) last.length += length;
       else ranges.push({ offset, length });
     }

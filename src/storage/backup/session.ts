@@ -89,7 +89,8 @@ export class Session {
 
   /** Returns the export's last error. */
   async stopServing(call: StoreCall, handle: number) {
-    const [served, error] = [this.#exports.get(handle), this.lastError(call, handle)];
+    const served = this.#exports.get(handle);
+    const error = this.lastError(call, handle);
     this.#exports.delete(handle);
     await served?.close();
     return error;
@@ -98,7 +99,8 @@ export class Session {
   async listChanges(_call: StoreCall, backupId: string, baseId: string, target: string) {
     const repository = await this.#connect();
     const findDisk = async (id: string) => (await nullIfDamaged(repository.readManifest(id)))?.disks.find((one) => one.target === target);
-    const [disk, base] = [await findDisk(backupId), await findDisk(baseId)];
+    const disk = await findDisk(backupId);
+    const base = await findDisk(baseId);
     return disk === undefined || disk.sizeBytes !== base?.sizeBytes ? null : await nullIfDamaged(listChangedRanges(repository, disk, base));
   }
 

@@ -77,7 +77,9 @@ async function copyDifferences(
   requireSpace: () => Promise<void>,
 ): Promise<void> {
   await using file = await open(path, "r+");
-  const [pieces, queue, old] = [splitRanges(ranges), new SerialQueue(), Buffer.alloc(MIB)];
+  const pieces = splitRanges(ranges);
+  const queue = new SerialQueue();
+  const old = Buffer.alloc(MIB);
   let uncheckedBytes = 0;
   const update = async (offset: number, data: Buffer): Promise<void> => {
     if (data.equals(old.subarray(0, (await file.read(old, 0, data.length, offset)).bytesRead))) return;

@@ -111,7 +111,8 @@ class BlockPool implements StoragePool {
   }
 
   async list(): Promise<VolumeInfo[]> {
-    const [{ volumes }, sizes] = [await this.devices.read(), await this.#store.list()];
+    const { volumes } = await this.devices.read();
+    const sizes = await this.#store.list();
     const names = [...volumes.keys()].filter((name) => !name.startsWith(".")).toSorted();
     return names.flatMap((name) => toVolumeInfo(name, volumes.get(name)!, sizes) ?? []);
   }
@@ -353,7 +354,8 @@ class BlockPool implements StoragePool {
   /** @param dataBytes how much is about to be written to it */
   async #createEmpty(wanted: BlockVolume, dataBytes: number, { signal }: CallOptions): Promise<BlockVolume> {
     const volume = { device: wanted.device, format: chooseFormat(this.pool, wanted.format), sizeBytes: wanted.sizeBytes };
-    const [length, { copyMs: timeoutMs }] = [computeDeviceBytes(volume), this.devices.options.limits];
+    const length = computeDeviceBytes(volume);
+    const { copyMs: timeoutMs } = this.devices.options.limits;
     requireFreeSpace(this.pool, await this.#store.check(), this.#store.thin ? dataBytes : length);
     const path = await this.devices.transact(async (catalog) => {
       await this.#store.create(volume.device, length);
@@ -390,7 +392,8 @@ class BlockPool implements StoragePool {
   /** Checks a qcow2 header, and finishes what a crash has interrupted. Nothing may have the volume open. */
   async #repairImage(name: string, volume: BlockVolume): Promise<void> {
     if (volume.format === "raw") return;
-    const [location, { fileMs, toolMs }] = [this.#locate(volume), this.devices.options.limits];
+    const location = this.#locate(volume);
+    const { fileMs, toolMs } = this.devices.options.limits;
     const header = parseImageHeader(await openRawDevice(location.path, fileMs).read(0, BLOCK_BYTES), computeDeviceBytes(volume));
     const { sizeBytes, hasBitmaps } = requireUsableImage(name, header, "qcow2");
     if (hasBitmaps === true) await removeBitmaps(location, "broken").catch(ignore(ANY_OPERATIONAL));

@@ -22,9 +22,11 @@ export function createSnapshots(devices: Devices, thin: ThinDevices): Required<P
   const keepCheckpoint = (catalog: Catalog, name: string, checkpoint: Checkpoint, clone: BlockVolume): BlockVolume | undefined => {
     const series = `checkpoint/${hash("sha256", checkpoint.series).slice(0, 24)}/`;
     const prefix = toDependentName(devices.require(catalog, name), series);
-    const [next, since] = [prefix + checkpoint.name, prefix + (checkpoint.since ?? "")];
+    const next = prefix + checkpoint.name;
+    const since = prefix + (checkpoint.since ?? "");
     for (const entry of listDependents(catalog, name, series)) if (entry !== next && entry !== since) devices.retire(catalog, entry);
-    const [base, earlier] = [catalog.volumes.get(since), catalog.volumes.get(next)];
+    const base = catalog.volumes.get(since);
+    const earlier = catalog.volumes.get(next);
     if (earlier === undefined) catalog.scratch.delete(clone.device);
     catalog.volumes.set(next, earlier === undefined ? clone : { ...earlier, isAmbiguous: true });
     return base?.sizeBytes === clone.sizeBytes && base.isAmbiguous !== true ? base : undefined;

@@ -24,7 +24,8 @@ export function planOptions(maps: CephMaps, wanted: Readonly<Record<string, stri
   const own: CephMaps["ownOptions"] = {};
   const commands: CephCommand[] = [];
   for (const name of new Set([...Object.keys(wanted), ...Object.keys(ownOptions)])) {
-    const [current, value] = [config[name], wanted[name]];
+    const current = config[name];
+    const value = wanted[name];
     const isDone = isOverridden(maps, name) || (value === undefined ? current === undefined : isSame(current, value));
     // Until the change has been seen, the old value is roost's too.
     const values = [isDone ? undefined : current, value].filter((one) => one !== undefined);

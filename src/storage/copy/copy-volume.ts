@@ -51,7 +51,8 @@ export async function measureVolume(source: VolumeLocation, limit: CopyLimit): P
 export async function copyVolume(source: VolumeLocation, target: VolumeLocation, options: CopyOptions): Promise<void> {
   const { what, timeoutMs, signal, progress, dataBytes = 100 } = options;
   await requireSelfContained(source);
-  const [from, to] = [toQemuImage(source, { id: "source" }), toQemuImage(target, { id: "target" })];
+  const from = toQemuImage(source, { id: "source" });
+  const to = toQemuImage(target, { id: "target" });
   const flags = [
     // qemu-img ignores the error of its final flush, so nothing may be left in a client's cache. Parallel writes hide the latency.
     ...(target.kind === "network" || target.kind === "block" ? ["-t", "none", "-W"] : ["-t", "writeback"]),
@@ -73,7 +74,8 @@ export async function copyVolume(source: VolumeLocation, target: VolumeLocation,
 
 /** Says where the volumes first differ; null if they are equal. Holes are skipped, and the larger volume may end in zeros. */
 export async function findDifference(source: VolumeLocation, copy: VolumeLocation, limit: CopyLimit): Promise<string | null> {
-  const [from, to] = [toQemuImage(source, { id: "source" }), toQemuImage(copy, { id: "target" })];
+  const from = toQemuImage(source, { id: "source" });
+  const to = toQemuImage(copy, { id: "target" });
   const args = ["compare", ...from.objects, ...to.objects, from.filename, to.filename];
   const { code, stdout } = await runQemuImg(args, { ...limit, read: [source, copy], okExitCodes: [0, 1] });
   return code === 0 ? null : stdout.trim();

@@ -127,7 +127,8 @@ class Connection {
     const description = [u64(this.#source.sizeBytes), u16(EXPORT_FLAGS)];
     for (;;) {
       const header = await this.#take(16);
-      const [option, length] = [header.readUInt32BE(8), header.readUInt32BE(12)];
+      const option = header.readUInt32BE(8);
+      const length = header.readUInt32BE(12);
       if (!header.subarray(0, 8).equals(OPTION_MAGIC) || length > MAX_OPTION_BYTES) throw new Error("invalid option");
       const data = await this.#take(length);
       const reply = (type: number, ...parts: Buffer[]): Promise<void> =>

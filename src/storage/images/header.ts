@@ -155,7 +155,8 @@ export async function verifyImage(
 
 /** Where a qcow2 file's last data ends. `qemu-img check` overlooks a file that ends within its last cluster. */
 export async function findDataEnd(qemuImg: (args: string[], options: RunOptions) => Promise<unknown>): Promise<number> {
-  let [end, rest] = [0, ""];
+  let end = 0;
+  let rest = "";
   const onOutput = (text: string): void => {
     const entries = (rest + text).split("}");
     rest = entries.pop() ?? "";
@@ -213,7 +214,8 @@ export async function inspectImage(path: string, name: string): Promise<VolumeLo
 /** Like `inspectImage`, but it also accepts a file that an import can convert. */
 export async function identifyImage(path: string, name: string): Promise<VolumeLocation | ForeignFile> {
   await using file = await open(path, "r");
-  const [start, end] = [Buffer.alloc(512), Buffer.alloc(512)];
+  const start = Buffer.alloc(512);
+  const end = Buffer.alloc(512);
   await file.read(start, 0, 512, 0);
   await file.read(end, 0, 512, Math.max(0, (await file.stat()).size - 512));
   const isForeign = findDecompressor(start) !== undefined || detectForeignFormat(start, end) !== null || /\.(vmdk|vhd)$/i.test(name);

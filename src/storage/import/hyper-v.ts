@@ -74,7 +74,8 @@ async function readDisk(file: FileRange): Promise<HyperVDisk | null> {
 
 /** Items that are missing read as zeros. QEMU reports such a file as corrupt. */
 async function readVhdx(file: FileRange): Promise<HyperVDisk> {
-  const [first, second] = [await readBytes(file, 64 * KIB, 48), await readBytes(file, 128 * KIB, 48)];
+  const first = await readBytes(file, 64 * KIB, 48);
+  const second = await readBytes(file, 128 * KIB, 48);
   const header = first.readBigUInt64LE(8) >= second.readBigUInt64LE(8) ? first : second;
   const metadataAt = Number(findEntry(await readBytes(file, 192 * KIB + 16, 64 * KIB), VHDX_IDS.metadata)?.readBigUInt64LE(16) ?? -1);
   const table = await readBytes(file, metadataAt, 64 * KIB);

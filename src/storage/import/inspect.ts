@@ -60,7 +60,9 @@ export async function inspectDisk(source: FileSource, createScratch: () => Promi
   // QEMU itself refuses one that is truncated.
   if (found === "vhdx") return image("vhdx");
   if (found === "vdi") {
-    const [dataOffset, blockBytes, blocks] = [start.readUInt32LE(344), start.readUInt32LE(376), start.readUInt32LE(388)];
+    const dataOffset = start.readUInt32LE(344);
+    const blockBytes = start.readUInt32LE(376);
+    const blocks = start.readUInt32LE(388);
     if (file.length < dataOffset + blocks * blockBytes) throw corruptError(name, "it ends before its data does");
     return image("vdi");
   }

@@ -15,7 +15,8 @@ export async function packVmdk(path: string): Promise<AsyncIterable<Uint8Array> 
   await rejectHyperVExport(path);
   const file = await findFile(await resolveLinks(path).catch(ignore(ANY_ERRNO, path)));
   if (file === null) return null;
-  const [name, siblings] = [basename(file.path), listDirectory(dirname(file.path))];
+  const name = basename(file.path);
+  const siblings = listDirectory(dirname(file.path));
   await rejectStaleBase(name, siblings);
   await rejectUnusableHyperVDisk({ name, file, siblings });
   const start = await readBytes(file, 0, 512);

@@ -161,7 +161,8 @@ class Session {
   async #receive(opcodes: readonly number[]): Promise<Pdu> {
     for (;;) {
       const header = await this.#read(HEADER_BYTES);
-      const [extraBytes, length] = [4 * header.readUInt8(4), header.readUIntBE(5, 3)];
+      const extraBytes = 4 * header.readUInt8(4);
+      const length = header.readUIntBE(5, 3);
       if (length > MAX_DATA_BYTES) throw new Error("the target sent too much data");
       const data = (await this.#read(extraBytes + length + (-length & 3))).subarray(extraBytes, extraBytes + length);
       if (!opcodes.includes(header.readUInt8(0) & 0x3f)) continue;

@@ -100,7 +100,8 @@ class ThinPool implements BlockStore, ThinDevices {
     if (row.zero !== "zero")
       throw unavailable("pool-unavailable", `thin pool ${name} would show guests old data`, `run \`lvchange --zero y ${name}\``);
     const warnings = await this.#checkHealth(row.lv_health_status);
-    const [totalBytes, metadataPercent] = [Number(row.lv_size), Math.floor(Number(row.metadata_percent))];
+    const totalBytes = Number(row.lv_size);
+    const metadataPercent = Math.floor(Number(row.metadata_percent));
     const warning = {
       what: `the metadata of thin pool ${name} is ${metadataPercent}% full`,
       do: `delete snapshots, or run \`lvextend --poolmetadatasize +1G ${name}\``,

@@ -12,7 +12,8 @@ import { invisibleError, type Lun, type LunOptions, retryOnLun } from "./lun.ts"
 const RESERVATION_TYPE = 5;
 /** With no path left, I/O fails after 20 s, which pauses the guests. By default, it would hang for 10 minutes, and then the device would vanish. */
 const TIMEOUTS = { fast_io_fail_tmo: "20", ctrl_loss_tmo: "-1" };
-const [REPORT_BYTES, ENTRY_BYTES] = [2 ** 16, 64];
+const REPORT_BYTES = 2 ** 16;
+const ENTRY_BYTES = 64;
 /** Reservation Report, with 128-bit host IDs. `nvme resv-report` silently drops all but 63 entries. */
 const REPORT = ["--opcode=0x0e", `--cdw10=${REPORT_BYTES / 4 - 1}`, "--cdw11=1", `--data-len=${REPORT_BYTES}`, "--read", "--raw-binary"];
 const PTPL_STATE_OFFSET = 9;

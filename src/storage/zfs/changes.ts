@@ -9,7 +9,8 @@ const RECORD = /^(FREE|WRITE\w*) object = 1 .*?\boffset = (\d+) (?:length|logica
 
 /** `holes` is in ascending order, and also has most of the holes that have not changed. */
 export async function compareSnapshots(from: string, to: string, timeoutMs: number): Promise<{ written: ByteRange[]; holes: ByteRange[] }> {
-  const [written, holes]: [ByteRange[], ByteRange[]] = [[], []];
+  const written: ByteRange[] = [];
+  const holes: ByteRange[] = [];
   let rest = "";
   const onData = (chunk: Buffer): void => {
     const lines = (rest + chunk.toString("latin1")).split("\n");
@@ -17,8 +18,10 @@ export async function compareSnapshots(from: string, to: string, timeoutMs: numb
     for (const line of lines.filter((one) => /^(?:FREE|WRITE\w*) object = 1 /.test(one))) {
       const [, kind, start, size] = RECORD.exec(line) ?? [];
       if (kind === undefined) throw unavailable("program-failed", `zstream printed an unknown record: ${line}`);
-      const [ranges, offset] = [kind === "FREE" ? holes : written, Number(start)];
-      const [last, length] = [ranges.at(-1), size === "-1" ? Number.MAX_SAFE_INTEGER - offset : Number(size)];
+      const ranges = kind === "FREE" ? holes : written;
+      const offset = Number(start);
+      const last = ranges.at(-1);
+      const length = size === "-1" ? Number.MAX_SAFE_INTEGER - offset : Number(size);
       if (last !== undefined && last.offset + last.length === offset) last.length += length;
       else ranges.push({ offset, length });
     }

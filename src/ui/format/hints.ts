@@ -134,7 +134,8 @@ export function parseHint(text: string, flagLabels: Readonly<Record<string, stri
   const parts: HintPart[] = text.split(/`([^`]+)`/);
   let followsShellCommand = false;
   for (let i = 1; i < parts.length; i += 2) {
-    const [before, code] = [parts[i - 1] as string, parts[i] as string];
+    const before = parts[i - 1] as string;
+    const code = parts[i] as string;
     const link = findHintLink(code);
     const options = code.startsWith("--") ? code.slice(2).split(" --") : [];
     const labels = options.map((option) => flagLabels[option] ?? flagLabels[option.split(" ")[0]!]);

@@ -63,7 +63,8 @@ const FORMS = {
         remove: { label: "Remove labels", list: { of: "names", noun: "key", options: keys } },
       },
       request: (values) => async (row) => {
-        const [vm, { label, removeLabel }] = [await fetchVm(row), toFlags(values)];
+        const vm = await fetchVm(row);
+        const { label, removeLabel } = toFlags(values);
         const before = desiredDefinition(vm);
         const definition = applySetOptions(before, { label, removeLabel: removeLabel.filter((key) => key in (before.labels ?? {})) });
         return { method: "PUT", path: `/vms/${vm.id}`, body: { definition, revision: vm.revision } };

@@ -136,7 +136,8 @@ function parse(fields: readonly NamedField[], texts: Texts): Values {
 
 function resourceCommand(words: readonly string[], fields: readonly NamedField[], texts: Texts): string {
   const options = fields.flatMap(({ name, key, flag, type, secret, isMultiline }) => {
-    const [option, text] = [flag.slice(flag.indexOf("--")), texts[name] ?? ""];
+    const option = flag.slice(flag.indexOf("--"));
+    const text = texts[name] ?? "";
     if (type === "boolean") return [text === "true" ? option : `--no-${key}`];
     if (isMultiline === true) return [option, `${key}.pem`];
     return [option, secret === true ? "-" : type === "list" ? text.replaceAll(/[\s,]+/g, ",") : text];

@@ -114,7 +114,8 @@ function getPermission(kind: ResourceKind, vdc: string | null | undefined): Pick
 }
 
 export function ResourceActions({ kind, resource }: { kind: ResourceKind; resource: ResourceMessage }): JSX.Element {
-  const [permission, what] = [getPermission(kind, resource.vdc), `${kindNoun(kind)} ${resource.name}`];
+  const permission = getPermission(kind, resource.vdc);
+  const what = `${kindNoun(kind)} ${resource.name}`;
   return (
     <>
       {isScheduleKind(kind.name) && <RunNowButton kind={kind.name} schedule={resource} />}

@@ -63,7 +63,8 @@ export function matchDevices<Device>(
   getKey: (device: Device) => string,
 ): (DeviceChange<Device> & { key: string; device: Device })[] {
   const byKey = (definition: VmDefinition__Output) => new Map(list(definition).map((device) => [getKey(device), device]));
-  const [current, next] = [byKey(vm.definition!), byKey(getNextDefinition(vm))];
+  const current = byKey(vm.definition!);
+  const next = byKey(getNextDefinition(vm));
   return [...new Map([...current, ...next])].map(([key, device]) => ({ key, device, current: current.get(key), next: next.get(key) }));
 }
 

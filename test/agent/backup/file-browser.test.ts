@@ -22,7 +22,8 @@ t.test("a slow download loses its slot to another backup, and a fast one does no
   t.teardown(() => browser.close());
   const download = (id: string) =>
     browser.download({ table: "snapshots", id, vdc: "shop" }, { filesystem: "", path: id }, new AbortController().signal);
-  const [fast, slow] = [download("fast"), download("slow")];
+  const fast = download("fast");
+  const slow = download("slow");
   for (; nowMs <= 300_000; nowMs += 60_000) {
     await Promise.all([fast.next(), slow.next()]);
     await t.rejects(download("third").next(), errorWith("too-many-browsers"));

@@ -242,13 +242,13 @@ t.test("a guest is quiesced for a capture, and thawed before the disks are read"
     );
 
   t.equal(await run(), "addresses freeze thaw: quiesced", "thawed before anything is read");
-  t.equal(vm.row().guest?.quiesced, undefined);
+  t.equal(vm.row().claim?.guest?.quiesced, undefined);
   failing = "addresses";
   const { revision } = vm.row();
   t.equal(await run(), "addresses: crash");
   t.equal(vm.row().revision, revision, "a guest without an agent causes no write");
   failing = "freeze";
   t.match(await run(), /^addresses freeze: crash: .* did not respond in time/);
-  t.match(vm.row().guest?.quiesced, { owner: "node:n1" }, "the row makes the node thaw a guest that answers late");
+  t.match(vm.row().claim?.guest?.quiesced, { owner: "node:n1" }, "the row makes the node thaw a guest that answers late");
   t.match(await run(), /^: crash: .* already quiesced/, "somebody else's freeze is left alone");
 });

@@ -12,7 +12,8 @@ import { capturingNode, DISK_BYTES, MIB, writeToImage } from "./support.ts";
 import { runUnconfined } from "../../support/real/programs.ts";
 
 const LIMIT = { timeoutMs: 60_000 };
-const [dir, out] = [mkdtempSync(join(tmpdir(), "roost-ova-")), mkdtempSync(join(tmpdir(), "roost-ova-"))];
+const dir = mkdtempSync(join(tmpdir(), "roost-ova-"));
+const out = mkdtempSync(join(tmpdir(), "roost-ova-"));
 t.teardown(() => [dir, out].forEach((path) => rmSync(path, { recursive: true })));
 const node = await capturingNode(t, dir);
 const vm = await node.createVm();

@@ -68,7 +68,8 @@ await t.test("keys", { skip: cephMissing, timeout: 900_000 }, async (t) => {
   const osdFile = `osd-${[...state.cephDisks.values()].find(({ nodeId }) => nodeId === node("n2").id)!.id}.keyring`;
   const paths = ["mon/keyring", "admin.keyring", "mgr.keyring", osdFile].map((file) => hosts[1]!.path(file));
   const readFiles = (): string => paths.map((path) => (existsSync(path) ? /key = (\S+)/.exec(readFileSync(path, "utf8"))![1] : "")).join();
-  const [files, boots] = [readFiles(), await listBoots()];
+  const files = readFiles();
+  const boots = await listBoots();
   for (const path of paths.slice(1)) rmSync(path);
   writeFileSync(paths[0]!, forged.at(-1)!);
   writeFileSync(paths[3]!, forged[0]!);
@@ -88,7 +89,9 @@ await t.test("keys", { skip: cephMissing, timeout: 900_000 }, async (t) => {
   t.same([secrets.length, keys.map(toSecret).filter((key) => secrets.includes(key))], [10, []], "no key has survived the rotation");
   t.ok(mostDown <= 1, "at most one OSD was down at a time");
 
-  const [guest, newer, rotatedBoots] = [await open("disk"), getClient("n1"), await listBoots()];
+  const guest = await open("disk");
+  const newer = getClient("n1");
+  const rotatedBoots = await listBoots();
   state.write({ table: "ceph", key: "self", row: { ...older, status: null } });
   await until(
     "the keys of an older state",
@@ -104,7 +107,8 @@ await t.test("keys", { skip: cephMissing, timeout: 900_000 }, async (t) => {
   await pool.create("second", { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });
   t.ok(await (await open("second")).write(), "and the older one works too");
 
-  const [removed, connected] = [logIn(getClient("n3")), logIn(getClient("n3"))];
+  const removed = logIn(getClient("n3"));
+  const connected = logIn(getClient("n3"));
   const read = () => connected.call("read_object", { pool: "roost", name: "probe" });
   await read();
   editNode("n3", { state: "removed" });

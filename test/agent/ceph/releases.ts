@@ -22,7 +22,8 @@ export async function testRelease(t: Test): Promise<void> {
   for (const { entity, key } of before)
     t.equal(RBD_DRIVER.settings["key"]!.validate!(key), null, `the rbd driver accepts the ${key.length} characters of ${entity}`);
 
-  const [a, b] = [await openClusterPool("n1"), await openClusterPool("n2")];
+  const a = await openClusterPool("n1");
+  const b = await openClusterPool("n2");
   t.teardown(() => Promise.all([a.forget!(), b.forget!()]));
   const want = { format: "raw", exclusive: false } as const;
   await a.create("disk", { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });

@@ -7,7 +7,8 @@ const RUNNING = { pid: 1, command: [], problem: null };
 
 await t.test("an exit is a crash if the daemon was in service, and counts for an hour", async (t) => {
   const { store, node, disk, report } = await storageCluster();
-  const [clock, { id }] = [new ManualClock(), disk("n1")!];
+  const clock = new ManualClock();
+  const { id } = disk("n1")!;
   const vitals = new CephVitals({ nodeId: node("n1").id, store, clock });
   const exit = (times: number): void => {
     for (let i = 0; i < times; i++) for (const status of [RUNNING, { ...RUNNING, hasExited: true as const }]) vitals.observe(id, status);

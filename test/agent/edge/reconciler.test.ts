@@ -20,7 +20,8 @@ async function setUp(t: Test) {
   const log = withEdgeNodes(1);
   log.ok(createBalancer("web"));
   log.ok({ type: "edge.place", edgeId: "web", generation: 0, nodeId: "n1" });
-  const [store, clock] = [new MemoryStore("n1", log.state), new ManualClock()];
+  const store = new MemoryStore("n1", log.state);
+  const clock = new ManualClock();
   const calls: string[] = [];
   const hooks: Record<string, () => void> = {};
   const record = (name: string) => async (): Promise<void> => (calls.push(name), hooks[name]?.());

@@ -11,6 +11,7 @@ import { quote } from "../../../src/model/messages/message.ts";
 import { errorWith } from "../../support/messages.ts";
 import { CommandLog } from "../../state/log.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
+import { getGuest } from "../../../src/model/vm/guest.ts";
 
 const mac = "52:54:00:00:00:01";
 
@@ -89,7 +90,8 @@ t.test("a few addresses of the guest's own NICs are kept while the VM is running
   const many = Array.from({ length: 200 }, (_, i) => `10.0.0.${i + 1}`);
   world.says = () => [{ mac: "02:42:00:00:00:01", ip: "172.17.0.1" }, ...[...wrong, ...many].map((ip) => ({ mac, ip }))];
   await world.pass(600);
-  const { guest, generation } = world.log.vm("web");
+  const { generation } = world.log.vm("web");
+  const guest = getGuest(world.log.vm("web"));
   t.same(
     listDisplayAddresses([{ mac }], guest),
     many.slice(0, 4).map((ip) => ({ mac, ip, source: "guest" })),
@@ -99,7 +101,7 @@ t.test("a few addresses of the guest's own NICs are kept while the VM is running
   t.equal(world.proposals, 1, "the same is told once");
   t.ok(world.log.refused({ type: "guest.addresses", vmId: "web", generation, addresses: [] }, { origin: "n2" }), "by its own node only");
   world.log.report("web", { kind: "gone", cause: "shutdown", detail: "" });
-  t.equal(world.log.vm("web").guest, undefined);
+  t.strictSame(getGuest(world.log.vm("web")), {});
 });
 
 t.test("a guest that reports another address each time cannot fill the log", async (t) => {
@@ -185,7 +187,7 @@ t.test("a failed quiesce is rolled back", async (t) => {
   const world = new World();
   world.trouble = "absent";
   await t.rejects(world.quiesce(), /guest agent is not running/);
-  t.equal(world.log.vm("web").guest?.quiesced, undefined);
+  t.equal(world.log.vm("web").claim?.guest?.quiesced, undefined);
   world.trouble = "silent";
   await t.rejects(world.quiesce(), /is not responding/);
   await world.pass(5);

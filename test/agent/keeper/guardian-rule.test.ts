@@ -17,7 +17,10 @@ function runHistory(historySeed: number, seen: Set<string>): string | null {
   const random = seededRandom(historySeed);
   const pick = <T>(items: readonly T[]): T => items[random.below(items.length)]!;
   const claimMs = pick([4_000, 60_000]);
-  let [nowMs, grantedUntilMs, revision, keepers] = [100_000, 0, 0, 0];
+  let nowMs = 100_000;
+  let grantedUntilMs = 0;
+  let revision = 0;
+  let keepers = 0;
   let feed = { armed: false } as Feed;
   let state = initialKeeperState({ bootId: "b", nonce: "0", killLeadMs: 500, feed });
   /** The deadline that an earlier keeper left, until the agent has registered its VMs. */
@@ -27,7 +30,8 @@ function runHistory(historySeed: number, seen: Set<string>): string | null {
   const ended = new Set<string>();
   const known = new Set<string>();
   const generations = new Map<string, number>(VMS.map((vmId) => [vmId, 1]));
-  let [beats, results]: [Beat[], KeeperInput[]] = [[], []];
+  let beats: Beat[] = [];
+  let results: KeeperInput[] = [];
 
   const chooseRequest = (): KeeperRequest => {
     const vmId = pick(VMS);

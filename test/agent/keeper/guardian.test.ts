@@ -118,7 +118,8 @@ t.test("the device runs only while something is under a deadline, so that a stal
 
 t.test("if the closed device is changed or taken, it is no guardian, and nothing may start under a deadline", async (t) => {
   for (const change of [(device: Device) => device.setTimeout(60), (device: Device) => device.takeAway()]) {
-    const [unnoticed, noticed] = [new Device({}), new Device({})];
+    const unnoticed = new Device({});
+    const noticed = new Device({});
     for (const device of [unnoticed, noticed]) change(device);
     noticed.at(11_000).pet?.();
     t.equal(noticed.guardian.name, null);

@@ -70,7 +70,8 @@ t.test("each heartbeat reports the last acknowledgement that the keeper accepted
 t.test("an acknowledgement grants no time if the watchdog cannot be petted for it", async (t) => {
   const k = new Talk();
   k.state = { ...k.state, watchdogMs: 3_000 };
-  const [first, second] = [k.beat(1_000), k.beat(1_500)];
+  const first = k.beat(1_000);
+  const second = k.beat(1_500);
   t.strictSame(k.ack(1_950, first), { ok: true, deadlineMs: 5_000 }); // 1950 + 3000 + 50 = 5000
   t.strictSame(k.ack(2_460, second), { ok: true, deadlineMs: 5_000 }); // 2460 + 3000 + 50 > 5500
 });

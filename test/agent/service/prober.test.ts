@@ -29,10 +29,8 @@ t.test("a node checks and measures its members", async (t) => {
   const retryUntil = (what: string, isDone: () => boolean): Promise<unknown> =>
     waitFor(what, async () => (clock.advance(1_000), isDone()), 30_000);
 
-  const [ready, drain] = [
-    { port, path: "/ready", timeoutMs: 600_000 },
-    { port, path: "/drain", timeoutMs: 600_000 },
-  ];
+  const ready = { port, path: "/ready", timeoutMs: 600_000 };
+  const drain = { port, path: "/drain", timeoutMs: 600_000 };
   const autoscale = { metric: { role: "web", port, path: "/jobs", target: 10 }, windowMs: 600_000 };
   await world.apply([createRole("web", { min: 1, max: 2, ready, drain, autoscale })]);
   await world.run(10);

@@ -15,7 +15,8 @@ import { errorWith } from "../../support/messages.ts";
 const MIB = 2 ** 20;
 const ca = await createTestCa();
 const identify = (nodeId: string) => issueIdentity(ca, { kind: "node", nodeId });
-const [a, b] = [openTransport(t, await identify("a")), openTransport(t, await identify("b"))];
+const a = openTransport(t, await identify("a"));
+const b = openTransport(t, await identify("b"));
 
 async function listen(t: Test, transport: Transport, serve: (socket: Socket) => void): Promise<string> {
   const path = await transport.newSocketPath();
@@ -47,7 +48,8 @@ t.test("several connections carry their bytes intact in both directions, up to e
 });
 
 t.test("streams are spread over threads, and their connections arrive in order", async (t) => {
-  const [x, y] = [openTransport(t, await identify("x"), { threads: 2 }), openTransport(t, await identify("y"), { threads: 2 })];
+  const x = openTransport(t, await identify("x"), { threads: 2 });
+  const y = openTransport(t, await identify("y"), { threads: 2 });
   let count = 0;
   const greet = (socket: Socket): void => {
     socket.write(Buffer.of(count++));
@@ -68,7 +70,8 @@ t.test("streams are spread over threads, and their connections arrive in order",
 t.test("a reader that stalls holds back the writer, and then gets everything", async (t) => {
   const accepted = Promise.withResolvers<Socket>();
   const { tunnel } = await openTunnel(t, accepted.resolve);
-  const [writer, block] = [connect(tunnel.socketPath), Buffer.alloc(MIB)];
+  const writer = connect(tunnel.socketPath);
+  const block = Buffer.alloc(MIB);
   const drains = (): Promise<boolean> => once(writer, "drain", { signal: AbortSignal.timeout(500) }).then(Boolean, () => false);
   let written = 1;
   while ((writer.write(block) || (await drains())) && written < 100) written++;

@@ -75,7 +75,8 @@ t.test("rates are measured for the node and its VMs, and a VM's history is kept 
 
 t.test("a cluster setting determines the measuring interval", async (t) => {
   const clock = new ManualClock();
-  let [everyMs, measured] = [1_000, 0];
+  let everyMs = 1_000;
+  let measured = 0;
   const readHost = async (): Promise<HostCounters> => (measured++, host);
   const meter = new UsageMeter({ driver: null, readHost, intervalMs: () => everyMs, clock, log: silentLogger });
   const pass = async (seconds: number): Promise<void> => {

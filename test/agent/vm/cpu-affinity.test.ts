@@ -22,7 +22,9 @@ function onN1(id: string, cpus: number[] | null, pinning: "any" | "one" = "any")
 }
 
 t.test("a pinned VM gets its own CPUs, and other VMs share the rest", async (t) => {
-  const [pinned, one, shared] = [onN1("a", [2, 4]), onN1("b", [5, 6], "one"), onN1("c", null)];
+  const pinned = onN1("a", [2, 4]);
+  const one = onN1("b", [5, 6], "one");
+  const shared = onN1("c", null);
   const view = testView([node], [pinned, one, shared]);
   t.same(computeCpuPlacement(view, pinned, "n1"), { kind: "pinned", cpus: [2, 4], numaNode: null });
   t.same(computeCpuPlacement(view, one, "n1"), { kind: "pinned", cpus: [5, 6], numaNode: 1 });
@@ -48,7 +50,8 @@ t.test("running VMs are moved off the CPUs of a new pinned VM, and get them back
     await session.define({ vmId, generation: 1, clusterId: "c", name: "x", ...shape });
     await session.start({ vmId, generation: 1 }, { paused: false });
   };
-  const [a, b] = [uuid(1), uuid(2)];
+  const a = uuid(1);
+  const b = uuid(2);
   await run(a);
   await run(b);
   const shared = [onN1(a, null), onN1(b, null)];

@@ -52,7 +52,8 @@ t.test("inserted, replaced and ejected CDs are found", async (t) => {
 });
 
 t.test("added and removed NICs are found, and one on another bridge is replaced", async (t) => {
-  const [a, b] = [nic("02:00:00:00:00:01"), nic("02:00:00:00:00:02")];
+  const a = nic("02:00:00:00:00:01");
+  const b = nic("02:00:00:00:00:02");
   t.same(changes({ nics: [a] }, { nics: [a, b] }, { nics: [`${a.mac} br0`] }), { ...NOTHING, addedNics: [b] });
   t.same(changes({ nics: [a, b] }, { nics: [b] }, { nics: [`${a.mac} br0`, `${b.mac} br0`] }), { ...NOTHING, removedNics: [a.mac] });
   const moved = nic(a.mac, "br1");
@@ -65,7 +66,10 @@ t.test("added and removed NICs are found, and one on another bridge is replaced"
 });
 
 t.test("no PCI hot plug happens while a cancelled removal is pending", async (t) => {
-  const vm = { definition: definition("v", { disks: [vda, vdb] }), pendingUnplugs: ["vdb"] };
+  const vm = {
+    definition: definition("v", { disks: [vda, vdb] }),
+    claim: { nodeId: "n1", generation: 1, deadline: false, sinceMs: 0, guest: { pendingUnplugs: ["vdb"] } },
+  };
   const plan = (disks: Devices["disks"], has: string[]) =>
     planUnplugs(vm, { disks: has, nics: [] }, changes({ disks: [vda, vdb] }, { disks, nics: [nic("m1")] }, { disks: has }));
   const vdc = { ...vda, target: "vdc" };

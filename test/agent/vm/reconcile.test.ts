@@ -57,7 +57,7 @@ interface World {
   domain?: DomainStatus | undefined;
   kept?: RegisteredVm | undefined;
   memory?: VmCacheEntry;
-  fresh?: boolean;
+  hasCurrentClaims?: boolean;
   notReady?: string;
   givenUp?: boolean;
 }
@@ -73,7 +73,7 @@ function plan(world: World): string {
     clusterId: "c",
     nodeId: ME,
     run: "this run",
-    fresh: world.fresh ?? true,
+    hasCurrentClaims: world.hasCurrentClaims ?? true,
     notReady: world.notReady ?? null,
     givenUp: new Set(world.givenUp === true ? ["v"] : []),
     nowMs: NOW,
@@ -81,7 +81,7 @@ function plan(world: World): string {
     jobs: new Map(one(world.job)),
     domains: world.domain === undefined ? [] : [world.domain],
     registered: new Map(one(world.kept)),
-    memory: new Map(one(world.memory)),
+    cache: new Map(one(world.memory)),
   };
   const plans = reconcile(input);
   t.ok(plans.length <= 1);
@@ -124,13 +124,13 @@ t.test("domains without a matching claim are destroyed, but foreign ones never a
 });
 
 t.test("until the claims are known to be current, matching domains are registered and nothing else happens", async (t) => {
-  t.equal(plan({ fresh: false, domain: domain("running") }), "nothing");
-  t.equal(plan({ fresh: false, vm: claimed("boot"), job: job("power-on") }), "nothing");
-  t.equal(plan({ fresh: false, vm: claimed("running") }), "nothing");
-  t.equal(plan({ fresh: false, vm: claimed("running"), domain: domain("running") }), "adopt: register");
-  t.equal(plan({ fresh: false, vm: claimed("boot"), job: job("power-on"), domain: domain("running"), kept: kept() }), "nothing");
+  t.equal(plan({ hasCurrentClaims: false, domain: domain("running") }), "nothing");
+  t.equal(plan({ hasCurrentClaims: false, vm: claimed("boot"), job: job("power-on") }), "nothing");
+  t.equal(plan({ hasCurrentClaims: false, vm: claimed("running") }), "nothing");
+  t.equal(plan({ hasCurrentClaims: false, vm: claimed("running"), domain: domain("running") }), "adopt: register");
+  t.equal(plan({ hasCurrentClaims: false, vm: claimed("boot"), job: job("power-on"), domain: domain("running"), kept: kept() }), "nothing");
   const epilog = { ...testVm("v", {}, { home: ME, state: "epilog" }), claim: null };
-  t.equal(plan({ fresh: false, vm: epilog, job: job("unconfigure") }), "nothing");
+  t.equal(plan({ hasCurrentClaims: false, vm: epilog, job: job("unconfigure") }), "nothing");
 });
 
 t.test("a claim without a domain or a job is reconciled in each state", async (t) => {
@@ -291,14 +291,14 @@ t.test("a job that has failed permanently is only answered, and a timeout names 
       clusterId: "c",
       nodeId: ME,
       run: "this run",
-      fresh: true,
+      hasCurrentClaims: true,
       notReady: null,
       nowMs: NOW,
       vms: new Map([["v", claimed("boot")]]),
       jobs: new Map([["v", job("power-on", { setting: "vm.bootTimeoutMs" })]]),
       domains: [],
       registered: new Map(),
-      memory: new Map([["v", past]]),
+      cache: new Map([["v", past]]),
     })[0]?.actions[0];
   t.match(answerOf(worked({ sinceMs: NOW - 60_000, lastProblem: "libvirt is away" })), {
     op: "answer",
@@ -346,7 +346,7 @@ t.test("the assigned node cleans up disks only when no node holds the VM", async
 t.test("a new keeper is not settled until the pending writes of VMs that it never knew have finished", async (t) => {
   const ending: Plan = { vmId: "v", generation: 1, goal: "end", job: null, actions: [{ op: "destroy" }] };
   const isUnguardedWith = (kept: RegisteredVm[], wish: Partial<VmCacheEntry>): boolean =>
-    isUnguarded(ending, { registered: new Map(kept.map((one) => [one.vmId, one])), memory: new Map([["v", memory(wish)]]) });
+    isUnguarded(ending, { registered: new Map(kept.map((one) => [one.vmId, one])), cache: new Map([["v", memory(wish)]]) });
   t.ok(isUnguardedWith([], {}));
   t.notOk(isUnguardedWith([kept("live")], {}), "the keeper waits for them itself");
   t.ok(isUnguardedWith([kept("live", 2)], {}));
@@ -402,14 +402,14 @@ t.test("a defined domain does not hide a running one, in whatever order they are
       clusterId: "c",
       nodeId: ME,
       run: "this run",
-      fresh: true,
+      hasCurrentClaims: true,
       notReady: null,
       nowMs: NOW,
       vms: new Map([["v", claimed("running")]]),
       jobs: new Map(),
       domains,
       registered: new Map([["v", kept()]]),
-      memory: new Map(),
+      cache: new Map(),
     });
     t.strictSame(plans, []);
   }
@@ -428,7 +428,7 @@ t.test("a migration's source sends a running VM, and resumes it only after an ab
   const vm = migrating("source");
   const push = `emigrate: push, report handed-over, ${UNDO}`;
   t.equal(plan({ vm, domain: domain("running"), kept: kept() }), push);
-  t.equal(plan({ vm, domain: domain("running"), kept: kept(), fresh: false }), "nothing");
+  t.equal(plan({ vm, domain: domain("running"), kept: kept(), hasCurrentClaims: false }), "nothing");
   t.equal(plan({ vm, domain: domain("running") }), "adopt: register", "what runs is registered first");
   t.equal(plan({ vm, domain: domain("paused"), kept: kept() }), "settle: report not-migrated", "nobody here knows how far it came");
   const back = "settle: confirm, resume, report running";
@@ -457,7 +457,7 @@ t.test("a migration's target destroys nothing until the cluster has aborted the 
   t.equal(plan({ vm, domain: domain("paused", 2), kept: kept("live", 2) }), "settle: report not-migrated", "its source is gone");
   t.equal(plan({ vm, kept: kept("live", 2) }), "settle: report not-migrated");
   t.equal(plan({ vm, domain: domain("paused", 2) }), "adopt: register");
-  t.equal(plan({ vm, domain: domain("paused", 2), kept: kept("live", 2), fresh: false }), "nothing");
+  t.equal(plan({ vm, domain: domain("paused", 2), kept: kept("live", 2), hasCurrentClaims: false }), "nothing");
   t.equal(plan({ vm, kept: kept("gone", 2) }), `end: ${UNDO}, report incoming-gone`);
   const aborting = migrating("target", "aborting");
   for (const world of [{}, { domain: domain("paused", 2), kept: kept("live", 2) }, { kept: kept("live", 2) }])
@@ -493,7 +493,7 @@ t.test("a frozen VM is left to its keeper", async (t) => {
     t.equal(plan({ vm: claimed("running"), domain: undefined, kept: kept(phase, 1, "") }), `end: ${UNDO}, report gone:fenced`);
     t.equal(plan({ vm: claimed("running"), domain: frozen, kept: kept(phase), job: job("shutdown") }), "nothing", "jobs wait for it");
   }
-  t.equal(plan({ vm: claimed("running"), domain: frozen, kept: undefined, fresh: false }), "nothing");
+  t.equal(plan({ vm: claimed("running"), domain: frozen, kept: undefined, hasCurrentClaims: false }), "nothing");
   t.equal(
     plan({ vm: claimed("running"), domain: frozen, kept: undefined }),
     `end: ${UNDO}, report gone:fenced`,
@@ -508,7 +508,7 @@ t.test("a frozen VM is left to its keeper", async (t) => {
     "settle: report running",
     "the cluster is told of the pause",
   );
-  const told = { ...vm, frozen: { generation: 1, endedMs: 7_000 } };
+  const told = { ...vm, claim: { ...vm.claim!, thawedAtMs: 7_000 } };
   t.equal(plan({ vm: told, domain: domain("running"), kept: { ...kept(), pause } }), "nothing", "once");
   t.equal(
     plan({ vm, domain: domain("running"), kept: { ...kept(), pause: { ...pause, lastedMs: 900 } } }),

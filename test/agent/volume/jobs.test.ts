@@ -46,7 +46,8 @@ async function setUp(t: Test) {
       openHostImage: () => Promise.reject(new Error("it is no file of the node")),
       async openImage() {
         if (read === undefined) throw new Error("no other node has it");
-        const [server, socketPath] = [createFileServer(read), join(tmpdir(), `roost-test-${randomUUID()}`)];
+        const server = createFileServer(read);
+        const socketPath = join(tmpdir(), `roost-test-${randomUUID()}`);
         await once(server.listen(socketPath), "listening");
         return { socketPath, close: () => Promise.resolve(void server.close()) };
       },

@@ -29,7 +29,8 @@ async function runCancelledMove(t: Test, isLive: boolean): Promise<string[]> {
   const task = log.state.tasks.get(taskId)!;
 
   const root = t.testdir({ from: {}, to: {} });
-  const [from, to] = [await openDirectory(`${root}/from`), await openDirectory(`${root}/to`)];
+  const from = await openDirectory(`${root}/from`);
+  const to = await openDirectory(`${root}/to`);
   await from.pool.create(log.volume("web").file, { format: "raw", ...SIZE }, { confirm: null });
   let confirmations = 0;
   const running = runHandler({

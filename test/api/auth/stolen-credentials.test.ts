@@ -45,7 +45,8 @@ tap.test("a login link from before a revocation starts no session after it", asy
 tap.test("a single certificate is revoked by the serial number in the audit log", async (t) => {
   const { root, certified, cluster } = await openTestApi(t);
   await create(root, "alice", "admin");
-  const [old, kept] = [await certified("alice"), await certified("alice")];
+  const old = await certified("alice");
+  const kept = await certified("alice");
   const serial = (await cluster.server.localAudit.read())[0]?.done.split(" ").at(-1) ?? "";
   t.equal(await list(old), null);
   t.match(await catchError(root.call("UserService", "RevokeUser", { user: "alice", serial: "12" }, LIMITS)), { kind: "invalid" });
@@ -162,7 +163,9 @@ tap.test("only operators of a disk's vdc can read its data, and viewers cannot",
   await create(root, "olga", "", { web: "operator" });
   await create(root, "vera", "viewer", { web: "operator" });
   await create(root, "dora", "", { db: "operator" });
-  const [olga, vera, dora] = [await certified("olga"), await certified("vera"), await certified("dora")];
+  const olga = await certified("olga");
+  const vera = await certified("vera");
+  const dora = await certified("dora");
   let count = 0;
   const make = (by: RpcClient, vdc: string, parts: object): Promise<unknown> =>
     catchError(by.call("VmService", "CreateVm", { definitions: [{ ...vm(`vm${++count}`, vdc), ...parts }], stopped: true }, LIMITS));

@@ -34,7 +34,8 @@ await t.test("every text, list and map has a maximum", async (t) => {
 
 await t.test("the amount of YAML that one call can have parsed is limited", async (t) => {
   const withUserData = (name: string, body: string) => ({ ...vm(name, "web"), context: { userData: `#cloud-config\n# ${name}\n${body}` } });
-  const [long, broken] = [withUserData("long", "a: b\n".repeat(1_000)), withUserData("broken", `${"#\n".repeat(2_000)}a: b: c`)];
+  const long = withUserData("long", "a: b\n".repeat(1_000));
+  const broken = withUserData("broken", `${"#\n".repeat(2_000)}a: b: c`);
   const check = (...definitions: object[]) => catchError(ann.call("VmService", "CreateVm", { definitions, dryRun: true }, LIMITS));
   t.match(await check(broken), { violations: [{ message: /invalid #cloud-config/ }] });
   t.equal(await check(long, broken), null);
@@ -132,7 +133,8 @@ await t.test("a vdc gets a quarter of the range for subnets", async (t) => {
 });
 
 await t.test("a credential from a vdc admin does not get its user's later roles", async (t) => {
-  const [password, changed] = ["correct horse battery", "another horse battery"];
+  const password = "correct horse battery";
+  const changed = "another horse battery";
   const logIn = async (text: string) =>
     client({ token: (await client({}).call("UserService", "Login", { user: "bob", password: text }, LIMITS)).session });
   const useLink = async (by: RpcClient) => {
@@ -141,7 +143,9 @@ await t.test("a credential from a vdc admin does not get its user's later roles"
   };
   const readGrants = async (by: RpcClient) => (await by.call("UserService", "GetCaller", {}, LIMITS)).grants;
   await ann.call("UserService", "CreateUser", { name: "bob", grants: { vdcs: { web: "viewer" } }, password }, LIMITS);
-  const [certificate, token, ofRoot] = [await certified("bob", ann), await withToken({ user: "bob" }, ann), await certified("bob")];
+  const certificate = await certified("bob", ann);
+  const token = await withToken({ user: "bob" }, ann);
+  const ofRoot = await certified("bob");
   await root.call("UserService", "UpdateUser", { user: "bob", grants: { role: "admin" } }, LIMITS);
 
   const limited = { role: "", vdcs: { web: "admin" } };

@@ -147,7 +147,8 @@ tap.test("only an admin with a recent login resets it", async (t) => {
   await enable();
   await create(root, "olga", "operator");
   const reset = (by: RpcClient) => catchError(by.call("UserService", "DisableTotp", { user: "bob" }, LIMITS));
-  const [oldSession, lent] = [await logIn("", "ann"), await certified("ann", root, 2 * HOUR_MS)];
+  const oldSession = await logIn("", "ann");
+  const lent = await certified("ann", root, 2 * HOUR_MS);
   const callers = [oldSession, lent, await withToken({ user: "ann" }), await certified("olga")];
   clock.nowMs += HOUR_MS;
   for (const by of callers) t.match(await reset(by), DENIED);

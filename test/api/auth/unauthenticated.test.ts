@@ -90,7 +90,8 @@ tap.test("a forged token is refused whatever request ID it uses, and leaves noth
 
 tap.test("a request ID is valid for one request of one caller", async (t) => {
   const doors = await started(t);
-  const [alice, mallory] = [await doors.as("alice"), await doors.as("mallory")];
+  const alice = await doors.as("alice");
+  const mallory = await doors.as("mallory");
   const requestId = newRequestId(Date.now());
   const definition = { name: "web", cpus: 1, memoryMib: 128, labels: { a: "1", b: "2" } };
   const { vms } = await alice.call("VmService", "CreateVm", { definitions: [definition], hold: true, requestId }, LIMITS);

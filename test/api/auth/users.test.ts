@@ -18,7 +18,8 @@ tap.setTimeout(120_000);
 
 tap.test("any certificate is an admin's until a user exists, and then the same certificate has that user's role", async (t) => {
   const { root, certified } = await openTestApi(t);
-  const [alice, bob] = [await certified("alice"), await certified("bob")];
+  const alice = await certified("alice");
+  const bob = await certified("bob");
   t.match(await alice.call("UserService", "GetCaller", {}, LIMITS), { name: "alice", grants: { role: "admin" }, hasUsers: false });
   await bob.call("ClusterService", "CreateToken", {}, LIMITS);
   t.match(await catchError(create(alice, "bob", "admin")), {
@@ -558,7 +559,8 @@ tap.test("a password login writes nothing to the log, and its session ends at on
   t.match(await catchError(setPassword(alice, `${PASSWORD} 2`, "wrong")), { kind: "denied", code: "incorrect-password" });
   await setPassword(alice, `${PASSWORD} 2`, PASSWORD);
   t.match(await listed(alice), ended, "as the password has changed");
-  const [here, there] = [await login(`${PASSWORD} 2`), await login(`${PASSWORD} 2`)];
+  const here = await login(`${PASSWORD} 2`);
+  const there = await login(`${PASSWORD} 2`);
   const certificate = await certified("alice");
   await here.call("UserService", "EndSessions", {}, LIMITS);
   t.match(await listed(there), ended);

@@ -19,7 +19,8 @@ store.subscribe(({ view }) => {
 await create(root, "alice", "admin");
 await create(root, "olga", "", { web: "operator" });
 await create(root, "dan", "", { db: "operator" });
-const [olga, dan] = [await certified("olga"), await certified("dan")];
+const olga = await certified("olga");
+const dan = await certified("dan");
 
 await t.test("only a vdc's operators manage its resources", async (t) => {
   await root.call("VmService", "CreateVm", { definitions: [vm("web1", "web"), vm("db1", "db")], stopped: true }, LIMITS);

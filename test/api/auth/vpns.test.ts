@@ -19,7 +19,8 @@ store.subscribe(({ view }) => {
 await create(root, "alice", "admin");
 await create(root, "olga", "", { web: "operator" });
 await create(root, "dan", "", { db: "operator", web: "viewer" });
-const [olga, dan] = [await certified("olga"), await certified("dan")];
+const olga = await certified("olga");
+const dan = await certified("dan");
 await call(root, "CreateNetwork", { name: "default", subnet: "10.20.0.0/24" });
 await call(root, "CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9 });
 for (const row of sortedRows(store.state.networks))

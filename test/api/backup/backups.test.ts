@@ -69,7 +69,9 @@ await t.test("a store that cannot be opened is not saved", async (t) => {
 
 await t.test("a tenant sees their own backups, and can change them only in stores that are shared with them", async (t) => {
   await backups.createStore("shared", ["web"]);
-  const [admins, others, own] = [await backUp("web1", "nas"), await backUp("db1", "shared"), await backUp("web1", "", olga)];
+  const admins = await backUp("web1", "nas");
+  const others = await backUp("db1", "shared");
+  const own = await backUp("web1", "", olga);
   state.write({ table: "vmBackups", key: "f0f0f0f0", row: { ...state.vmBackups.get(own)!, id: "f0f0f0f0", foreign: true } });
   const { backups: seen } = await olga.call("BackupService", "ListBackups", {}, LIMITS);
   t.same(seen.map(({ id }) => id).toSorted(), [admins, own].toSorted());

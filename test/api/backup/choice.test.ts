@@ -9,7 +9,9 @@ import { transcript } from "../../support/api/golden.ts";
 import { createPool } from "../../support/cluster/commands.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
 
-const [OLD, NEW, OTHER] = ["aaaaaaaaaaaa", "bbbbbbbbbbbb", "cccccccccccc"];
+const OLD = "aaaaaaaaaaaa";
+const NEW = "bbbbbbbbbbbb";
+const OTHER = "cccccccccccc";
 const COPY = `${NEW}-f`;
 const NAS = "store-1";
 

@@ -57,7 +57,10 @@ async function setUp(t: Test) {
   await create(api.root, "bob", "", { db: "operator" });
   await create(api.root, "eve", "viewer", { db: "operator" });
   const as = async (user: string) => call(await api.withToken({ user }));
-  const [root, ann, bob, eve] = [call(api.root), await as("ann"), await as("bob"), await as("eve")];
+  const root = call(api.root);
+  const ann = await as("ann");
+  const bob = await as("bob");
+  const eve = await as("eve");
   const disks = [{ sizeBytes: GIB }, { sizeBytes: GIB }];
   const app = { name: "app", vdc: "web", cpus: 1, memoryMib: 64, disks, labels: { tier: "web" } };
   await ann("CreateVm", { definitions: [app] }, "VmService");
@@ -210,7 +213,8 @@ t.test("a restore never succeeds with a disk missing", async (t) => {
 t.test("a second VM gets a new identity, and a successor keeps the old one", async (t) => {
   const { ann, vm, original } = await setUp(t);
   await ann("RestoreBackup", { backup: "app", name: "twin" });
-  const [[old], [twin]] = [original.definition.nics, vm("twin").definition.nics];
+  const [old] = original.definition.nics;
+  const [twin] = vm("twin").definition.nics;
   t.ok(twin!.mac !== old!.mac && twin!.ip !== old!.ip && vm("twin").instanceId === undefined);
   await ann("DeleteVm", { vm: "app" }, "VmService");
   await ann("RestoreBackup", { backup: "app" });

@@ -44,11 +44,9 @@ async function setUp(t: Test) {
   await create(api.root, "ann", "", { web: "operator" });
   await create(api.root, "bob", "", { db: "operator" });
   await create(api.root, "eve", "viewer", { db: "operator" });
-  const [ann, bob, eve] = [
-    call(await api.withToken({ user: "ann" })),
-    call(await api.withToken({ user: "bob" })),
-    call(await api.withToken({ user: "eve" })),
-  ];
+  const ann = call(await api.withToken({ user: "ann" }));
+  const bob = call(await api.withToken({ user: "bob" }));
+  const eve = call(await api.withToken({ user: "eve" }));
   const definition = {
     name: "app",
     vdc: "web",

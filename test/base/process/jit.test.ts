@@ -25,7 +25,8 @@ async function use(sum: Sum): Promise<void> {
 
 t.test("optimization is deferred for a while, and hot code is optimized afterward", async (t) => {
   const clock = new ManualClock();
-  const [before, meanwhile] = [newSum(31), newSum(37)];
+  const before = newSum(31);
+  const meanwhile = newSum(37);
   while (!isOptimized(before)) await use(before);
 
   deferOptimization(clock, 500);

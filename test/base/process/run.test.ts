@@ -4,7 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { asRoostError } from "../../../src/base/errors.ts";
 import type { Confinement } from "../../../src/base/process/jail.ts";
-import { ProgramError, type RunOptions, runProgram } from "../../../src/base/process/run.ts";
+import { lastOutputLine, ProgramError, type RunOptions, runProgram } from "../../../src/base/process/run.ts";
 import { errorWith, mentions } from "../../support/messages.ts";
 import { waitForProcessExit } from "../../support/real/processes.ts";
 import { runUnconfined } from "../../support/real/programs.ts";
@@ -86,4 +86,16 @@ t.test("an aborted program may clean up, and the caller gets the abort reason", 
   const script = `trap 'touch ${mark}; exit 0' TERM; echo up; while :; do sleep 0.01; done`;
   await t.rejects(runUnconfined("sh", ["-c", script], { signal: stop.signal, graceMs: 30_000, onOutput: () => stop.abort() }));
   t.ok(existsSync(mark));
+});
+
+t.test("a program's error is its last line that says something", (t) => {
+  for (const trailer of [
+    "  Run `lvcreate --help' for more information.",
+    "Try 'qemu-img --help' for more information",
+    "      ^^^^",
+    "Exiting.",
+  ])
+    t.equal(lastOutputLine(`a warning\n  Invalid size.\n${trailer}\n`), "Invalid size.", trailer);
+  t.equal(lastOutputLine("Aborted\n"), "Aborted", "unless there is no other");
+  t.end();
 });

@@ -141,7 +141,8 @@ t.test("an unauthenticated client gets few concurrent calls, and a user gets man
 });
 
 t.test("the gRPC server renews its certificate and replaces its CA without a restart", { timeout: 20_000 }, async (t) => {
-  const [before, after] = [await testCluster(1), await testCluster(1)];
+  const before = await testCluster(1);
+  const after = await testCluster(1);
   const nodeIdentity = (cluster: typeof before) => cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
   const server = new GrpcServer({ admit: () => null, toStatus: () => ({ code: 13, details: "" }) });
   const codec = { decode: () => null, encode: (name: unknown) => Buffer.from(String(name)) };
@@ -157,7 +158,8 @@ t.test("the gRPC server renews its certificate and replaces its CA without a res
     const stream = session.request({ ":method": "POST", ":path": "/x/Who", "content-type": "application/grpc" });
     return (await text(stream.end(Buffer.alloc(5)))).slice(5);
   };
-  const [alice, bob] = [await before.identity({ kind: "user", name: "alice" }), await after.identity({ kind: "user", name: "bob" })];
+  const alice = await before.identity({ kind: "user", name: "alice" });
+  const bob = await after.identity({ kind: "user", name: "bob" });
   const open = connect(alice);
   t.match(await who(open), /alice/);
 
@@ -174,7 +176,8 @@ t.test("the gRPC server renews its certificate and replaces its CA without a res
 
 t.test("the peer port closes connections of a CA that is no longer trusted", { timeout: 20_000 }, async (t) => {
   const nodeIdentity = async () => (await testCluster(1)).identity({ kind: "node", nodeId: "n" });
-  const [before, after] = [await nodeIdentity(), await nodeIdentity()];
+  const before = await nodeIdentity();
+  const after = await nodeIdentity();
   const server = new CallListener({ nodesOnly: true, admit: () => null, toStatus: () => ({ code: 13, details: "" }) });
   const port = await server.listenTls(["127.0.0.1:0"], before);
   t.teardown(() => server.close(0));

@@ -377,7 +377,9 @@ t.test("grpc-js answers, and input that it would mishandle never reaches it", as
   const { server, socket } = await serving(t);
   const session = http2.connect("http://x", { createConnection: () => connect(socket) });
   t.teardown(() => session.destroy());
-  const [echo, talk, message] = [{ ":path": "/x/Echo" }, { ":path": "/x/Talk" }, frameMessage(Buffer.from("a"))];
+  const echo = { ":path": "/x/Echo" };
+  const talk = { ":path": "/x/Talk" };
+  const message = frameMessage(Buffer.from("a"));
   t.match(await send(session, echo, message), { "grpc-status": "0", "content-type": "application/grpc+proto" });
   t.match(await send(session, { ...talk, "grpc-encoding": "gzip" }, Buffer.from([1, 0, 0, 0, 0])), { "grpc-status": "12" }, "compression");
   t.match(await send(session, talk, frameMessage(Buffer.alloc(300_000))), { "grpc-status": "8" }, "a large duplex message");

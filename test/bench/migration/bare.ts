@@ -71,10 +71,12 @@ export async function startBareGuest({ kernelPath, initrdPath, cmdline, memoryMi
     }
     const { "socket-address": [address] = [] } = await target.call("query-migrate");
     const pids = (through === "relay" ? children.slice(-2) : [source.child, target.child]).map(({ pid }) => pid!);
-    const [startMs, cpuBefore] = [performance.now(), readCpuSeconds(pids)];
+    const startMs = performance.now();
+    const cpuBefore = readCpuSeconds(pids);
     await source.call("migrate", { uri: through === "relay" ? `unix:${at("out")}` : `tcp:127.0.0.1:${address?.port}` });
     await waitFor("the migration", async () => (await target.call("query-status")).status === "running", LIMIT_MS, { everyMs: 10 });
-    const [seconds, cpuSeconds] = [(performance.now() - startMs) / 1_000, readCpuSeconds(pids) - cpuBefore];
+    const seconds = (performance.now() - startMs) / 1_000;
+    const cpuSeconds = readCpuSeconds(pids) - cpuBefore;
     // A call also reads the events that came before its reply.
     await Promise.all([source.call("query-status"), target.call("query-status")]);
     const downtimeMs = target.eventsMs.get("RESUME")! - source.eventsMs.get("STOP")!;

@@ -23,7 +23,8 @@ bb=/bin/busybox
 $bb mkdir /full && $bb mount -t tmpfs -o size=100% full /full && $bb mknod /random c 1 9 && $bb head -c 1048576 /random > /one &&
   $bb cat $($bb yes /one | $bb head -n ${filledMib}) > /full/data && exec /init
 `;
-  const [kernelPath, initrdPath] = [join(dir, "vmlinuz"), join(dir, "initrd")];
+  const kernelPath = join(dir, "vmlinuz");
+  const initrdPath = join(dir, "initrd");
   await writeFile(kernelPath, await readFile(guest.kernelPath));
   const extra = gzipSync(cpioArchive([{ path: "fill", kind: "file", content: fill }]));
   await writeFile(initrdPath, Buffer.concat([await readFile(guest.initrdPath), extra]));

@@ -16,7 +16,9 @@ const pem = readFileSync(pemPath);
 function readInto(sink: net.Socket, source: () => net.Socket): net.OnReadOpts {
   const free: Buffer[] = [];
   let buffer: Buffer = Buffer.allocUnsafeSlow(2 * SIZE);
-  let [start, end, isDue] = [0, 0, false];
+  let start = 0;
+  let end = 0;
+  let isDue = false;
   const flush = (done?: () => void): void => {
     if (end > start) sink.write(buffer.subarray(start, end), done);
     start = end;

@@ -31,7 +31,9 @@ t.test("time ranges and filters", async (t) => {
   await run("vm stop web --wait");
   for (const line of ["activity", "task list", "vm tasks web", "vm history web", "events", "audit log"]) {
     const count = async (flags: string): Promise<number> => (JSON.parse(await run(`${line} -o json${flags}`)) as object[]).length;
-    const [all, before, after] = [await count(""), await count(` --until ${time}`), await count(` --since ${time}`)];
+    const all = await count("");
+    const before = await count(` --until ${time}`);
+    const after = await count(` --since ${time}`);
     t.ok(before > 0 && after > 0 && before + after === all, `${line}: ${before} + ${after} = ${all}`);
   }
   t.match(await run("activity CART --type task"), /^TIME.*\n.* task +root\S* +Started cart +-\n$/);
@@ -108,7 +110,8 @@ t.test("a hostile non-voter can neither hide audit entries nor sign them as anot
     const admin = cluster.as();
     return { ...admin, nowMs: () => nowMs, hooks: { ...admin.hooks, nodeClient: () => ({ call, [Symbol.dispose]() {} }) as never } };
   };
-  const [future, newest] = [flood(() => nowMs + 60_000), flood((untilMs) => untilMs - 1)];
+  const future = flood(() => nowMs + 60_000);
+  const newest = flood((untilMs) => untilMs - 1);
   const filter = { user: "", search: "", sinceMs: 0, untilMs: 0, limit: 0 };
   for (const [reason, context] of Object.entries({ future, "so many": newest })) {
     const { entries, unreachableNodes } = await listAuditEntries(filter, context);

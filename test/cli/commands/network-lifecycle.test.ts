@@ -56,7 +56,8 @@ await t.test("a dry run shows which routing a change of sharing would end", asyn
 });
 
 await t.test("another cluster can be rebuilt from an export, which omits the edges' inner addresses", async (t) => {
-  const [exported, other] = [(await host.run(["export"])).out, await open(t)];
+  const exported = (await host.run(["export"])).out;
+  const other = await open(t);
   other.files.set("all.yaml", exported);
   t.match(await other.run(["apply", "-f", "all.yaml"]), { code: 0 });
   t.equal((await other.run(["export"])).out, exported);

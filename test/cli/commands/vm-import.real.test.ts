@@ -16,14 +16,16 @@ import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
 import { acceptUploads } from "../../support/api/uploads.ts";
 import { createDisk, formatOvf, formatVma, MIB, readAsRaw, run, writeOva, writeVmdk } from "../../support/real/foreign-vms.ts";
 
-const [FIRST, SECOND] = [createDisk(), createDisk(MIB + 512)];
+const FIRST = createDisk();
+const SECOND = createDisk(MIB + 512);
 const VMX = 'config.version = "8"\ndisplayName = "db"\nmemsize = "256"\nsata0.present = "TRUE"\nsata0:0.present = "TRUE"\n';
 const PVE = "name: pve\nmemory: 256\nscsihw: virtio-scsi-pci\nboot: order=scsi0\nscsi0: local:100/vm-100-disk-0.raw,size=2M\n";
 
 async function setUp(test: Test) {
   const host = await cliHost();
   test.teardown(() => host.close());
-  const [dir, poolDir] = [join(host.folder, "files"), join(host.folder, "pool")];
+  const dir = join(host.folder, "files");
+  const poolDir = join(host.folder, "pool");
   await Promise.all([mkdir(dir), mkdir(poolDir)]);
   await acceptUploads(host.cluster, poolDir);
   const pool = await openPool(poolRow(poolDir), { nodeId: "a", mayInitialise: true });

@@ -18,7 +18,8 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
   const open = (clusterId: string, secret = cloud.secret) => new Ec2Driver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT });
   const setUp = (t: Test) => {
     const clusterId = randomUUID();
-    const [driver, other] = [open(clusterId), open(clusterId)];
+    const driver = open(clusterId);
+    const other = open(clusterId);
     t.teardown(() => Promise.all([driver.close(), other.close()]));
     const find = (action: string, name: string) => admin.list(action, name, toFilters({ "tag:roost:cluster": clusterId }));
     const countNetworks = async () => ({
@@ -72,7 +73,8 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
 
   t.test("the token covers an instance that is not listed", async (t) => {
     const { driver, other } = setUp(t);
-    const [wanted, before] = [newSpec(), front.launched.length];
+    const wanted = newSpec();
+    const before = front.launched.length;
     front.listsLate = true;
     const { id } = await driver.launch(wanted);
     front.listsLate = false;

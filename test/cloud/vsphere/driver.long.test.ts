@@ -32,7 +32,8 @@ for (const kind of ["esx", "vcenter"] as const)
     const readConfig = (id: string) => host.asAdmin(async (session) => (await session.read(parseInstanceId(id), ["config"])).get("config"));
     const admin = open(t);
     const { vms } = await admin.inventory.read();
-    const [template, foreign] = [vms[0]!, vms[1]!];
+    const template = vms[0]!;
+    const foreign = vms[1]!;
     await host.asAdmin((session) => setPower(session, toRef(template.id), "off"));
     if (kind === "vcenter") await host.asAdmin((session) => session.call("MarkAsTemplate", toRef(template.id)));
     const data = randomBytes(5 * 2 ** 20);

@@ -14,7 +14,8 @@ import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
 t.setTimeout(900_000);
 
 t.test("imports from vCenter", { timeout: 800_000 }, async (t) => {
-  const [vcenter, hosts] = [await StrictHost.start("vcenter"), await Hosts.create()];
+  const vcenter = await StrictHost.start("vcenter");
+  const hosts = await Hosts.create();
   t.teardown(() => hosts.close().then(() => vcenter.stop()));
   const n1 = await hosts.add("n1");
   await n1.up();
@@ -36,12 +37,15 @@ t.test("imports from vCenter", { timeout: 800_000 }, async (t) => {
   t.match((await n1.roost(...create)).err, /is not trusted .*fingerprint is [\da-f]{64}/);
   await n1.must(...create, "--fingerprint", vcenter.fingerprint);
   const { vms } = JSON.parse(await n1.must("cloud", "discover", "vc", "-o", "json")) as InspectCloudResponse__Output;
-  const [first, second, third] = [vms[0]!, vms[1]!, vms[2]!];
+  const first = vms[0]!;
+  const second = vms[1]!;
+  const third = vms[2]!;
   const importVms = (...words: string[]) => n1.roost("vm", "import", "--source", "vc", "--network", "none", ...words);
 
   /** The index in `disks` of each volume's content, or -1. */
   const matchVolumes = async (disks: Buffer[]): Promise<number[]> => {
-    const [dir, raw] = [join(n1.data, "disks"), join(hosts.root, "raw")];
+    const dir = join(n1.data, "disks");
+    const raw = join(hosts.root, "raw");
     const found: number[] = [];
     for (const file of (await readdir(dir)).filter((name) => /^[^.].*\.(?:qcow2|raw|img)$/.test(name))) {
       execFileSync("qemu-img", ["convert", "-U", "-O", "raw", join(dir, file), raw]);
@@ -85,7 +89,8 @@ t.test("imports from vCenter", { timeout: 800_000 }, async (t) => {
   t.same(await matchVolumes(disks), [0, 1, 2, 3]);
 
   // Cancel, then import again.
-  const [reached, canceled] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const reached = Promise.withResolvers<void>();
+  const canceled = Promise.withResolvers<void>();
   vcenter.guest(third.id).hasSnapshot = true;
   vcenter.onHalfway = () => (reached.resolve(), canceled.promise);
   const [task = ""] = /(?<=task watch )t\d+/.exec((await importVms(third.name)).out) ?? [];

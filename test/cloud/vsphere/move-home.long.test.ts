@@ -16,7 +16,8 @@ import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
 t.setTimeout(900_000);
 
 t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, async (t) => {
-  const [vcenter, hosts] = [await StrictHost.start("vcenter"), await Hosts.create()];
+  const vcenter = await StrictHost.start("vcenter");
+  const hosts = await Hosts.create();
   t.teardown(() => hosts.close().then(() => vcenter.stop()));
   const n1 = await hosts.add("n1");
   await n1.up();
@@ -38,7 +39,8 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
   const login = `--endpoint https://${vcenter.address}/ui --username root --secret-file ${password} --fingerprint ${vcenter.fingerprint}`;
   await roost(`cloud create vc --driver vsphere ${login}`);
   const vms = await discover();
-  const [original, template] = [vms[0]!, vms[1]!];
+  const original = vms[0]!;
+  const template = vms[1]!;
   const guest = vcenter.guest(original.id);
 
   await t.test("adopting changes nothing in vSphere", async (t) => {
@@ -77,7 +79,8 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
     await vcenter.asAdmin((session) => setPower(session, toRef(template.id), "off"));
     await roost(`cloud set vc --image windows=${template.name} --network default=DC0_DVPG0`);
     await roost("vm create win --target vc --target-image windows --memory 64MiB --network none --wait");
-    const [file, data] = [join(hosts.root, "tiny.raw"), randomBytes(2 ** 20)];
+    const file = join(hosts.root, "tiny.raw");
+    const data = randomBytes(2 ** 20);
     await writeFile(file, data);
     await roost(`image import tiny ${file} --wait`);
     await roost("image export tiny --cloud vc --wait");
@@ -98,7 +101,8 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
   await t.test("a move that is cancelled leaves the VM running in vSphere", async (t) => {
     t.match(await roost("vm move-home erp --network none --dry-run"), /barred from starting/);
     t.ok(guest.isRunning);
-    const [reached, canceled] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const reached = Promise.withResolvers<void>();
+    const canceled = Promise.withResolvers<void>();
     vcenter.onHalfway = () => (reached.resolve(), canceled.promise);
     const [task = ""] = /(?<=task watch )t\d+/.exec(await roost("vm move-home erp --network none")) ?? [];
     await reached.promise;
@@ -113,7 +117,8 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
 
   await t.test("it moves home although the agent is killed, and the original cannot start", async (t) => {
     const before = await show("erp");
-    const [reached, killed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const reached = Promise.withResolvers<void>();
+    const killed = Promise.withResolvers<void>();
     vcenter.onHalfway = () => (reached.resolve(), killed.promise);
     await roost("vm move-home erp --network none");
     await reached.promise;
@@ -123,7 +128,9 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
     await n1.until("at home", async () => ((vm) => vm.state === "running" && vm.node === "n1")(await show("erp")), 120_000);
     t.match(await show("erp"), { id: before.id, definition: { name: "erp", labels: { team: "finance" }, cpus: 2, protected: true } });
     t.match(await roost("vm history erp"), /found running in cloud vc[^]*moved home[^]*placed on/);
-    const [dir, raw, copies] = [join(n1.data, "disks"), join(hosts.root, "raw"), [] as Buffer[]];
+    const dir = join(n1.data, "disks");
+    const raw = join(hosts.root, "raw");
+    const copies = [] as Buffer[];
     for (const file of (await readdir(dir)).filter((name) => /^[^.].*\.(?:qcow2|raw|img)$/.test(name))) {
       execFileSync("qemu-img", ["convert", "-U", "-O", "raw", join(dir, file), raw]);
       copies.push(await readFile(raw));

@@ -31,7 +31,8 @@ for (const kind of ["esx", "vcenter"] as const)
     await session.logIn();
     const inventory = await readInventory(session);
     const { name, id } = inventory.vms[0]!;
-    const [vm, guest] = [(await findVms(session, [name]))[0]!, host.guest(id)];
+    const vm = (await findVms(session, [name]))[0]!;
+    const guest = host.guest(id);
     const read = async (address = "scsi0:0"): Promise<Buffer> =>
       buffer((await (await ColdCopy.start(session, vm)).openDisk(address)).stream);
     const once = (act: StrictHost["onHalfway"]): void => {

@@ -71,7 +71,8 @@ t.test("certificates that are valid for twenty seconds", async (t) => {
   const n1 = await hosts.add("n1");
   await n1.up();
   await n1.until("ready", async () => (await nodeOf(n1, "n1"))?.state === "ready");
-  const [n2, n3] = [await hosts.add("n2"), await hosts.add("n3")];
+  const n2 = await hosts.add("n2");
+  const n3 = await hosts.add("n3");
   await n2.join(n1);
   await n3.join(n1);
   await n1.must("settings", "set", "node.certificateMs", `${LIFE_MS}`);

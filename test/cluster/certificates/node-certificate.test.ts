@@ -37,7 +37,8 @@ t.test("both CAs are trusted until the end, and users see the old certificate un
   const own = new NodeCertificate(data, identity);
   const old = identity.tls.ca;
   const next = await createCa({ clusterId: identity.clusterId, nowMs: Date.now(), serial: newSecret(16) });
-  const [oldMark, nextMark] = [fingerprint(old), fingerprint(next.certificatePem)];
+  const oldMark = fingerprint(old);
+  const nextMark = fingerprint(next.certificatePem);
   const before = { ...(await testCluster()).store.view().cluster!, caCertificate: old };
 
   await own.replace(null, { ...before, nextCa: { certificate: next.certificatePem, key: "" } });

@@ -91,7 +91,8 @@ t.test("each node renews at its own time, between 60 and 75 % of the certificate
 
 t.test("a certificate is renewed only when it is due, for the same node and with a new key", async (t) => {
   const { pass, taken, nodeId, now, tls } = await renewing(t);
-  const [before, dueMs] = [tls(), renewAtMs(nodeId, expiresAtMs(tls().cert), YEAR_MS)];
+  const before = tls();
+  const dueMs = renewAtMs(nodeId, expiresAtMs(tls().cert), YEAR_MS);
   await pass(dueMs - now() - 2 * 3_600_000);
   t.equal(taken.length, 0);
   await pass(3 * 3_600_000);

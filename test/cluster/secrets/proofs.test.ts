@@ -14,7 +14,8 @@ import { createToken } from "../../support/cluster/commands.ts";
 t.test("a voter can prove the generation and a worker cannot, and no proof exists before the first recovery", async (t) => {
   const { state } = CommandLog.withNodes(2);
   const [voter, worker] = ["n1", "n2"].map((id) => new Vault(id, newKeyPair())) as [Vault, Vault];
-  const [ca, other] = [await newCa(), await newCa()];
+  const ca = await newCa();
+  const other = await newCa();
   const { keyring } = newKeyring("c", new Map([["n1", voter.own.publicKey]]), undefined);
   const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
   const inGeneration = (generation: number): void =>

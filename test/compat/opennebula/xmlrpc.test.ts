@@ -62,7 +62,8 @@ t.test("Python's xmlrpc.client calls every method", { skip: !existsSync(PYTHON) 
 });
 
 t.test("calls have the caller's permissions", async (t) => {
-  const [viewer, tenant] = [await createSession("vic", { role: "viewer" }), await createSession("tom", { vdcs: { web: "operator" } })];
+  const viewer = await createSession("vic", { role: "viewer" });
+  const tenant = await createSession("tom", { vdcs: { web: "operator" } });
   const { value: foreign } = await call("vm.allocate", admin, `NAME = foreign ${VM}`, true);
   t.match(await call("vm.allocate", viewer, VM), { code: 0x200 });
   t.match(await call("template.allocate", viewer, `NAME = t ${VM}`), { code: 0x200 });

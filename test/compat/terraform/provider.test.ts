@@ -54,7 +54,9 @@ void t.test("schemas", async (t) => {
 });
 
 void t.test("each disk keeps its data", async (t) => {
-  const [small, medium, large] = [{ size: "1GiB" }, { size: "2GiB" }, { size: "3GiB" }];
+  const small = { size: "1GiB" };
+  const medium = { size: "2GiB" };
+  const large = { size: "3GiB" };
   const update = (before: Values[], after: Values[]): string => {
     const applied = applyDisks(before);
     const disks = listObjects(buildDefinition(vm({ disks: after }), applied.remote, applied), "disks");
@@ -128,7 +130,9 @@ void t.test("NICs in the same network are told apart by their configuration, or 
     const definition = buildDefinition(vm({ nics: after }), remote, { config: vm({ nics: before }), remote });
     return listObjects(definition, "nics").map(({ mac }) => mac);
   };
-  const [plain, e1000, other] = [{ network: "a" }, { network: "a", model: "e1000" }, { network: "a", model: "rtl8139" }];
+  const plain = { network: "a" };
+  const e1000 = { network: "a", model: "e1000" };
+  const other = { network: "a", model: "rtl8139" };
   t.same(update([plain, e1000], [e1000]), ["mac1"]);
   t.same(update([plain, e1000], [e1000, plain]), ["mac1", "mac0"]);
   t.same(update([plain, e1000], [plain, other]), ["mac0", "mac1"]);
@@ -147,7 +151,8 @@ void t.test("replacements", async (t) => {
   t.notOk(hasNewOrigin(vm({ disks: [{ image: "two" }] }), applyDisks([{ image: "one", volume_id: null }])), "another CD");
 
   const { attributes } = TYPES.get("roost_volume")!;
-  const [first, second] = [conform(attributes, { node: "n1" }), conform(attributes, { node: "n2" })];
+  const first = conform(attributes, { node: "n1" });
+  const second = conform(attributes, { node: "n2" });
   const created = { config: first, remote: first };
   t.same(listImmutableChanges(attributes, second, first, created), ["node"]);
   t.same(listImmutableChanges(attributes, first, second, created), [], "the volume has migrated with its VM");

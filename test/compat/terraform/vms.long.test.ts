@@ -195,7 +195,8 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
   });
 
   await t.test("the plan stays empty after a migration and a failover", async (t) => {
-    const [second, third] = [await hosts.add("n2"), await hosts.add("n3")];
+    const second = await hosts.add("n2");
+    const third = await hosts.add("n3");
     await second.join(host, "--pool-dirs", hosts.root);
     await third.join(host, "--pool-dirs", hosts.root);
     await mkdir(join(hosts.root, "shared"));

@@ -30,7 +30,9 @@ export async function runCloudFaults(t: Test, seed: number, steps: number): Prom
     });
 
   for (let step = 0; step < steps; step++) {
-    const [roll, chosen, cloud] = [random.unit(), pick([...store.state.vms.values()]), pick(clouds)!];
+    const roll = random.unit();
+    const chosen = pick([...store.state.vms.values()]);
+    const cloud = pick(clouds)!;
     const instance = pick(cloud.alive);
     if (roll < 0.1 && store.state.vms.size < 8) {
       const wish = { id: `vm${step}`, definition: { ...model, disks, name: `vm${step}` }, hold: false, nodeId: null, power: "on" } as const;

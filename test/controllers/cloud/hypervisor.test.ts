@@ -9,7 +9,8 @@ const HOME = "--network default";
 await t.test("adopted VMs keep their power state, whatever the caps, and can be forgotten", async (t) => {
   const { addHypervisor, pass, roost, run, store, vm } = await cloudCluster(t);
   const vc = await addHypervisor("vc", "--max-vms 0");
-  const [erp, wiki] = [vc.addForeignVm("ERP 1", "running", 2 ** 20), vc.addForeignVm("wiki", "stopped")];
+  const erp = vc.addForeignVm("ERP 1", "running", 2 ** 20);
+  const wiki = vc.addForeignVm("wiki", "stopped");
   t.match(await roost("cloud adopt vc --all --dry-run"), "adopt all VMs in cloud vc");
   t.equal(store.state.vms.size, 0);
   t.equal(await roost("cloud adopt vc --all"), "erp-1: adopted\nwiki: adopted\n");
@@ -82,7 +83,8 @@ await t.test("a VM that moves home keeps its identity, and one that fails to sta
   const vc = await addHypervisor("vc");
   await createVm("web", "--target vc --memory 256MiB --label app=shop");
   await pass(8);
-  const [{ id }, original] = [vm("web"), vc.alive[0]!];
+  const { id } = vm("web");
+  const original = vc.alive[0]!;
   moves.fate = () => "wait";
   await roost(`vm move-home web ${HOME}`);
   await pass(20);
@@ -177,7 +179,8 @@ await t.test("a snapshot stays listed if its deletion fails, and a rollback keep
 await t.test("a cluster shutdown ends a move, and waits for no VM that starts meanwhile", async (t) => {
   const { addHypervisor, moves, pass, roost, store, vm } = await cloudCluster(t);
   const vc = await addHypervisor("vc");
-  const [, wiki] = [vc.addForeignVm("erp", "running"), vc.addForeignVm("wiki", "stopped")];
+  vc.addForeignVm("erp", "running");
+  const wiki = vc.addForeignVm("wiki", "stopped");
   await roost("cloud adopt vc --all");
   moves.fate = () => "wait";
   await roost(`vm move-home erp ${HOME}`);

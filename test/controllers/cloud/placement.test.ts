@@ -10,7 +10,8 @@ const listReasons = (cluster: CloudCluster, name: string): string =>
 
 await t.test("a VM goes to a cloud only if it allows that and no host fits", async (t) => {
   const cluster = await cloudCluster(t);
-  const [aws, dear] = [await cluster.addCloud("aws"), await cluster.addCloud("dear", "--instance-type one:2:2GiB:0.2")];
+  const aws = await cluster.addCloud("aws");
+  const dear = await cluster.addCloud("dear", "--instance-type one:2:2GiB:0.2");
   await cluster.createVm("first", "--memory 1GiB --cloud any");
   await cluster.pass(2);
   await cluster.createVm("local", "--memory 1GiB");

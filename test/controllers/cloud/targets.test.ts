@@ -3,7 +3,8 @@ import { cloudCluster } from "../../support/cluster/clouds.ts";
 
 await t.test("a VM runs in its target although a host fits, and never on a host", async (t) => {
   const { addCloud, createVm, pass, roost, run, vm } = await cloudCluster(t);
-  const [aws, cheap] = [await addCloud("aws", "--instance-type one:2:2GiB:0.2 --max-vms 1"), await addCloud("cheap")];
+  const aws = await addCloud("aws", "--instance-type one:2:2GiB:0.2 --max-vms 1");
+  const cheap = await addCloud("cheap");
   // 0.2 per hour for 730 hours.
   t.match(await createVm("web", "--memory 1GiB --target aws --dry-run"), /aws[^]*146/);
   await createVm("web", "--memory 1GiB --target aws");
@@ -36,7 +37,8 @@ await t.test("a target's image needs no local copy", async (t) => {
 
 await t.test("a policy sends new VMs to clouds, or keeps them out, but strands none that has data", async (t) => {
   const { addCloud, createVm, pass, roost, run, vm } = await cloudCluster(t);
-  const [us, eu] = [await addCloud("us"), await addCloud("eu", "--instance-type one:2:2GiB:0.2")];
+  const us = await addCloud("us");
+  const eu = await addCloud("eu", "--instance-type one:2:2GiB:0.2");
   await createVm("old", "--memory 256MiB --label tier=batch");
   await pass(2);
   t.match((await run("policy create p --rule prefer --clouds us --selector a=b")).err, "expected must or must-not");

@@ -151,7 +151,9 @@ t.test("a host that was returned to service is drained again", async (t) => {
 });
 
 t.test("a crash during the hook, a restored state and a failed migration back each stop it", async (t) => {
-  const [crashed, restored, returning] = [await begin(), await begin(), await begin()];
+  const crashed = await begin();
+  const restored = await begin();
+  const returning = await begin();
   for (const { reachUpdate } of [crashed, restored, returning]) await reachUpdate();
   await crashed.hello("n2", { bootId: "new" });
   t.match(await crashed.run(SETTLE_MS), "stopped: n2 restarted before");
@@ -165,7 +167,8 @@ t.test("a crash during the hook, a restored state and a failed migration back ea
 });
 
 t.test("no host reboots with a VM that roost does not manage, or while one of the last host's is down", async (t) => {
-  const [unmanaged, down] = [await begin(), await begin()];
+  const unmanaged = await begin();
+  const down = await begin();
   for (const { reachUpdate } of [unmanaged, down]) await reachUpdate();
   await unmanaged.hello("n2", { foreign: [{ id: "x", name: "legacy", isRunning: true, memoryMib: 1, cpus: 1 }] });
   t.match(await unmanaged.run(SETTLE_MS), "stopped: legacy would stop with n2, because roost cannot move VMs that it does not manage");

@@ -61,7 +61,8 @@ async function live(random: Random, where: string, fail: (text: string) => void)
       { clock, newId: () => `s${++ids}` },
     ),
   );
-  let [conflicts, placed] = [0, 0];
+  let conflicts = 0;
+  let placed = 0;
   const given = new Map<string, string>();
   const propose = store.propose.bind(store);
   store.propose = async (command, options) => {
@@ -141,7 +142,8 @@ function placedClock(): Clock {
 }
 
 t.test("conflicting plans never overcommit a node or lose a VM", async (t) => {
-  let [conflicts, placed] = [0, 0];
+  let conflicts = 0;
+  let placed = 0;
   for (let round = 0; round < rounds; round++) {
     const faults: string[] = [];
     const lived = await live(seededRandom(seed + round), `round ${round}`, (text) => void faults.push(text));

@@ -14,7 +14,8 @@ t.test("the guest writes, verifies and remembers", async (t) => {
     stdio: ["pipe", "pipe", "inherit"],
   });
   t.teardown(() => void qemu.kill("SIGKILL"));
-  let [output, tag] = ["", 0];
+  let output = "";
+  let tag = 0;
   qemu.stdout.on("data", (bytes: Buffer) => (output += bytes.toString("latin1")));
   const ask = async (request: GuestRequest): Promise<number | undefined> => {
     // The firmware swallows what is typed before the guest runs.

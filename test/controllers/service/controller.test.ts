@@ -506,7 +506,8 @@ tap.test("stop and start follow the order, and lost members come back", async (t
   t.ok(events.indexOf("shop-db-1 running") < events.indexOf("shop-web-1 pending"));
   t.equal(task().state, "done");
 
-  const [db, web] = [vm("shop-db-1").id, vm("shop-web-2").id];
+  const db = vm("shop-db-1").id;
+  const web = vm("shop-web-2").id;
   await roost("vm delete shop-web-1 --now --yes");
   await roost("vm stop shop-db-1 shop-web-2");
   guests.passes = ({ id }) => id !== web;

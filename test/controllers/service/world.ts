@@ -133,7 +133,8 @@ export class ServiceWorld {
 
   async #serve(vm: Vm): Promise<void> {
     const { state } = this.store;
-    const [check, prober] = [findPendingCheck(state, vm), findProbingNodeId(state, vm)];
+    const check = findPendingCheck(state, vm);
+    const prober = findProbingNodeId(state, vm);
     if (check !== null && prober !== null && !this.down.has(prober) && this.passes(vm, check.kind))
       await this.propose({ type: "member.report", vmId: vm.id, generation: vm.claim!.generation, passed: check.kind }, prober);
     for (const task of (state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id)!))

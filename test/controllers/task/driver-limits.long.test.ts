@@ -195,7 +195,8 @@ t.test("concurrency limits", { skip: motoMissing || seaweedfsMissing }, async (t
     await expectPeaks(t, /launch/, [[/launch/, 1]], () => deploy("d", ["red"], 3, "aws"));
     const jobs = (await listTasks()).filter(({ objectName }) => objectName.startsWith("d-")).flatMap((task) => task.jobs);
     const sentAt = (name: string): number[] => jobs.flatMap((job) => (job.name === name ? job.sentAtMs : [])).toSorted((a, b) => a - b);
-    const [powerOns, configures] = [sentAt("power-on"), sentAt("configure")];
+    const powerOns = sentAt("power-on");
+    const configures = sentAt("configure");
     t.ok(
       configures.slice(1).every((atMs, i) => powerOns[i]! <= atMs),
       "no power-on waits for the next configure",

@@ -10,6 +10,7 @@ import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { serveWithVdc } from "../../support/api/tls-server.ts";
 import { testNode, testView } from "../../support/cluster/builders.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
+import type { NodeProblem } from "../../../src/model/node/node.ts";
 
 t.test("a node whose web port is taken says so, and takes the port when it is free", async (t) => {
   const cluster = await testCluster(1);
@@ -23,7 +24,7 @@ t.test("a node whose web port is taken says so, and takes the port when it is fr
   const clock = new ManualClock();
   const isBack = Promise.withResolvers<void>();
   const log = { child: () => log, warn() {}, info: () => isBack.resolve() } as unknown as Logger;
-  const troubles = new Map<string, string>();
+  const troubles = new Map<string, NodeProblem>();
   const listenAt = openWeb(
     {
       config: { webCertificate: "" },

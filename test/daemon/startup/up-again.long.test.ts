@@ -50,7 +50,8 @@ t.test("an agent that detached itself", async (t) => {
 
 t.test("roost up on a host that was to join", async (t) => {
   const hosts = await Hosts.create();
-  const [first, second] = [await hosts.add("n1"), await hosts.add("n2")];
+  const first = await hosts.add("n1");
+  const second = await hosts.add("n2");
   t.teardown(async () => {
     await second.roost("down", "--no-park");
     await hosts.close();

@@ -51,6 +51,7 @@
       <mac address="52:54:00:00:00:01"/>
       <source bridge="br0"/>
       <model type="virtio"/>
+      <driver queues="4"/>
     </interface>
     <interface type="bridge">
       <mac address="52:54:00:00:00:02"/>
@@ -74,6 +75,9 @@
       <model type="vga"/>
     </video>
     <memballoon model="virtio" freePageReporting="on"/>
+    <rng model="virtio">
+      <backend model="builtin"/>
+    </rng>
     <panic model="isa"/>
   </devices>
 </domain>

@@ -47,6 +47,9 @@
       <target type="virtio" name="org.qemu.guest_agent.0"/>
     </channel>
     <memballoon model="virtio" freePageReporting="on"/>
+    <rng model="virtio">
+      <backend model="builtin"/>
+    </rng>
     <panic model="isa"/>
   </devices>
 </domain>

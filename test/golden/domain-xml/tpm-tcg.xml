@@ -46,6 +46,9 @@
       </backend>
     </tpm>
     <memballoon model="virtio" freePageReporting="on"/>
+    <rng model="virtio">
+      <backend model="builtin"/>
+    </rng>
     <panic model="isa"/>
   </devices>
 </domain>

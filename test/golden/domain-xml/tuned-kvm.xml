@@ -3,7 +3,7 @@
   <uuid>11111111-2222-4333-8444-555555555555</uuid>
   <title>a &lt;b&gt; &amp; &quot;c&quot; &apos;d&apos; é</title>
   <metadata>
-    <roost:domain xmlns:roost="urn:roost:domain:1" cluster="aaaaaaaa-0000-4000-8000-00000000beef" vm="11111111-2222-4333-8444-555555555555" generation="12" name="a &lt;b&gt; &amp; &quot;c&quot; &apos;d&apos; é" tuned="yes"/>
+    <roost:domain xmlns:roost="urn:roost:domain:1" cluster="aaaaaaaa-0000-4000-8000-00000000beef" vm="11111111-2222-4333-8444-555555555555" generation="12" name="a &lt;b&gt; &amp; &quot;c&quot; &apos;d&apos; é"/>
   </metadata>
   <memory unit="MiB">2048</memory>
   <memoryBacking>

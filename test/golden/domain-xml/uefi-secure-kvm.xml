@@ -42,6 +42,7 @@
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
+    <controller type="pci" model="pcie-root-port"/>
     <disk type="file" device="disk">
       <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap" detect_zeroes="unmap"/>
       <source file="/pool/a&amp;b.raw"/>
@@ -70,6 +71,7 @@
       <mac address="52:54:00:00:00:01"/>
       <source bridge="br0"/>
       <model type="virtio"/>
+      <driver queues="4"/>
     </interface>
     <interface type="bridge">
       <mac address="52:54:00:00:00:02"/>
@@ -93,6 +95,9 @@
       <model type="vga"/>
     </video>
     <memballoon model="virtio" freePageReporting="on"/>
+    <rng model="virtio">
+      <backend model="builtin"/>
+    </rng>
     <panic model="isa"/>
   </devices>
 </domain>

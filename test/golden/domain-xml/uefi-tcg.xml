@@ -40,6 +40,7 @@
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
     <controller type="pci" model="pcie-root-port"/>
+    <controller type="pci" model="pcie-root-port"/>
     <serial type="pty">
       <log file="/var/log/roost/web-1.serial" append="on"/>
       <target port="0"/>
@@ -51,6 +52,9 @@
       <target type="virtio" name="org.qemu.guest_agent.0"/>
     </channel>
     <memballoon model="virtio" freePageReporting="on"/>
+    <rng model="virtio">
+      <backend model="builtin"/>
+    </rng>
     <panic model="isa"/>
   </devices>
 </domain>

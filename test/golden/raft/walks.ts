@@ -360,7 +360,8 @@ export function difference(ours: string, theirs: string): string {
   const look = (a: unknown, b: unknown, path: string): string => {
     if (typeof a === "object" && typeof b === "object" && a !== null && b !== null) {
       for (const key of new Set([...Object.keys(a), ...Object.keys(b)])) {
-        const [one, other] = [(a as Record<string, unknown>)[key], (b as Record<string, unknown>)[key]];
+        const one = (a as Record<string, unknown>)[key];
+        const other = (b as Record<string, unknown>)[key];
         if (!isDeepStrictEqual(one, other)) return look(one, other, `${path}.${key}`);
       }
     }

@@ -67,7 +67,6 @@ t.test("a disk that is read from an export", { timeout: 120_000 }, async (t) => 
     const spec: DomainSpec = {
       ...ref,
       clusterId: CLUSTER,
-      tuned: true,
       cpus: 1,
       memoryMib: 32,
       boot: null,

@@ -60,7 +60,6 @@ t.test("a running guest's disk is copied", { timeout: 180_000 }, async (t) => {
     name: "mirror",
     cpus: 1,
     memoryMib: 8,
-    tuned: true,
     boot: null,
     disks: [{ source: first, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "default", isLocal: true }],
     nics: [],

@@ -52,7 +52,7 @@ async function harness(): Promise<DriverHarness | { skip: string }> {
       } as const;
       const nic = { mac: "52:54:00:00:00:01", bridge: "br0", model: "virtio" } as const;
       const shape = { cpus: 1, memoryMib: 4, boot: null, disks: [disk], nics: [nic], serialLogPath: join(folder, `${vm.vmId}.serial`) };
-      return Promise.resolve({ ...vm, ...shape, tuned: true, clusterId: CLUSTER, nodeId: "n1" });
+      return Promise.resolve({ ...vm, ...shape, clusterId: CLUSTER, nodeId: "n1" });
     },
     guestReady: async ({ serialLogPath }, boots = 1) => {
       const deadlineMs = performance.now() + 20_000;

@@ -17,7 +17,8 @@ t.test("secure boot and a TPM", { skip }, async (t) => {
   t.teardown(() => libvirtd.stop());
   const folder = await createGuestDir("firmware");
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-  const [nvramPath, statePath] = [join(folder, "nvram.raw"), join(folder, "tpm.raw")];
+  const nvramPath = join(folder, "nvram.raw");
+  const statePath = join(folder, "tpm.raw");
   copyFileSync(FIRMWARE_FILES["uefi-secure"].settings, nvramPath);
   await withNewTpm(undefined, (path) => Promise.resolve(copyFileSync(path, statePath)));
 
@@ -42,7 +43,6 @@ t.test("secure boot and a TPM", { skip }, async (t) => {
     name: "win",
     cpus: 1,
     memoryMib: 64,
-    tuned: true,
     boot: null,
     firmware: { kind: "uefi-secure", nvram: { kind: "file", path: nvramPath } },
     tpm: { state: { kind: "file", path: statePath } },

@@ -37,7 +37,6 @@ t.test("a guest that is frozen and thawed", { timeout: 120_000 }, async (t) => {
     clusterId: CLUSTER,
     name: "frozen",
     cpus: 1,
-    tuned: true,
     memoryMib: 16,
     boot: null,
     disks: [

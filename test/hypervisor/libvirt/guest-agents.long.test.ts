@@ -25,7 +25,8 @@ t.test("a guest agent that hangs", { timeout: 600_000 }, async (t) => {
   t.teardown(() => libvirtd.stop());
   const driver = new LibvirtDriver({ clusterId, acceleration: "tcg", client: { socketPaths: [libvirtd.socketPath] } }, { log });
   t.teardown(() => driver.close());
-  const [kernelPath, initrdPath] = [join(libvirtd.folder, "kernel"), join(libvirtd.folder, "initrd")];
+  const kernelPath = join(libvirtd.folder, "kernel");
+  const initrdPath = join(libvirtd.folder, "initrd");
   await copyFile(guest.kernelPath, kernelPath);
   await copyFile(guest.initrdPath, initrdPath);
   const ref = { vmId: "11111111-2222-4333-8444-0000000000a9", generation: 1 };

@@ -36,7 +36,8 @@ ethernet0.addressType = "static"
 ethernet0.address = "00:50:56:00:00:01"
 ethernet0.pciSlotNumber = "192"
 `;
-const [HOST, GUEST] = ["192.0.2.1", "192.0.2.2"];
+const HOST = "192.0.2.1";
+const GUEST = "192.0.2.2";
 /** An emulated guest needs minutes for Debian's other services, so it starts only udev, the network and the guest agent. */
 const GUEST_FILES = {
   "network/static.network": `[Match]\nName=ens192\n[Network]\nAddress=${GUEST}/24\n`,
@@ -83,7 +84,8 @@ function planVmx(firmware: "bios" | "efi") {
 
 t.setTimeout(3_600_000);
 t.test("a Debian guest from VMware", async (t) => {
-  const [first, second] = [await startLibvirtd(1, { sharesNetwork: true }), await startLibvirtd(2, { sharesNetwork: true })];
+  const first = await startLibvirtd(1, { sharesNetwork: true });
+  const second = await startLibvirtd(2, { sharesNetwork: true });
   if ("skip" in first || "skip" in second) return t.plan(0, "needs root and libvirt");
   const dir = await createGuestDir("hardware");
   const connect = async (libvirtd: PrivateLibvirtd): Promise<Host> => {
@@ -95,7 +97,8 @@ t.test("a Debian guest from VMware", async (t) => {
     return { libvirtd, session: await driver.login() };
   };
   t.teardown(() => rmSync(dir, { recursive: true, force: true }));
-  const [source, target] = [await connect(first), await connect(second)];
+  const source = await connect(first);
+  const target = await connect(second);
   run("ip", "address", "add", `${HOST}/24`, "dev", "br0");
 
   const debian = await ensureDebianGuest((line) => t.comment(line));
@@ -232,7 +235,8 @@ t.test("a Debian guest from VMware", async (t) => {
   /** The image has only a BIOS boot loader, so the firmware's shell starts the kernel. */
   const prepareUefi = (): Pick<DomainSpec, "firmware"> => {
     install();
-    const [esp, path] = [join(dir, "esp"), join(dir, "nvram")];
+    const esp = join(dir, "esp");
+    const path = join(dir, "nvram");
     mkdirSync(esp, { recursive: true });
     copyFileSync(join(debian.rootPath, "vmlinuz"), join(esp, "linux.efi"));
     copyFileSync(join(debian.rootPath, "initrd.img"), join(esp, "initrd"));

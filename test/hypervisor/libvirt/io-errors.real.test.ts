@@ -17,7 +17,8 @@ t.test("a guest that writes to a full pool", { timeout: 120_000 }, async (t) => 
   if (process.getuid?.() !== 0) return t.plan(0, "mounting needs root");
   const guest = await ensureGuest(() => {});
   const root = await createGuestDir("full");
-  const [kernelPath, initrdPath] = [join(root, "kernel"), join(root, "initrd")];
+  const kernelPath = join(root, "kernel");
+  const initrdPath = join(root, "initrd");
   copyFileSync(guest.kernelPath, kernelPath);
   copyFileSync(guest.initrdPath, initrdPath);
   const small = join(root, "small");
@@ -49,7 +50,6 @@ t.test("a guest that writes to a full pool", { timeout: 120_000 }, async (t) => 
     name: "full",
     cpus: 1,
     memoryMib: 128,
-    tuned: true,
     boot: { kernelPath, initrdPath, cmdline: guestCmdline("full") },
     disks: [
       { source: { kind: "file", path, format: "raw" }, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "default" },

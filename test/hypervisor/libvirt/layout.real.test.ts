@@ -13,6 +13,7 @@ import { isValidLayout } from "../../../src/model/vm/machine-layout.ts";
 import type { MachineLayout, PciAssignment } from "../../../src/model/vm/records.ts";
 import { CommandLog, diskIn, pool } from "../../state/log.ts";
 import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
+import { getGuest } from "../../../src/model/vm/guest.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a6";
 const nic = (n: number): NicAttachment => ({ mac: `02:00:00:00:00:0${n}`, bridge: null, model: "virtio" });
@@ -70,7 +71,7 @@ t.test("devices keep their PCI addresses", async (t) => {
     await session.reset(spec);
     await reported.promise;
     stop();
-    t.same(log.vm(ids.vmId).detachedDevices, ["vda"]);
+    t.same(getGuest(log.vm(ids.vmId)).detachedDevices, ["vda"]);
     await session.plug(spec, { disk: spec.disks[0]! });
     t.same((await session.devices(spec)).disks, ["vda"]);
     await session.destroy(spec);

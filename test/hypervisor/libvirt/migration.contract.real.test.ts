@@ -54,7 +54,6 @@ async function harness(): Promise<MigrationHarness | { skip: string }> {
         ...vm,
         clusterId: CLUSTER,
         cpus: 1,
-        tuned: true,
         memoryMib: 4,
         boot: null,
         disks: [{ ...disk, readonly: false, cache: "none" } as const],

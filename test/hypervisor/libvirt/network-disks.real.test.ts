@@ -52,7 +52,9 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
   copyFileSync(FIRMWARE_FILES.uefi.settings, file("nvram").path);
   await withNewTpm(undefined, (path) => Promise.resolve(copyFileSync(path, file("tpm").path)));
   t.equal(readFileSync(file("tpm").path).readUInt32LE(12), 4_096, "the TPM's state starts on a page, so swtpm syncs all of it");
-  const [boot, nvram, state] = [await upload("boot"), await upload("nvram"), await upload("tpm", NETWORK_TPM_BYTES)];
+  const boot = await upload("boot");
+  const nvram = await upload("nvram");
+  const state = await upload("tpm", NETWORK_TPM_BYTES);
   t.equal((await measureVolume(boot, LIMIT)).sizeBytes, MIB);
 
   const overlay = { kind: "file", path: join(dir, "overlay.qcow2"), format: "qcow2" } as const;
@@ -81,7 +83,6 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
     name: "rbd",
     cpus: 1,
     memoryMib: 128,
-    tuned: true,
     boot: null,
     firmware: { kind: "uefi", nvram },
     tpm: { state },

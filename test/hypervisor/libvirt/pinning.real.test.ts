@@ -45,7 +45,6 @@ t.test("topology is found, and pinned, shared and chosen CPUs are taken", async 
       name: `pin-${made}`,
       cpus: 1,
       memoryMib: 16,
-      tuned: true,
       boot: null,
       disks: [{ source: { kind: "file", path, format: "raw" }, target: "hda", bus: "ide", device: "disk", readonly: false, cache: "none" }],
       nics: [],

@@ -53,7 +53,6 @@ t.test("a tuned guest", { timeout: 120_000 }, async (t) => {
     generation: 1,
     clusterId: CLUSTER,
     name: "tuned",
-    tuned: true,
     generationId: GENERATION_ID,
     cpus: 3,
     maxCpus: 4,

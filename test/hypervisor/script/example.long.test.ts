@@ -16,7 +16,8 @@ t.setTimeout(900_000);
 
 t.test("the example plugins", { skip: isPossible ? false : "needs QEMU and a network namespace" }, async (t) => {
   const hosts = await Hosts.create();
-  const [n1, n2] = [await hosts.add("n1"), await hosts.add("n2")];
+  const n1 = await hosts.add("n1");
+  const n2 = await hosts.add("n2");
   const dir = join(hosts.root, "plugins");
   const state = join(n2.data, "script", "state");
   const listGuestPids = async (): Promise<number[]> =>
@@ -34,7 +35,9 @@ t.test("the example plugins", { skip: isPossible ? false : "needs QEMU and a net
   const server = createServer(({ url }, response) => (url === "/guest.raw" ? response.end(guestDisk()) : response.writeHead(404).end()));
   t.teardown(() => void server.close());
   await once(server.listen(8_021, "127.0.0.1"), "listening");
-  const [qemu, probe, transfer] = [join(dir, "qemu.py"), join(dir, "gpu-probe.sh"), join(dir, "ftp-transfer.py")];
+  const qemu = join(dir, "qemu.py");
+  const probe = join(dir, "gpu-probe.sh");
+  const transfer = join(dir, "ftp-transfer.py");
   for (const program of [qemu, probe, transfer]) await chmod(program, 0o755);
   await chmod(dir, 0o755);
   const url = "ftp://127.0.0.1:8021/guest.raw";

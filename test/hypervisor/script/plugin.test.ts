@@ -82,7 +82,8 @@ t.test("probe plugins share the values and limits of the probes directory", asyn
 });
 
 t.test("a transfer goes to the plugin with the URL's scheme, and stops when it is cancelled", async (t) => {
-  const [path, never] = [join(dir, "image"), new AbortController().signal];
+  const path = join(dir, "image");
+  const never = new AbortController().signal;
   const s3 = await writePlugin("s3", `${hello({ schemes: ["s3"] })}; ${reply(2, {})}; cat`);
   const slow = await writePlugin("slow", `${hello({ schemes: ["slow"] })}; read -r request; echo "$request" > ${path}; cat`);
   const programs = [join(dir, "none"), slow, s3];

@@ -26,7 +26,9 @@ t.test("a token allows the intersection of its own and its user's permissions, f
   const wrong: string[] = [];
   for (const user of all)
     for (const token of all) {
-      const [a, b, both] = [may(user), may(token), may(intersectGrants(user, token))];
+      const a = may(user);
+      const b = may(token);
+      const both = may(intersectGrants(user, token));
       if (both.some((is, i) => is !== (a[i] === true && b[i] === true))) wrong.push(`${formatGrants(user)} and ${formatGrants(token)}`);
       const exceeds = may(token).some((is, i) => is && a[i] !== true);
       if ((findExceededScope(token, user) !== undefined) !== exceeds) wrong.push(`${formatGrants(token)} over ${formatGrants(user)}`);

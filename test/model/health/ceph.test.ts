@@ -306,7 +306,8 @@ t.test("`roost storage ceph` runs Ceph's CLI with the directory that has the adm
 
 t.test("replicas on two nodes are a finding, even if Ceph calls them clean", async (t) => {
   const { state, ask, report, disk, newDisk, assess } = await formed();
-  const [failed, old] = [disk("n1")!.id, disk("n3")!.id];
+  const failed = disk("n1")!.id;
+  const old = disk("n3")!.id;
   await ask({ type: "ceph.remove-disks", diskIds: [old], replacement: newDisk("n3", "/dev/sdc") });
   await report({ down: [failed] });
   await ask({ type: "ceph.remove-disks", diskIds: [failed], replacement: null });

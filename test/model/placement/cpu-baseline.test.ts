@@ -1,6 +1,6 @@
 /** The CPU that a VM gets, and where it can go with it. */
 import t from "tap";
-import { buildDomainSpec } from "../../../src/agent/vm/operations.ts";
+import { buildDomainSpec } from "../../../src/agent/vm/domain-spec.ts";
 import { planMigrations } from "../../../src/controllers/placement/migration-plan.ts";
 import { emulationFindings, performanceHints } from "../../../src/model/health/guest-performance.ts";
 import { EMULATION_PROBLEM, type NodeInfo } from "../../../src/model/node/node.ts";

@@ -10,7 +10,8 @@ const blocks = [...text.matchAll(/```(\w*)\n([\s\S]*?)```/g)].map(([, form = "",
 const [clusterText = "", clusterJson = "", requestText = "", requestJson = "", answer = ""] = blocks.map(({ content }) => content);
 
 t.test("the text and JSON forms of the example are equivalent", async (t) => {
-  const [fromText, fromJson] = [readCluster(clusterText), readCluster(clusterJson)];
+  const fromText = readCluster(clusterText);
+  const fromJson = readCluster(clusterJson);
   t.same(fromJson.nodes, fromText.nodes);
   t.same(fromJson.zones, fromText.zones);
   t.same(fromJson.settings, fromText.settings);

@@ -67,7 +67,9 @@ t.test("when far too much is requested, a batch places close to the most VMs pos
   const cluster = { nodes, vms: [], policies: [], zones: [], settings: { memoryRatio: 1, cpuRatio: 2, reserveMib: 0 } };
   // By the larger part of a node, smallest first, into the cluster's room as if it were one node: about what can be had.
   const part = (vm: CheckVm): number => Math.max(vm.cpus / 54, vm.memoryMib / 110_000);
-  let [cpus, memory, most] = [20 * 54, 20 * 110_000, 0];
+  let cpus = 20 * 54;
+  let memory = 20 * 110_000;
+  let most = 0;
   for (const vm of asked.toSorted((a, b) => part(a) - part(b))) {
     if ((cpus -= vm.cpus) < 0 || (memory -= vm.memoryMib) < 0) break;
     most++;

@@ -189,7 +189,8 @@ t.test("a bit flip in any log file is detected or harmless", async (t) => {
 
 t.test("a missing log or state file is detected", async (t) => {
   const dir = t.testdir();
-  const [state, raft] = [join(dir, "state"), join(dir, "raft")];
+  const state = join(dir, "state");
+  const raft = join(dir, "raft");
   const log = await stateFolder(state);
   await logFolder(raft);
   for (const name of readdirSync(raft).filter((one) => DATA_FILE.test(one))) {

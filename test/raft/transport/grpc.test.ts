@@ -379,7 +379,8 @@ t.test("a refused checkpoint fetch returns the sender's error", async (t) => {
 t.test("peers accept a node certificate that is expired or not yet valid", async (t) => {
   const { a, b } = await two(t);
   for (const agoMs of [2 * YEAR_MS, -2 * YEAR_MS]) {
-    const [own, other] = [await identityOf("a", { agoMs }), await identityOf("b", { agoMs })];
+    const own = await identityOf("a", { agoMs });
+    const other = await identityOf("b", { agoMs });
     a.links.updateIdentity(own);
     b.links.updateIdentity(other);
     // Those that stand go on with the certificates of before.

@@ -10,7 +10,9 @@ t.comment(`seed ${seed}`);
 
 t.test("packing onto the fewest nodes is checked against exhaustive search", async (t) => {
   const random = seededRandom(seed);
-  let [optimal, proven, rounds] = [0, 0, 0];
+  let optimal = 0;
+  let proven = 0;
+  let rounds = 0;
   for (let round = 0; round < 250; round++) {
     const nodes = Array.from({ length: 2 + random.below(3) }, () => ({ memoryMib: 6 + random.below(8), cpus: 4 + random.below(4) }));
     const vms = Array.from({ length: 2 + random.below(5) }, () => ({ memoryMib: 1 + random.below(6), cpus: 1 + random.below(3) }));

@@ -41,7 +41,8 @@ function randomCase(random: Random): Case {
   const vms: Vm[] = [];
   const full = random.below(3);
   for (let i = random.below(10 + 4 * full); i > 0; i--) {
-    const [memoryMib, cpus] = [1 + random.below(pick([2, 5])), 1 + random.below(2)];
+    const memoryMib = 1 + random.below(pick([2, 5]));
+    const cpus = 1 + random.below(2);
     const node = pick(nodes);
     const room = free.get(node.id)!;
     const homeless = random.below(20) === 0;

@@ -249,7 +249,8 @@ export class Leader {
     }
     const vms = [...state.vms.values()].filter((vm) => vm.state === "running" || vm.migration !== undefined);
     const nodes = [...state.nodes.values()].filter((node) => node.state === "ready" && node.witness !== true);
-    const [vm, node] = [vms[world.random.below(Math.max(1, vms.length))], nodes[world.random.below(Math.max(1, nodes.length))]];
+    const vm = vms[world.random.below(Math.max(1, vms.length))];
+    const node = nodes[world.random.below(Math.max(1, nodes.length))];
     if (vm === undefined || node === undefined || vm.claim === null) return;
     if (vm.migration !== undefined) {
       if (world.chance(0.3)) consensus.propose(peer, { type: "vm.migrate-abort", vmId: vm.id, why: "" }, {}, () => {});

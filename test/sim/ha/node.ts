@@ -397,7 +397,19 @@ export class SimHost {
     const jobs = listDispatchedJobs(peer.state, nodeId);
     const { vms } = peer.state;
     for (const [vmId, job] of jobs) if (job.name === "wait-for-power-off") memory.trackJob({ vmId, generation: job.generation }, job);
-    const input = { clusterId, nodeId, run, fresh: this.#fresh, notReady: null, nowMs, vms, jobs, domains, registered, memory: memory.vms };
+    const input = {
+      clusterId,
+      nodeId,
+      run,
+      hasCurrentClaims: this.#fresh,
+      notReady: null,
+      nowMs,
+      vms,
+      jobs,
+      domains,
+      registered,
+      cache: memory.vms,
+    };
     const plans = reconcile(input);
     const isWriting = [...plans, ...[...this.#busy.values()].map((work) => work.plan)].some((plan) => isUnguarded(plan, input));
     for (const plan of plans) {

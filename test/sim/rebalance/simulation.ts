@@ -26,7 +26,8 @@ export const PATTERNS = {
   },
   /** Two thirds peak in the afternoon, and the others at night. */
   daily(random: Random) {
-    const [peak, height] = [(random.below(3) === 0 ? 120 : 840) + random.below(120), 0.3 + 0.7 * random.unit()];
+    const peak = (random.below(3) === 0 ? 120 : 840) + random.below(120);
+    const height = 0.3 + 0.7 * random.unit();
     return (minute: number) => 0.08 + height * 0.92 * ((1 + Math.cos((2 * Math.PI * (minute - peak)) / DAY)) / 2) ** 1.5;
   },
   /** All vCPUs are busy for 2 to 10 minutes, about once an hour. */
@@ -124,7 +125,8 @@ export function simulate(scenario: Scenario, settings: Partial<Settings>): Outco
   const update = (number: number, change: Partial<Outcome["moves"][number]>): void =>
     void moves.set(String(number), { ...moves.get(String(number))!, ...change });
 
-  let [overload, nodesInUse] = [0, 0];
+  let overload = 0;
+  let nodesInUse = 0;
   for (let minute = 0; minute < scenario.minutes; minute++) {
     const nowMs = (minute + 1) * MINUTE_MS;
     const demand = sumDemand(scenario, where, minute);
@@ -185,7 +187,9 @@ export function findBestFixed({ vms, start, minutes }: Scenario): number {
     // The indexes after the VMs stand for a plain move to each node.
     for (const [i, { demand }] of vms.entries()) {
       for (let j = 0; j < vms.length + NODE.count; j++) {
-        const [from, to, other] = [where[i]!, where[j] ?? j - vms.length, (vms[j]?.demand ?? none) as typeof none];
+        const from = where[i]!;
+        const to = where[j] ?? j - vms.length;
+        const other = (vms[j]?.demand ?? none) as typeof none;
         const own = demand as typeof none;
         if (from === to || rates[from] === 0 || (j < i && rates[to] !== 0)) continue;
         const after = [rate(from, other, own), rate(to, own, other)] as const;

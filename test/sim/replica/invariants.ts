@@ -149,7 +149,8 @@ export class Invariants {
     const length = Math.max(rows.length, known.rows.length);
     for (let i = 0; i < length; i++) {
       if (rows[i] === known.rows[i]) continue;
-      const [here, there] = [node.peer.peerId, known.peerId];
+      const here = node.peer.peerId;
+      const there = known.peerId;
       throw new Violation(`tables at index ${state.index} differ: node ${here} has ${rows[i]}, node ${there} has ${known.rows[i]}`);
     }
   }

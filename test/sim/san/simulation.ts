@@ -36,7 +36,8 @@ export interface Outcome {
 }
 
 export async function simulate(seed: number, mutate = (effects: LockEffects) => effects): Promise<Outcome> {
-  const [random, queue] = [seededRandom(seed), new EventQueue()];
+  const random = seededRandom(seed);
+  const queue = new EventQueue();
   const sleep = (ms: number) => new Promise<void>((resolve) => queue.after(ms, resolve));
   const happens = (chance: number): boolean => queue.now < FAULTY_MS && random.unit() < chance;
   const lun = { keys: new Set<string>(), isReserved: false, flags: new Map<number, string>(), version: 0 };

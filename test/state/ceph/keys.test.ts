@@ -52,12 +52,14 @@ await t.test("a replaced client key stays for the VMs that may be using it", asy
 
 await t.test("a removed node loses its keys, and a node that was left out does not", async (t) => {
   const { ask, node, editNode, addKeys, getClient, plan } = await formed();
-  const [first, removed] = [getClient("n2"), getClient("n3")];
+  const first = getClient("n2");
+  const removed = getClient("n3");
   editNode("n2", { leftOut: 1 });
   await ask({ type: "ceph.rotate-keys" });
   await addKeys();
   t.notOk(plan().obsolete.includes(first));
-  const [{ id }, current] = [node("n3"), getClient("n3")];
+  const { id } = node("n3");
+  const current = getClient("n3");
   editNode("n3", { state: "removed" });
   t.same(
     plan().obsolete.filter((name) => name.includes(id)),

@@ -102,7 +102,8 @@ await t.test("no sequence of changes weakens a CRUSH rule without consent, or le
         mostInZone: Math.max(...steps.map(({ type, num }) => (type === "zone" ? 1 : num === 0 ? 3 + index * 9 : (num ?? 0)))),
       }));
     for (let step = 0; step < 60; step++) {
-      const [name, ids] = [`n${1 + random.below(5)}`, [...state.cephDisks.keys()]];
+      const name = `n${1 + random.below(5)}`;
+      const ids = [...state.cephDisks.keys()];
       const command = pick<Command | null>([
         setZone(name, pick(["a", "b", "c", "c", "d", ""])),
         { type: "ceph.add-disks", disks: [newDisk(name, `/dev/x${step}`)] },
@@ -110,7 +111,8 @@ await t.test("no sequence of changes weakens a CRUSH rule without consent, or le
         { type: "task.cancel", taskId: [...state.tasks.keys()].at(-1)! },
         null,
       ]);
-      const [before, acceptsLoss] = [readRules(), command !== null && random.below(4) === 0];
+      const before = readRules();
+      const acceptsLoss = command !== null && random.below(4) === 0;
       const some = (): string[] => ids.filter(() => random.below(3) === 0);
       await (command === null ? report({ down: some() }, { purged: some() }) : ask(command, { acceptsLoss })).catch((error: unknown) => {
         if (!(error instanceof RoostError) || error.fault.kind === "internal") throw error;

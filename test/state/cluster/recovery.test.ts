@@ -122,12 +122,12 @@ t.test("a start that the old cluster may have continued is not repeated: its cla
   log.send("configures");
   const plans = (change: Partial<DispatchedJob> = {}): Record<string, string[]> => {
     const jobs = new Map([...listDispatchedJobs(log.state, "n2")].map(([vmId, job]) => [vmId, { ...job, ...change }]));
-    const here = { domains: [], registered: new Map(), memory: new Map() };
+    const here = { domains: [], registered: new Map(), cache: new Map() };
     const found = reconcile({
       clusterId: "c",
       nodeId: "n2",
       run: "r",
-      fresh: true,
+      hasCurrentClaims: true,
       notReady: null,
       nowMs: 0,
       vms: log.state.vms,

@@ -32,7 +32,8 @@ const NODE: Parameters<CommandLog["hello"]>[1] = {
   pools: POOLS,
   actions: ["migrate", "suspend"],
 };
-const [GIB, MINUTE_MS] = [2 ** 30, 60_000];
+const GIB = 2 ** 30;
+const MINUTE_MS = 60_000;
 const HA = { enabled: null, priority: 0, onQuorumLoss: "stop", maxLoss: "5m" } as const;
 const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes: GIB });
 const drain = (nodeId: string): Command => ({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
@@ -134,7 +135,8 @@ t.test("a sync", async (t) => {
   t.match(cluster.verdict(), { code: "protected", reason: /replica on n3 after 2m, and lose up to 5m/ });
   const late = cluster.report();
   for (const origin of ["n1", "n3"]) t.equal(log.refused(late, { origin }).kind, "denied", "only the VM's node commits one");
-  const [events, tasks] = [log.events.length, log.state.tasks.size];
+  const events = log.events.length;
+  const tasks = log.state.tasks.size;
   cluster.sync();
   t.same([log.events.length, log.state.tasks.size], [events, tasks], "it causes no event and no task");
   t.equal(log.refused(late, { origin: "n2" }).kind, "conflict", "a late report is rejected");
@@ -158,7 +160,8 @@ t.test("a sync", async (t) => {
 t.test("a failover, the node's return, and a second failover", async (t) => {
   const cluster = new Cluster({ firmware: "uefi" });
   const { log } = cluster;
-  const [before, copies] = [cluster.listFiles(), cluster.replica.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.file)];
+  const before = cluster.listFiles();
+  const copies = cluster.replica.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.file);
   t.match(log.refused(failOver(true)), { code: "source-healthy" });
   cluster.fail("n2", 4 * MINUTE_MS);
   t.equal(log.refused(cluster.promotion(), { origin: "n3" }).kind, "denied", "the replica's node cannot decide");

@@ -101,7 +101,7 @@ t.test("a guest that shuts down after its task timed out stays off, unless the u
   for (const cause of ["shutdown", "host"] as const) {
     const log = givenUp();
     log.report("v", { kind: "gone", cause, detail: "" });
-    t.match(log.vm("v"), { state: "stopped", desired: { power: "off" }, mayStillObey: undefined }, cause);
+    t.match(log.vm("v"), { state: "stopped", desired: { power: "off" }, claim: null }, cause);
   }
   for (const action of ["start", "restart", "force-restart"] as const) {
     const log = givenUp();

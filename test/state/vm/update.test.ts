@@ -11,6 +11,7 @@ import { mentions } from "../../support/messages.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, pool } from "../log.ts";
 import { createFirewall, createNetwork, createVdc, deleteResource } from "../../support/cluster/commands.ts";
+import { getGuest } from "../../../src/model/vm/guest.ts";
 
 const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
 const onLan = { network: "lan", bridge: "", mac: "", model: "virtio" } as const;
@@ -289,7 +290,7 @@ t.test("an update is refused if the VM could not start again, the name is taken,
   t.match(log.refused(to(log, "v", { memoryMib: 10_000_000 })), {
     kind: "precondition",
     code: "no-suitable-node",
-    reason: mentions("v", "n1: not enough memory (needs 9.5 TiB"),
+    reason: mentions("v", "n1, n2: not enough memory (needs 9.5 TiB"),
   });
   t.match(log.refused(to(log, "v", { name: "w" })), { kind: "exists", name: "w" });
   t.match(log.refused(to(log, "v", { vdc: "shop" })), {
@@ -333,16 +334,16 @@ t.test("a disk that the guest releases after its removal was cancelled is reatta
   plug(log, "v", ["vdb"]);
   t.equal(log.volume("v", "vdb").removed, undefined, "QEMU still has it open");
   log.ok(to(log, "v", { disks }));
-  t.same(log.vm("v").pendingUnplugs, ["vdb"]);
+  t.same(getGuest(log.vm("v")).pendingUnplugs, ["vdb"]);
   log.refused(devicesReport(log, { missing: ["vdb"] }), { origin: "n2" });
   log.ok(devicesReport(log, { missing: ["vdb"], revision: 1 }), { origin: "n1" });
-  t.equal(log.vm("v").detachedDevices, undefined, "a stale report is ignored");
+  t.equal(getGuest(log.vm("v")).detachedDevices, undefined, "a stale report is ignored");
   log.ok(devicesReport(log, { missing: ["vdb"] }), { origin: "n1" });
-  t.same([log.vm("v").pendingUnplugs, log.vm("v").detachedDevices], [undefined, ["vdb"]]);
+  t.same([getGuest(log.vm("v")).pendingUnplugs, getGuest(log.vm("v")).detachedDevices], [undefined, ["vdb"]]);
   t.ok(log.events.some(({ kind }) => kind === "vm.device-released"));
   t.match(log.refused({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" }), { reason: /has detached vdb/ });
   plug(log, "v");
-  t.equal(log.vm("v").detachedDevices, undefined);
+  t.equal(getGuest(log.vm("v")).detachedDevices, undefined);
   t.equal(log.volume("v", "vdb").removed, undefined);
   t.same(log.replayed(3), log.state);
 });

@@ -93,7 +93,8 @@ t.test("a volume is never attached twice", async (t) => {
 t.test("the trash does not delete a volume that another VM has taken", async (t) => {
   const log = cluster();
   runOnce(log, "v", [vda, vdb]);
-  const [first, second] = [log.volume("v"), log.volume("v", "vdb")];
+  const first = log.volume("v");
+  const second = log.volume("v", "vdb");
   log.ok(setDisks(log, "v", [vda]));
   log.ok(remove("v", { keepDisks: true }));
   t.match(log.refused(create({ w: { disks: [diskOn(first)] } })), { reason: /in the trash with VM v/ });

@@ -12,7 +12,7 @@ import { mentions, worded } from "../../support/messages.ts";
 import { formatText } from "../../../src/model/messages/format.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { createVdc, setQuota } from "../../support/cluster/commands.ts";
-import { buildDomainSpec } from "../../../src/agent/vm/operations.ts";
+import { buildDomainSpec } from "../../../src/agent/vm/domain-spec.ts";
 
 const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
 
@@ -91,7 +91,8 @@ t.test("a rollback replaces disks, UEFI state and configuration at once, and can
   log.place("v", "n2");
   log.done("v", "power-on");
   stop(log);
-  const [before, volumeId] = [vmFiles(log), log.volume("v").id];
+  const before = vmFiles(log);
+  const volumeId = log.volume("v").id;
 
   const id = request(log, rollback("s1"));
   dispatch(log, id);
@@ -128,12 +129,6 @@ t.test("the generation ID changes with a rollback and a clone, but not with a re
     ids.push(getSpec("v").generationId);
   }
   t.equal(new Set([...ids, getSpec("copy").generationId]).size, 4);
-  t.same([getSpec("v").tuned, getSpec("copy").tuned], [true, true]);
-
-  const { tuned: _, ...older } = log.vm("v");
-  log.state.write({ table: "vms", key: "v", row: older });
-  run(log, clone(log, "older"));
-  t.same([getSpec("v").tuned, getSpec("older").tuned], [undefined, undefined]);
 });
 
 t.test("a failed or cancelled rollback leaves the VM as it was, and deletes the copies", async (t) => {
@@ -309,7 +304,8 @@ t.test("a migration or shutdown and a snapshot happen in the order of their requ
   const first = request(log, snapshot("s1"));
   const aborted = request(log, migrate(log));
   log.ok({ type: "vm.migrate-abort", vmId: "v", why: "" });
-  const [migration, second] = [request(log, migrate(log)), request(log, snapshot("s2"))];
+  const migration = request(log, migrate(log));
+  const second = request(log, snapshot("s2"));
   t.same([task(log, aborted).state, request(log, migrate(log)), log.vm("v").state], ["cancelled", migration, "running"]);
   dispatch(log, first);
   answer(log, first);

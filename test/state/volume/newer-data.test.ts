@@ -162,8 +162,10 @@ t.test("so does its TPM, which may hold the keys of the newer disk", async (t) =
   const future = stop(cluster("shared", { tpm: true }));
   run(future, { type: "snapshot.rollback", snapshotId: "s", start: false }, { consistency: "crash", sizes: [512, 512] });
   const findTpmFile = (log: CommandLog): string => diskFileName(log.state, "v", listNvramDisks(log.vm("v").definition)[0]!);
-  const [file, log] = [findTpmFile(future), restore(stop(cluster("shared", { tpm: true })))];
-  const [old, inspections] = [findTpmFile(log), inspect("n1", [{ pool: "shared", file }])];
+  const file = findTpmFile(future);
+  const log = restore(stop(cluster("shared", { tpm: true })));
+  const old = findTpmFile(log);
+  const inspections = inspect("n1", [{ pool: "shared", file }]);
   t.match(diagnose(log.state, inspections).find(({ code }) => code === "newer-data")?.do, "v --instead-of tpm");
   fix(log, inspections);
   const volumeId = findNamed(log, recoveredVolumeName(file)).id;

@@ -99,7 +99,8 @@ await t.test("garbage collection deletes only its own files", async (t) => {
   const dir = await createTempDir(t);
   const path = join(dir, "store");
   const repository = await Repository.open(new DirBackend(path), null, CREATE);
-  const [stale, fresh] = [randomUUID(), randomUUID()];
+  const stale = randomUUID();
+  const fresh = randomUUID();
   for (const key of ["tmp/notes", `tmp/${stale}`, `tmp/${fresh}`, "chunks/notes"]) await repository.backend.put(key, [Buffer.from("x")]);
   for (const name of ["notes", stale]) await utimes(join(path, "tmp", name), 0, 0);
   await collectGarbage(repository, [], {});
@@ -110,7 +111,8 @@ await t.test("garbage collection deletes only its own files", async (t) => {
 
 await t.test("a link in the store cannot redirect a write or a deletion to this host's files", async (t) => {
   const dir = await createTempDir(t);
-  const [path, host] = [join(dir, "store"), join(dir, "etc")];
+  const path = join(dir, "store");
+  const host = join(dir, "etc");
   const { backend } = await Repository.open(new DirBackend(path), null, CREATE);
   await mkdir(host);
   await writeFile(join(host, "passwd"), "root");

@@ -53,7 +53,8 @@ const OPTIONS = { nodeId: "n1", mayInitialize: true };
 
 /** Runs `work` until it is about to make call number `pauseAt`. Returns null if it made fewer calls, and otherwise a function that resumes it. */
 async function runUntil(world: World, pauseAt: number, work: (repository: Repository) => Promise<unknown>) {
-  const [paused, resumed] = [Promise.withResolvers<true>(), Promise.withResolvers<void>()];
+  const paused = Promise.withResolvers<true>();
+  const resumed = Promise.withResolvers<void>();
   let calls = -Infinity;
   const backend = world.connect(() => (calls++ < pauseAt ? undefined : (paused.resolve(true), resumed.promise)));
   const repository = await Repository.open(backend, null, OPTIONS);

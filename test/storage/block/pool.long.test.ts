@@ -22,7 +22,8 @@ await t.test("block pools", { skip: loopSkipReason(), timeout: 240_000 }, async 
         const pool = { id: randomUUID(), name: "block", kind: shared ? "lvm" : "lvm-thin", shared, createdAtMs: 0, revision: 1 };
         const storage = new LoopStorage(disk.locate(pool.id));
         const open = (nodeId: string) => openLoopPool(storage, shared ? nodeId : "a", pool, { nodeId, mayInitialise: true, limits });
-        const [a, b] = [await open("node-a"), await open(shared ? "node-b" : "node-a")];
+        const a = await open("node-a");
+        const b = await open(shared ? "node-b" : "node-a");
         t.teardown(() => a.forget());
         return { a, b };
       },

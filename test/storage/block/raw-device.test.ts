@@ -4,7 +4,8 @@ import t from "tap";
 import { openRawDevice } from "../../../src/storage/block/raw-device.ts";
 
 t.test("a zvol is opened again while ZFS is busy", async (t) => {
-  const [path, { open }] = [`${t.testdir({ zvol: "data" })}/zvol`, fs];
+  const path = `${t.testdir({ zvol: "data" })}/zvol`;
+  const { open } = fs;
   let refusals = 2;
   const refuse = (): Promise<never> => Promise.reject(Object.assign(new Error("Unknown system error -512"), { errno: -512 }));
   fs.open = (name, ...rest) => (name !== path ? open(name, ...rest) : refusals-- > 0 ? refuse() : open(name));

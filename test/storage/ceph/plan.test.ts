@@ -101,7 +101,8 @@ await t.test("a policy's replicas are spread over its zones as far as their host
 
 await t.test("a restored state does not undo the zones that were set after it", async (t) => {
   const { state, maps, plan, ask, node, report } = await convergedCluster(4);
-  const [before, nodes] = [findCeph(state)!, [...state.nodes.values()]];
+  const before = findCeph(state)!;
+  const nodes = [...state.nodes.values()];
   for (const [name, zone] of Object.entries({ n1: "a", n2: "a", n3: "b", n4: "c" }))
     await ask({ type: "node.edit", nodeId: node(name).id, labels: {}, zone, partition: null });
   plan();

@@ -85,7 +85,8 @@ t.test("malformed input disconnects only that client", async (t) => {
 t.test("a client that does not read its replies ties up a bounded number of blocks", async (t) => {
   const block = Buffer.alloc(MIB, 1);
   const saturated = Promise.withResolvers<void>();
-  let [inUse, peak] = [0, 0];
+  let inUse = 0;
+  let peak = 0;
   const address = await serve(t, {
     ...SOURCE,
     sizeBytes: 32 * MIB,

@@ -125,7 +125,9 @@ t.test("a truncated raw image is never imported, however the server ends its res
   const { site, url } = await serveImage(t);
   const pool = await downloads(t.testdir());
   const blank = (): Buffer => Buffer.alloc(SIZE);
-  const [mbr, gpt, iso] = [blank(), blank(), blank()];
+  const mbr = blank();
+  const gpt = blank();
+  const iso = blank();
   for (const disk of [mbr, gpt]) disk.writeUInt16LE(0xaa55, 510);
   // One Linux partition from sector 64 to the end.
   mbr[450] = 0x83;

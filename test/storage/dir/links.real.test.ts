@@ -36,7 +36,9 @@ t.comment(`seed ${SEED}`);
 
 const root = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), "roost-links-")));
 t.teardown(() => fs.rmSync(root, { recursive: true, force: true }));
-const [template, share, outside] = [join(root, "template"), join(root, "share"), join(root, "outside")];
+const template = join(root, "template");
+const share = join(root, "share");
+const outside = join(root, "outside");
 const dir = join(share, "pool");
 const hostDirs = { allowed: [share], data: join(root, "data") };
 const { signal } = new AbortController();
@@ -90,7 +92,8 @@ const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget" | "o
     await uploads!.get("key", { bytes: 1_024, checksum: null });
   },
   async files(pool) {
-    const [files, path] = [pool.files!, await pool.file("disk.raw")];
+    const files = pool.files!;
+    const path = await pool.file("disk.raw");
     await files.hasReflink();
     await files.flush("disk.raw");
     const scratch = await files.reserveScratch();
@@ -193,7 +196,8 @@ await t.test("reading a file outside is noticed", async (t) => {
 
 for (const [name, job] of Object.entries(JOBS))
   await t.test(name, { skip: process.getuid?.() === 0 ? false : "only root can create a jail" }, async (t) => {
-    const [created, steps] = [new Set<string>(), [] as { step: number; rank: string }[]];
+    const created = new Set<string>();
+    const steps = [] as { step: number; rank: string }[];
     await run(job, (step, isTool) => {
       for (const file of fs.readdirSync(dir)) if (!file.startsWith(".roost-tmp")) created.add(file);
       steps.push({ step, rank: isTool || step === 0 ? "" : createHash("sha256").update(`${SEED} ${name} ${step}`).digest("hex") });

@@ -65,7 +65,8 @@ await t.test("a mount never hides existing files", options, async (t) => {
 
 await t.test("a backup store is mounted for as long as it exists, and reports its free space", options, async (t) => {
   const { state } = CommandLog.withNodes(1);
-  const [view, hostDirs] = [() => state, { allowed: [dir], data: "/nonexistent" }];
+  const view = () => state;
+  const hostDirs = { allowed: [dir], data: "/nonexistent" };
   const unused = () => Promise.reject(new Error("not needed"));
   const effects = { open: openBackupStore, readSecrets: unused, report: unused, newSocketPath: unused, log: silentLogger };
   const stores = new BackupStores({ nodeId: "n1", view, hostDirs, ...effects });

@@ -11,7 +11,8 @@ import { KNOWN_IMAGES } from "../../../src/model/image/catalog.ts";
 import { findPublished } from "../../../src/storage/images/cloud-images.ts";
 import { errorOf } from "../support.ts";
 
-const [SHA256, SHA512] = ["ab".repeat(32), "cd".repeat(64)];
+const SHA256 = "ab".repeat(32);
+const SHA512 = "cd".repeat(64);
 const UBUNTU_LIST = `${SHA256} *ubuntu-24.04-server-cloudimg-arm64.img\n`;
 
 const files = new Map<string, string | Buffer>();
@@ -54,7 +55,8 @@ t.test("a signed list", async (t) => {
     await gpg("--local-user", who, "--detach-sign", join(home, "list"));
     return await readFile(join(home, "list.sig"));
   };
-  const [ofMakers, ofStranger] = [await signedBy("makers"), await signedBy("stranger")];
+  const ofMakers = await signedBy("makers");
+  const ofStranger = await signedBy("stranger");
   const keyring = join(home, "makers.gpg");
   await writeFile(keyring, "");
   await gpg("--output", keyring, "--export", "makers");

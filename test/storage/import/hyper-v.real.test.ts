@@ -74,7 +74,8 @@ await t.test("neither a checkpoint nor its parent imports", async (t) => {
 
 await t.test("the same for VHD", async (t) => {
   const { accepts, refuses, write } = await open(t);
-  const [parent, child] = [writeVhd(DISK, "win "), writeVhd(DISK, "win ", 2 * MIB)];
+  const parent = writeVhd(DISK, "win ");
+  const child = writeVhd(DISK, "win ", 2 * MIB);
   parent.fill(7, parent.length - 512 + 68, parent.length - 512 + 84);
   child.fill(7, 512 + 40, 512 + 56).writeUInt32BE(4, child.length - 512 + 60);
   await refuses(write("checkpoint.avhd", child), /is a differencing disk/);

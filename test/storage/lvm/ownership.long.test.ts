@@ -114,7 +114,8 @@ await t.test("nothing suggests erasing a pool's disk", SLOW, async (t) => {
 
 await t.test("a copy gets a new identity, on the host that uses the original", SLOW, async (t) => {
   const wwid = san.addLun(original);
-  const [copyRow, before] = [createRow(wwid), checksum(original)];
+  const copyRow = createRow(wwid);
+  const before = checksum(original);
   // The original's pool is in the same cluster.
   const poolName = (id: string): string | null => (id === row.id ? row.name : null);
   const copy = await openOn("a", copyRow, { poolName });
@@ -140,7 +141,8 @@ await t.test("a copy gets a new identity, on the host that uses the original", S
 });
 
 await t.test("another cluster gets a LUN only after the writes have ended, and with consent", SLOW, async (t) => {
-  const [rivalRow, keys] = [createRow(original), san.listKeys(original)];
+  const rivalRow = createRow(original);
+  const keys = san.listKeys(original);
   const look = async (options: Partial<OpenOptions> = {}): Promise<StoragePool> => {
     const pool = await openOn("z", rivalRow, { takeOver: true, quietMs: 1, ...options });
     await readRefusal(pool);

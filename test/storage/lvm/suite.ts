@@ -17,7 +17,8 @@ import { run } from "../../../scripts/lab/run.ts";
 
 export const SLOW = { timeout: 1_800_000 };
 const LUN_MIB = 320;
-const [RAW, NOW] = [{ format: "raw", sizeBytes: MIB } as const, { confirm: null }];
+const RAW = { format: "raw", sizeBytes: MIB } as const;
+const NOW = { confirm: null };
 
 interface Transport {
   target: { boot(...args: Parameters<typeof San.boot>): Promise<SanTarget> };
@@ -39,7 +40,8 @@ export async function bootSanLab(t: Test, transport: Transport) {
   t.setTimeout(3_600_000);
   const stack = new AsyncDisposableStack();
   t.teardown(() => stack.disposeAsync());
-  const [names, subnet] = [networkNames(`san-${process.pid}`), freeSubnet(`san-${process.pid}`)];
+  const names = networkNames(`san-${process.pid}`);
+  const subnet = freeSubnet(`san-${process.pid}`);
   stack.defer(() => removeNetwork(names));
   await createSwitch(names, subnet);
   const plugIn = async (tap: string, own: number) => (await createTap(names, tap), { tap, own, netns: names.switchNs });

@@ -53,7 +53,8 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
   });
 
   await t.test("other images in the Ceph pool are left alone", async (t) => {
-    const [{ a }, { a: other }] = [await openOnTwoNodes(t, ceph), await openOnTwoNodes(t, ceph)];
+    const { a } = await openOnTwoNodes(t, ceph);
+    const { a: other } = await openOnTwoNodes(t, ceph);
     await rbd("create", "--size", "1M", "disk");
     await other.create("disk", SMALL, { confirm: null });
     await a.create("a@b+c", SMALL, { confirm: null });

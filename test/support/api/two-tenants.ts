@@ -27,7 +27,8 @@ export const findMethod = (name: string): Method => ALL_METHODS.find((method) =>
 
 /** Of a stream, it returns what arrives at once. */
 export async function send(client: RpcClient, method: Method, request: object): Promise<unknown> {
-  const [service, name] = [method.service as never, method.name as never];
+  const service = method.service as never;
+  const name = method.name as never;
   if (!method.responseStream) return await client.call(service, name, request as never, LIMITS);
   const signal = AbortSignal.timeout(25);
   const more = (async function* () {})();

@@ -87,7 +87,8 @@ export class PlanChecker {
     if (JSON.stringify(answered) !== JSON.stringify(wanted)) faults.push(`asked for ${wanted.join()}, answered ${answered.join()}`);
     const where = this.begin();
     for (const { vm, node } of answer.placements) {
-      const [asked, there] = [this.vms.get(vm), this.cluster.nodes.find(({ name }) => name === node)];
+      const asked = this.vms.get(vm);
+      const there = this.cluster.nodes.find(({ name }) => name === node);
       if (asked === undefined || there === undefined) return [...faults, `${vm} on ${node}: no such thing`];
       const why = this.rejections(where, asked, there);
       if (why.length > 0) faults.push(`${vm} on ${node}: ${why.join()}`);

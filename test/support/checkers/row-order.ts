@@ -30,7 +30,8 @@ export function applyReversed(
   const rows = tables.flatMap((table) => [...table.keys()].map((key) => table.get(key) as object));
   const reversed = apply(reverseTables(state), envelope, position);
   return (real) => {
-    const [expected, found] = [describe(real), describe(reversed)];
+    const expected = describe(real);
+    const found = describe(reversed);
     const key = [...expected.keys(), ...found.keys()].find((one) => !isDeepStrictEqual(reload(expected.get(one)), reload(found.get(one))));
     if (key === undefined || forgetEditedRows(rows)) return null;
     return `${envelope.command.type} depends on the order of rows: ${key} is ${JSON.stringify(expected.get(key))} or ${JSON.stringify(found.get(key))}`;

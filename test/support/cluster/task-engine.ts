@@ -204,7 +204,8 @@ export function peak(spans: readonly Span[], counts: (span: Span) => boolean = (
     { atMs: fromMs, by: 1 },
     { atMs: toMs, by: -1 },
   ]);
-  let [now, most] = [0, 0];
+  let now = 0;
+  let most = 0;
   // At one moment the ends come first: a slot that is given back may be taken at once.
   for (const { by } of edges.sort((a, b) => a.atMs - b.atMs || a.by - b.by)) {
     now += by;

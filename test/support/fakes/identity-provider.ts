@@ -43,7 +43,8 @@ export async function identityProvider(t: Pick<typeof tap, "teardown">, secret: 
     people,
     async browse(url, name) {
       const cookies = new Map<string, string>();
-      let [at, form]: [string, URLSearchParams | null] = [url, null];
+      let at = url;
+      let form: URLSearchParams | null = null;
       for (let step = 0; step < 20; step++) {
         const cookie = [...cookies].map(([key, value]) => `${key}=${value}`).join("; ");
         const answer = await fetch(at, {

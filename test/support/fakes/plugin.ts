@@ -14,7 +14,8 @@ export interface FakePlugin {
 }
 
 export async function createFakePlugin(dir: string, name = "fake"): Promise<FakePlugin> {
-  const [program, domainsDir] = [join(dir, name), join(dir, "domains")];
+  const program = join(dir, name);
+  const domainsDir = join(dir, "domains");
   await mkdir(domainsDir, { recursive: true });
   const script = `#!/bin/sh\nexec '${process.execPath}' --no-warnings '${join(import.meta.dirname, "plugin-main.ts")}' '${dir}' ${name}\n`;
   await writeFile(program, script, { mode: 0o755 });

@@ -78,7 +78,9 @@ export function randomFrame(random: Random, peers: { from: number; to: number })
   const named = { peerId: any(), nodeId: "__proto__", address: addresses[random.below(addresses.length)]! };
   const id = { term: any(), index: any() };
   const own = { bootId: "boot", nonce: "n", seq: any(), claimRevision: any() };
-  const [leader, committed, changedAt] = [random.below(2) === 0 ? null : named, id, null];
+  const leader = random.below(2) === 0 ? null : named;
+  const committed = id;
+  const changedAt = null;
   const membership = { voters: [peers.from], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
   const frames: readonly (() => PeerFrame)[] = [
     () => ({

@@ -78,7 +78,8 @@ export class LoopStorage {
 
   /** Takes all free space, until disposal. */
   fill(): Disposable {
-    const [path, { bavail, bsize }] = [this.locate("filler"), statfsSync(this.root)];
+    const path = this.locate("filler");
+    const { bavail, bsize } = statfsSync(this.root);
     execFileSync("fallocate", ["--length", String(bavail * bsize - 2 ** 22), path]);
     spawnSync("dd", ["if=/dev/zero", `of=${path}`, "bs=4k", "oflag=append", "conv=notrunc"]);
     return { [Symbol.dispose]: () => rmSync(path) };

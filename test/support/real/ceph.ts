@@ -38,7 +38,8 @@ export async function startCeph({
   sizeBytes = 8 * 2 ** 30,
 } = {}): Promise<TestCeph> {
   const dir = mkdtempSync(join(tmpdir(), "roost-ceph-"));
-  const [fsid, osdUuid] = [randomUUID(), randomUUID()];
+  const fsid = randomUUID();
+  const osdUuid = randomUUID();
   const monitors = `v2:${address}:3300`;
   const configPath = join(dir, "ceph.conf");
   const keys: Record<string, string> = {};

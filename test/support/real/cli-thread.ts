@@ -40,7 +40,8 @@ export class CliThread {
 async function answer({ argv, env, timeoutMs }: Query): Promise<Answer> {
   const { createProcessIo } = await import("../../../src/cli/main.ts");
   const { runProgram } = await import("../../../src/cli/program.ts");
-  let [stdout, stderr] = ["", ""];
+  let stdout = "";
+  let stderr = "";
   const io = {
     ...createProcessIo(AbortSignal.timeout(timeoutMs)),
     env,

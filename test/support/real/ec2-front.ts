@@ -193,7 +193,9 @@ function toError(status: number, code: string): Reply {
 }
 
 function omitReservations(xml: string, ids: ReadonlySet<string>): string {
-  let [depth, start, kept] = [0, 0, xml];
+  let depth = 0;
+  let start = 0;
+  let kept = xml;
   for (const { 0: tag, index } of xml.matchAll(/<\/?item>/g)) {
     if (tag === "<item>" && depth++ === 0) start = index;
     if (tag !== "</item>" || --depth > 0) continue;

@@ -13,7 +13,8 @@ const NQN = "nqn.2026-01.test:san";
 const NVMET = "/sys/kernel/config/nvmet";
 const TARGET = "iqn.2026-01.test:san";
 const CONFIG = "/sys/kernel/config/target";
-const [BACKSTORE, PORTAL_GROUP] = [`${CONFIG}/core/iblock_0/lun`, `${CONFIG}/iscsi/${TARGET}/tpgt_1`];
+const BACKSTORE = `${CONFIG}/core/iblock_0/lun`;
+const PORTAL_GROUP = `${CONFIG}/iscsi/${TARGET}/tpgt_1`;
 const toTable = (mib: number): string => `--table '0 ${mib * 2048} linear /dev/vdb 0'`;
 const MACHINE = { name: "san", memoryMib: 512, disks: [2 ** 33] };
 
@@ -40,7 +41,8 @@ export abstract class SanTarget {
 
   /** Holds up the writes to one block after the target has accepted them. */
   async delayWrites(offsetMib: number, delayMs: number): Promise<void> {
-    const [start, end] = [offsetMib * 2048, offsetMib * 2048 + 8];
+    const start = offsetMib * 2048;
+    const end = offsetMib * 2048 + 8;
     const table = [
       `0 ${start} linear /dev/vdb 0`,
       `${start} 8 delay ${[0, delayMs, 0].map((ms) => `/dev/vdb ${start} ${ms}`).join(" ")}`,

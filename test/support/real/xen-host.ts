@@ -35,7 +35,8 @@ export interface XenFiles {
 }
 
 export async function buildXenFiles(work: string, progress: Progress): Promise<XenFiles> {
-  const [path, guestPath] = [join(work, "xen"), join(work, "guest.raw")];
+  const path = join(work, "xen");
+  const guestPath = join(work, "guest.raw");
   const disk = await buildKvmDisk(work, progress, {}, ROOT, async (root) => {
     await writeFile(path, gunzipSync(await readFile(join(root, "boot", "xen-4.17-amd64.gz"))));
     await writeGuest(guestPath, root, join(work, "guest"));

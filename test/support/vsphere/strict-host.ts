@@ -235,7 +235,8 @@ export class StrictHost {
   }
 
   #export(vmId: string): string {
-    const [raw, vmdk] = [join(this.#dir, "disk.raw"), join(this.#dir, "disk.vmdk")];
+    const raw = join(this.#dir, "disk.raw");
+    const vmdk = join(this.#dir, "disk.vmdk");
     const streams = this.guest(vmId).disks.map((disk) => {
       writeFileSync(raw, disk);
       execFileSync("qemu-img", ["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized", raw, vmdk]);

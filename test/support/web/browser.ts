@@ -206,7 +206,8 @@ export async function newTab(browser: Browser, origin: string, { width, dark }: 
 export async function inspectDialog(t: Pick<typeof tap, "ok" | "notMatch">, page: Page, name: string): Promise<void> {
   const dialog = page.locator("dialog[open]");
   await dialog.evaluate((element: { scrollTop: number }) => (element.scrollTop = 0));
-  const [frame, button] = [(await dialog.boundingBox())!, (await dialog.locator("button.main").boundingBox())!];
+  const frame = (await dialog.boundingBox())!;
+  const button = (await dialog.locator("button.main").boundingBox())!;
   t.ok(button.y + button.height <= frame.y + frame.height, "the button is in view");
   t.notMatch((await dialog.locator("code:visible").allInnerTexts()).join("\n"), /^(roost |--)/m, "it shows no command or flag");
   const directory = process.env["ROOST_SCREENSHOTS"];

@@ -34,3 +34,11 @@ export async function openForm(page: Page, { at, press, row, selectsAll }: Case)
       .click();
   await page.waitForSelector("dialog[open]");
 }
+
+/** For tests that raise alerts without causing their problems. A page hides an alert as soon as the doctor calls it resolved. */
+export async function keepAlertsOpen(page: Page): Promise<void> {
+  await page.route(/\/v1\/doctor(?:\?|$)/, async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ response, json: { ...((await response.json()) as object), resolvedAlerts: [] } });
+  });
+}

@@ -19,7 +19,8 @@ export async function addBlockedSite(cluster: AutoCluster): Promise<void> {
   };
   await store.propose(createNetwork(lan), { actor: "test" });
   const { id: vmId, definition } = store.state.vms.get(store.state.vmIdByName.get("web1")!)!;
-  const [networkId, ip] = [store.state.networkIdByName.get("default")!, definition.nics[0]!.ip];
+  const networkId = store.state.networkIdByName.get("default")!;
+  const ip = definition.nics[0]!.ip;
   await create("firewall", { vms: ["web1", "web2"], labels: {}, allow: ["tcp/22@192.168.1.0/24"] });
   await create("load-balancer", { ...createBalancer("site").spec, vms: ["web1", "web2"], networkId: "office", memberNetworkId: networkId });
   await create("floating-ip", {

@@ -86,8 +86,8 @@ export class Reconciler {
       const job = jobs.get(vmId);
       if (job?.generation !== plan.generation || planCancel(vmId, job) !== null) abort.abort(conflict("superseded", "the job has ended"));
     }
-    const observed = { vms, jobs, domains: [...domains.values()], registered, memory: this.#cache.vms };
-    const node = { clusterId: view.cluster!.id, nodeId, run, fresh: true, notReady: null, nowMs: systemClock.monotonicMs() };
+    const observed = { vms, jobs, domains: [...domains.values()], registered, cache: this.#cache.vms };
+    const node = { clusterId: view.cluster!.id, nodeId, run, hasCurrentClaims: true, notReady: null, nowMs: systemClock.monotonicMs() };
     for (const plan of reconcile({ ...node, ...observed }))
       if (!busy.has(plan.vmId) && !this.#isArriving(plan.vmId)) runInBackground("running a plan", this.#runPlan(plan));
   }

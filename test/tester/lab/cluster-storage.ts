@@ -28,7 +28,8 @@ export class LabClusterStorage {
 
   /** Destroys a disk of the node, unless the last one's replicas are still missing. A write is acknowledged once two disks have it. */
   failDisk(nodeName: string): void {
-    const [view, node] = [this.#view, this.#lab.node(nodeName)];
+    const view = this.#view;
+    const node = this.#lab.node(nodeName);
     if (this.failedDisks.length > 0 && (view.cephDisks.has(this.failedDisks.at(-1)!) || !isStorageClean(view))) return;
     const disk = listNodeDisks(view, view.nodeIdByName.get(nodeName)!).find(({ phase }) => phase !== "adding");
     if (disk === undefined) return;

@@ -123,7 +123,8 @@ export class LabGuests {
       const blocks = new Map(words.split(",").entries());
       model.check(volumeId, toContent(blocks), `disk ${target} of VM ${view.vms.get(vmId)?.definition.name}`);
       const sizeBytes = view.volumes.get(volumeId)?.sizeBytes ?? 1;
-      const [block, word] = [this.#random.below(Math.min(BLOCKS.written, Math.ceil(sizeBytes / BLOCKS.bytes))), `w${this.#requests}`];
+      const block = this.#random.below(Math.min(BLOCKS.written, Math.ceil(sizeBytes / BLOCKS.bytes)));
+      const word = `w${this.#requests}`;
       const content = toContent(blocks.set(block, word));
       model.beginWrite(volumeId, content);
       const [outcome] = (await this.#ask(connection, `write ${target} ${block} ${word}`)) ?? [];

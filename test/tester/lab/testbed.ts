@@ -181,7 +181,8 @@ export class LabTestbed implements Testbed {
     { words, input }: { words: readonly string[]; input: string },
     onEnd: (result: CommandResult) => void,
   ): RunningCommand {
-    const [output, interrupted] = [{ out: "", err: "" }, new AbortController()];
+    const output = { out: "", err: "" };
+    const interrupted = new AbortController();
     const running: RunningCommand = { result: null, interrupt: () => interrupted.abort() };
     const io = {
       ...createProcessIo(interrupted.signal),
@@ -334,7 +335,8 @@ export class LabTestbed implements Testbed {
 
   /** Null if it does not exist. */
   #readVolume(volume: Volume): string | null {
-    const [path, copy] = [this.#findFile(volume), join(this.#lab.base, "volume.raw")];
+    const path = this.#findFile(volume);
+    const copy = join(this.#lab.base, "volume.raw");
     const image = path === undefined && this.listPoolFiles("n1", "shared").find((name) => name.endsWith(`.${volume.file}`));
     if (path === undefined ? !image : !existsSync(path)) return null;
     const source = path ?? `rbd:roost/${image}:conf=${this.#findCephConfig()}`;
@@ -351,7 +353,8 @@ export class LabTestbed implements Testbed {
   /** Undefined if it is in Ceph, or nowhere yet. */
   #findFile(volume: Volume): string | undefined {
     const { view } = this.#judge;
-    const [node, pool] = [findVolumeNode(view, volume), view.pools.get(view.poolIdByName.get(volume.pool) ?? "")];
+    const node = findVolumeNode(view, volume);
+    const pool = view.pools.get(view.poolIdByName.get(volume.pool) ?? "");
     if (node === undefined || pool?.kind === "rbd") return undefined;
     if (this.loop !== null && !hasFiles(pool)) return this.loop.listFiles(pool?.shared === true ? SHARED : node).get(volume.file);
     return join(this.#locate(node, pool?.path ?? defaultPoolPath({ data: this.#lab.node(node).dataDir })), volume.file);

@@ -15,7 +15,8 @@ function openDisk(path: string): SimDisk {
 export function useSimulatedDatabases(): void {
   StateDb.open = async (path, gather) => new StateDb(openDisk(path).openState(currentProcess()), path, gather);
   LevelLog.open = (path, options) => {
-    const [disk, process] = [openDisk(path), currentProcess()];
+    const disk = openDisk(path);
+    const process = currentProcess();
     return LevelLog.fromDatabase(disk.openLog(process), disk.openMark(process), path, options);
   };
 }

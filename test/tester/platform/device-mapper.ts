@@ -69,7 +69,8 @@ export async function dmsetup(args: string[]): Promise<string | void> {
   const [command, name = ""] = args.filter((arg) => !arg.startsWith("--"));
   if (command === "info") return [...mappings].map(([one, { isOpen }]) => `${one} ${Number(isOpen)}\n`).join("");
   const [, sectors, path] = /--table=0 (\d+) linear (\S+)/.exec(args.join(" ")) ?? [];
-  const [mapping, sizeBytes] = [mappings.get(name), Number(sectors) * SECTOR_BYTES];
+  const mapping = mappings.get(name);
+  const sizeBytes = Number(sectors) * SECTOR_BYTES;
   if (path !== undefined && sizeBytes > getInode(path).size) throw new Error(`${path} is too small`);
   if (command === "create" && mapping === undefined) addMapping(name, new BlockDevice(getInode(path!), sizeBytes));
   else if (mapping === undefined) throw new Error("No such device or address");

@@ -102,7 +102,8 @@ export class Inode {
     this.requireSpace();
     this.size = Math.max(this.size, position + data.length);
     for (let done = 0; done < data.length;) {
-      const [number, offset] = [Math.floor((position + done) / PAGE_BYTES), (position + done) % PAGE_BYTES];
+      const number = Math.floor((position + done) / PAGE_BYTES);
+      const offset = (position + done) % PAGE_BYTES;
       const part = data.subarray(done, done + PAGE_BYTES - offset);
       const old = this.pages.get(number);
       const page = Buffer.alloc(Math.max(old?.length ?? 0, offset + part.length));

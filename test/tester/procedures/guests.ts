@@ -70,5 +70,5 @@ export const GUEST_PROCEDURES = {
 function findUndisturbedVm({ view }: Run, name: string): Vm | undefined {
   const vm = view.vms.get(view.vmIdByName.get(name) ?? "");
   const isAlone = view.schedules.size + view.backupSchedules.size === 0 && vm?.member === undefined;
-  return isAlone && vm?.state === "running" && vm.instance === undefined && vm.guest?.quiesced === undefined ? vm : undefined;
+  return isAlone && vm?.state === "running" && vm.instance === undefined && vm.claim?.guest?.quiesced === undefined ? vm : undefined;
 }

@@ -155,7 +155,8 @@ export class ThinStore extends Store implements ThinDevices {
 
   listChanges(since: string | null, device: string): Promise<ByteRange[] | null> {
     return this.read(() => {
-      const [before, now] = [since === null ? new Map<number, Buffer>() : this.get(since).pages, this.get(device).pages];
+      const before = since === null ? new Map<number, Buffer>() : this.get(since).pages;
+      const now = this.get(device).pages;
       const changed = [...new Set([...before.keys(), ...now.keys()])].filter((page) => before.get(page) !== now.get(page));
       return changed.toSorted((a, b) => a - b).map((page) => ({ offset: page * PAGE_BYTES, length: PAGE_BYTES }));
     });
@@ -184,7 +185,8 @@ export class SanStore extends Store {
 
   constructor({ nodeId, members }: ResolvedOpenOptions) {
     super();
-    const [{ simulation }, key] = [currentProcess(), toKey(nodeId, members!.ownNumber)];
+    const { simulation } = currentProcess();
+    const key = toKey(nodeId, members!.ownNumber);
     if (!luns.has(simulation)) luns.set(simulation, { keys: new Set(), flags: new Map() });
     const { keys, flags } = luns.get(simulation)!;
     this.#isRegistered = () => keys.has(key);

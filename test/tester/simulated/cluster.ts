@@ -158,7 +158,8 @@ export class SimulatedCluster {
   }
 
   #start(process: Process, words: readonly string[], onEnd?: (result: CommandResult) => void, input = ""): RunningCommand {
-    const [result, interrupted] = [{ code: 255, out: "", err: "" }, new AbortController()];
+    const result = { code: 255, out: "", err: "" };
+    const interrupted = new AbortController();
     const running: RunningCommand = { result: null, interrupt: () => process.run(() => interrupted.abort()) };
     process.onExit(() => {
       running.result = result;

@@ -141,7 +141,8 @@ export class Guests {
     if (qemu.isFrozen) return;
     if (sizeBytes === 0) drive.image.resize(BLOCK_BYTES);
     // It also uses the space by which the disk has grown.
-    const [block, lastBlock] = [simulation.random.below(BLOCKS.written), Math.max(0, Math.ceil(sizeBytes / BLOCK_BYTES) - 1)];
+    const block = simulation.random.below(BLOCKS.written);
+    const lastBlock = Math.max(0, Math.ceil(sizeBytes / BLOCK_BYTES) - 1);
     drive.write(block === BLOCKS.written - 1 ? lastBlock : Math.min(block, lastBlock), `w${++this.#writes}`);
     model.recordWrite(volumeId, read());
   }

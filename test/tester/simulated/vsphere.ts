@@ -5,7 +5,8 @@ import type { Guest, Judge } from "../testbed.ts";
 
 /** A VM that has moved home never runs in vSphere again, and one that was there before is deleted only on request. */
 export function watchVsphere(simulation: Simulation, { view, watch, fail }: Judge): void {
-  const [originals, deleted] = [new Map<string, string>(), new Set<string>()];
+  const originals = new Map<string, string>();
+  const deleted = new Set<string>();
   watch(() => () => {
     const vms = getVsphereVms(simulation);
     for (const { id, instance, desired, homeNodeId, definition } of view.vms.values()) {

@@ -97,7 +97,8 @@ async function placeVm(
   verb: string,
   place: (request: { vm: string; node: string }) => Promise<{ vm: Vm__Output | null; task: string }>,
 ): Promise<void> {
-  const [{ id, name }, node] = [(await findVms(session, [vm]))[0]!, (await findHosts(session, [host]))[0]!];
+  const { id, name } = (await findVms(session, [vm]))[0]!;
+  const node = (await findHosts(session, [host]))[0]!;
   const { vm: placed, task } = await place({ vm: id, node: node.name });
   if (session.isStructured) await session.print(placed && session.json("Vm")(placed));
   else session.io.out(`${name}: ${verb} to ${node.name}\n`);

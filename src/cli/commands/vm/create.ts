@@ -96,6 +96,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
     );
     throw explain(more);
   }
+  // With `--dry-run`, the session turns this call into a dry run.
   const answer = await create(false).catch((error: unknown) => {
     const violations = getViolations(error);
     throw violations === null ? error : explain(violations);

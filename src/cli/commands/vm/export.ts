@@ -18,7 +18,8 @@ export async function exportOva(session: Session, [name = "", ...others]: string
       printNote(io, "warning", `${target} (${source}) is left out, because it is not one of the VM's own hard disks`);
   await saveDownload(io, name, path, async (write) => {
     const progress = new TransferProgress(io, name, "received");
-    let [received, total] = [0, 0];
+    let received = 0;
+    let total = 0;
     try {
       for await (const { data, totalBytes, convertedPercent } of client.watch(
         "ExportService",

@@ -43,8 +43,8 @@ export interface DomainXmlOptions {
 
 /** What a disk or NIC takes from its host and its domain. */
 export interface DeviceOptions extends Pick<DomainXmlOptions, "isHandedOver" | "hasIoUring" | "hasIoThread"> {
-  /** The most vCPUs that the domain can have. Absent unless it is `tuned`. */
-  tunedCpus?: number;
+  /** The most vCPUs that the domain can have. Absent for an adopted one, whose NICs keep a single queue. */
+  maxCpus?: number;
 }
 
 /** More queues cost interrupt vectors and host threads, and gain little. */
@@ -61,8 +61,8 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
   // A hot-added vCPU needs a free region of the cache (`requireCacheRegions`), and a larger cache has more of them.
   const cacheMib = Math.max(tcgCacheMib(spec.memoryMib), Math.min(16 * (spec.maxCpus ?? 0), 256));
   if (!options.kvm) features["tcg"] = { "tb-cache": { "@_unit": "MiB", "#text": String(cacheMib) } };
-  const tuned = spec.tuned === true;
-  const forDevices = { ...options, ...(tuned && { tunedCpus: spec.maxCpus ?? spec.cpus }) };
+  const isAdopted = spec.hardware !== undefined;
+  const forDevices = { ...options, ...(!isAdopted && { maxCpus: spec.maxCpus ?? spec.cpus }) };
   const document = {
     domain: {
       "@_type": options.kvm ? "kvm" : "qemu",
@@ -77,7 +77,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
           "@_vm": spec.vmId,
           "@_generation": String(spec.generation),
           "@_name": spec.name,
-          ...(tuned && { "@_tuned": "yes" }),
+          ...(isAdopted && { "@_adopted": "yes" }),
         },
       },
       memory: { "@_unit": "MiB", "#text": String(spec.memoryMib) },
@@ -118,7 +118,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
         ...(options.tpmSocket === undefined ? {} : { tpm: tpmXml(options.tpmSocket) }),
         // The guest reports the pages that it frees, and QEMU returns them to the host. A huge page might then be taken when the guest needs it again.
         memballoon: { "@_model": "virtio", ...(spec.hugePages !== true && { "@_freePageReporting": "on" }) },
-        ...(tuned && { rng: { "@_model": "virtio", backend: { "@_model": "builtin" } } }),
+        ...(!isAdopted && { rng: { "@_model": "virtio", backend: { "@_model": "builtin" } } }),
         // Reports guest kernel panics. Without it, a panicked guest would appear to run forever.
         ...(options.arch === "x86_64" ? { panic: { "@_model": "isa" } } : {}),
       },
@@ -338,8 +338,9 @@ function tpmXml(socket: string): Record<string, unknown> {
 }
 
 /** A q35 machine can only hot plug into free root ports, which cannot be added later. */
-function slotsXml({ disks, nics, tuned }: DomainSpec): Record<string, unknown>[] {
-  const length = disks.length + nics.length + FREE_SLOTS + Number(tuned === true);
+function slotsXml({ disks, nics, hardware }: DomainSpec): Record<string, unknown>[] {
+  const forRng = hardware === undefined ? 1 : 0;
+  const length = disks.length + nics.length + forRng + FREE_SLOTS;
   const slot = { "@_type": "pci", "@_model": "pcie-root-port" };
   return [{ "@_type": "pci", "@_index": "0", "@_model": "pcie-root" }, ...Array.from({ length }, () => slot)];
 }
@@ -442,8 +443,8 @@ function sourceXml(address: DiskAddress, keepsOwner: boolean): Record<string, un
   };
 }
 
-function nicXml({ mac, bridge, model, port, mtu }: NicAttachment, { tunedCpus = 1 }: DeviceOptions): Record<string, unknown> {
-  const queues = model === "virtio" && bridge !== null ? Math.min(tunedCpus, MAX_NIC_QUEUES) : 1;
+function nicXml({ mac, bridge, model, port, mtu }: NicAttachment, { maxCpus = 1 }: DeviceOptions): Record<string, unknown> {
+  const queues = model === "virtio" && bridge !== null ? Math.min(maxCpus, MAX_NIC_QUEUES) : 1;
   return {
     "@_type": bridge === null ? "user" : "bridge",
     mac: { "@_address": mac },

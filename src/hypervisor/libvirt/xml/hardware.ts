@@ -74,7 +74,8 @@ function claimRootPort(devices: Element[], nic: Element): Element {
 function addNumaNodes(domain: Element, { cpus, maxCpus = cpus, memoryMib, sockets = 1, guestNuma }: DomainSpec): void {
   const length = guestNuma === true ? sockets : 1;
   // Each node consists of whole huge pages, and the first takes the rest.
-  const [eachCpus, eachMib] = [maxCpus / length, 2 * Math.floor(memoryMib / length / 2)];
+  const eachCpus = maxCpus / length;
+  const eachMib = 2 * Math.floor(memoryMib / length / 2);
   const cells = Array.from({ length }, (_, i) => {
     const memory = String(i === 0 ? memoryMib - eachMib * (length - 1) : eachMib);
     return element("cell", { id: String(i), cpus: `${i * eachCpus}-${(i + 1) * eachCpus - 1}`, memory, unit: "MiB" });
@@ -88,7 +89,7 @@ function addNumaNodes(domain: Element, { cpus, maxCpus = cpus, memoryMib, socket
  * Adds what is passed to QEMU directly. It follows from the aliases of the devices, so that the target of a migration builds it again and never
  * accepts arguments from the source.
  */
-export function addQemuOptions(domain: Element, { smbiosUuid, tuned, generationId }: DomainSpec): void {
+export function addQemuOptions(domain: Element, { smbiosUuid, hardware, generationId }: DomainSpec): void {
   const aliases = childElements(findChild(domain, "devices")).map((device) => getAttributes(findChild(device, "alias"))["@_name"] ?? "");
   const overrides = aliases.flatMap((alias): Element[] => {
     const properties = listOverrides(alias).map((property) => element("qemu:property", property));
@@ -100,7 +101,7 @@ export function addQemuOptions(domain: Element, { smbiosUuid, tuned, generationI
     // libvirt's own <sysinfo> only accepts the domain's UUID, which is the VM's id.
     ...(smbiosUuid === undefined ? [] : ["-smbios", `type=1,uuid=${smbiosUuid}`]),
     // libvirt would replace a <genid> whenever the VM resumes from a memory image, although the guest has lost nothing.
-    ...(tuned === true && generationId !== undefined && isPc ? ["-device", `vmgenid,guid=${generationId}`] : []),
+    ...(hardware === undefined && generationId !== undefined && isPc ? ["-device", `vmgenid,guid=${generationId}`] : []),
   ].map((value) => element("qemu:arg", { value }));
   for (const [name, children] of [
     ["qemu:commandline", args],

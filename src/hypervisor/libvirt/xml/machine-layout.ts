@@ -43,7 +43,8 @@ export function applyLayout(xml: string, { machineType, layout }: Pick<DomainSpe
   const named = nameDevices(devices);
   const taken = new Set(named.flatMap(([name]) => stored.get(name) ?? []));
   for (const [name, device] of named) {
-    const [address, own] = [stored.get(name), readAddress(device)];
+    const address = stored.get(name);
+    const own = readAddress(device);
     // An adopted VM's definition has addresses already. Such a slot may have gone to another device while this one was removed.
     if (address === undefined ? own !== null && taken.has(own) : address !== own) setAddress(device, address);
   }

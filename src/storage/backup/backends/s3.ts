@@ -164,7 +164,8 @@ export class S3Backend implements Backend {
       for (const element of ["Contents", "Version", "DeleteMarker"] as const)
         for (const { Key, Size, LastModified, ETag, VersionId } of listing[element] ?? []) {
           const isDeleteMarker = element === "DeleteMarker";
-          const [sizeBytes, modifiedMs] = [isDeleteMarker ? 0 : Number(Size), Date.parse(String(LastModified))];
+          const sizeBytes = isDeleteMarker ? 0 : Number(Size);
+          const modifiedMs = Date.parse(String(LastModified));
           if (typeof Key !== "string" || !Key.startsWith(this.#prefix + prefix) || Number.isNaN(sizeBytes + modifiedMs)) throw toError();
           const version = `${String(ETag)}-${modifiedMs}`;
           const ids = { version, etag: String(ETag), versionId: String(VersionId) };

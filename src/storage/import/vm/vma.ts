@@ -94,7 +94,8 @@ export function* extractVma(
   // The format has no end marker, but a complete archive has every cluster of every disk exactly once.
   const disks = new Map(
     devices.flatMap(({ id, address, sizeBytes }) => {
-      const [output, clusters] = [outputs.get(address), Math.ceil(sizeBytes / CLUSTER)];
+      const output = outputs.get(address);
+      const clusters = Math.ceil(sizeBytes / CLUSTER);
       return output === undefined
         ? []
         : [[id, { ...output, address, clusters, missing: clusters, seen: new Uint8Array(clusters / 8 + 1) }]];
@@ -106,12 +107,15 @@ export function* extractVma(
     if (extent.length < EXTENT_HEADER || extent.toString("latin1", 0, 4) !== "VMAE" || !hasChecksum(extent, 24))
       throw corruptError(name, "the header of an extent is damaged");
     for (let at = 40; at < EXTENT_HEADER; at += 8) {
-      const [mask, id, cluster] = [extent.readUInt16BE(at), extent.readUInt8(at + 3), extent.readUInt32BE(at + 4)];
+      const mask = extent.readUInt16BE(at);
+      const id = extent.readUInt8(at + 3);
+      const cluster = extent.readUInt32BE(at + 4);
       if ((id !== 0 || at === 40) && --budget < 0) throw corruptError(name, "it has more data than its header declares");
       if (id === 0) continue;
       const disk = disks.get(id);
       if (disk !== undefined) {
-        const [byte, bit] = [cluster >>> 3, 1 << (cluster & 7)];
+        const byte = cluster >>> 3;
+        const bit = 1 << (cluster & 7);
         if (cluster >= disk.clusters || (disk.seen[byte]! & bit) !== 0) throw corruptError(name, `${disk.address} has a surplus cluster`);
         disk.seen[byte]! |= bit;
         disk.missing -= 1;

@@ -80,7 +80,8 @@ interface ChartProps {
 
 function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX.Element {
   const values = points.flatMap(({ atMs, usage }) => (usage === null ? [] : [{ atMs, value: line.value(usage) }]));
-  const [first, last] = [values[0], values.at(-1)];
+  const first = values[0];
+  const last = values.at(-1);
   const beginMs = first?.atMs ?? 0;
   const lengthMs = Math.max(1, (last?.atMs ?? 0) - beginMs);
   const peak = Math.max(0, ...values.map(({ value }) => value));

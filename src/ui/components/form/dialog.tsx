@@ -1,7 +1,7 @@
 /** Renders a form from ../forms: its fields and their errors, the dry run, and the equivalent CLI command and API call. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useContext, useLayoutEffect, useRef } from "preact/hooks";
 import { RoostError } from "../../../base/errors.ts";
 import { runInBackground } from "../../../base/failures.ts";
 import type { DryRunResult } from "../../../base/rpc/dry-run-result.ts";
@@ -118,10 +118,11 @@ function describeDryRun(form: Form, { response, summary, effects, losses, cost }
 }
 
 function DryRunLines({ lines, warnings, blockers }: DryRunReport): JSX.Element {
+  const flagLabels = useContext(FlagLabels);
   return (
     <>
       {lines.map((line) => (
-        <p key={line}>{parseHint(line, {}).map(renderHintPart)}</p>
+        <p key={line}>{parseHint(line, flagLabels).map(renderHintPart)}</p>
       ))}
       {blockers.map((blocker) => (
         <p key={blocker}>

@@ -141,7 +141,7 @@ function WaitNotice({ node }: { node: Node }): JSX.Element | null {
   if (waitingFor === "") return null;
   return (
     <p class="note">
-      <b class="st wait">Status:</b> <Prose text={waitingFor} />
+      <b class="st wait">Status:</b> <Prose text={`waiting for ${waitingFor}`} />
     </p>
   );
 }

@@ -23,12 +23,17 @@ const DESCRIPTION_NAME = /\.(?:ova|ovf|vmx|xml|conf|vma(?:\.\w+)?)$/i;
 export function ImportVm(): JSX.Element {
   /** The description or archive is first. */
   const files = useSignal<File[]>([]);
-  const [url, name, pool, vdc] = [useSignal(""), useSignal(""), useSignal(""), useSignal("")];
+  const url = useSignal("");
+  const name = useSignal("");
+  const pool = useSignal("");
+  const vdc = useSignal("");
   const configuration = useSignal("");
   /** Of a file with several VMs: the original names of all, and of those to import. */
   const selection = useSignal<{ all: string[]; chosen: string[] } | null>(null);
   const networks = useSignal<Record<string, string>>({});
-  const [start, newIdentity, takesOver] = [useSignal(false), useSignal(false), useSignal(false)];
+  const start = useSignal(false);
+  const newIdentity = useSignal(false);
+  const takesOver = useSignal(false);
   const node = useSignal("");
   const sent = useSignal<(UploadProgress & { file: File }) | null>(null);
   const { run, refused } = useSubmit();

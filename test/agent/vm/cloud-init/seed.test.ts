@@ -67,7 +67,8 @@ t.test("a running VM's seed follows its NICs", async (t) => {
   const log = CommandLog.withNodes(1, { bridges: ["br0"] });
   const nic = { bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" } as const;
   log.running("web1", "n1", { nics: [nic], context: {} });
-  const [vm, directory] = [log.vm("web1"), t.testdir()];
+  const vm = log.vm("web1");
+  const directory = t.testdir();
   const seeds = new SeedStore(directory);
   await seeds.create(log.state, "n1", vm);
   await seeds.refresh(log.state, "n1", { ...vm, definition: { ...vm.definition, nics: [{ ...nic, mac: "52:54:00:00:00:02" }] } });

@@ -39,7 +39,8 @@ function reader(test: Test, path: string, after = ""): { until(end: string): Pro
 t.test("a reader gets the earlier output, and then the live output", async (t) => {
   const path = await logPath(t);
   await writeFile(path, "one\ntwo\n");
-  const [first, second] = [reader(t, path), reader(t, path)];
+  const first = reader(t, path);
+  const second = reader(t, path);
   t.equal(await first.until("two\n"), "one\ntwo\n");
   await appendFile(path, "three\n");
   t.equal(await first.until("three\n"), "one\ntwo\nthree\n");
@@ -92,9 +93,12 @@ t.test("a reader that reconnects resumes after the last bytes that it received",
 });
 
 t.test("a VM that migrates back to a node has no duplicate output there", async (t) => {
-  const [a, b, c] = [await logPath(t), await logPath(t), await logPath(t)];
+  const a = await logPath(t);
+  const b = await logPath(t);
+  const c = await logPath(t);
   const read = async (path: string): Promise<string> => stripVTControlCharacters((await readBacklog(path)).toString());
-  let [current, expected] = [a, "boot\n"];
+  let current = a;
+  let expected = "boot\n";
   await writeFile(a, expected);
   for (const [hop, target] of [b, a, b, c, a, c, b].entries()) {
     await appendMigratedOutput(target, await readBacklog(current));

@@ -21,11 +21,13 @@ t.test("a volume that moved to another VM keeps its file, and a node with the ol
   const directory = t.testdir();
   const open = async (nodeId: string): Promise<Pools> =>
     new Map([["p", await openPool(poolRow(directory), { nodeId, mayInitialise: true })]]);
-  const [a, b] = [await open("a"), await open("b")];
+  const a = await open("a");
+  const b = await open("b");
   const first = vm("first", 5);
   const [row] = buildVmVolumes(first, 0, 0);
   const rows = (changes: Partial<Volume>) => ({ volumes: new Map([["data", { ...row!, ...changes }]]) });
-  const [stale, current] = [rows({}), rows({ vmId: "second", role: { kind: "standalone" }, generation: 2 })];
+  const stale = rows({});
+  const current = rows({ vmId: "second", role: { kind: "standalone" }, generation: 2 });
   const path = join(directory, "vol-data.raw");
 
   await prepareDisks(stale, first, a);

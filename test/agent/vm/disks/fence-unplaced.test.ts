@@ -15,7 +15,8 @@ t.test("a VM without a node is fenced once, and only after the proof", async (t)
   const fences: VolumeHolder[] = [];
   const fence = async (holder: VolumeHolder): Promise<void> => void fences.push(holder);
   const pools = new Map([["ceph", { pool: log.state.pools.get("p-ceph"), fence } as unknown as StoragePool]]);
-  const [store, clock] = [new MemoryStore("n2", log.state), new ManualClock()];
+  const store = new MemoryStore("n2", log.state);
+  const clock = new ManualClock();
   createControllers(t, clock, store).start(createDiskFencer({ nodeId: "n2", store, pools: () => pools, clock }));
   const settle = async (): Promise<void> => {
     store.notify([{ table: "vms", key: "web", row: log.vm("web") }]);

@@ -8,6 +8,7 @@ import { FINISHED_STATES } from "../../../../src/model/task/task.ts";
 import type { VmAction } from "../../../../src/model/vm/lifecycle.ts";
 import type { Command } from "../../../../src/state/commands.ts";
 import { oneNode } from "../../../support/cluster/one-node.ts";
+import { getGuest } from "../../../../src/model/vm/guest.ts";
 
 const ID = "00000000-0000-4000-8000-00000000000a";
 const HELD: DetachedDisk = { target: "vda", path: "/pool/vda.raw", openAs: "/proc/1/fd/9", isUnreadable: false };
@@ -37,7 +38,7 @@ t.test("a node refuses to end a QEMU that holds an only copy, whoever asks", asy
     t.match(vm(), { state: "running", generation, desired: { power: "on", deleted: false } }, "it can still be rescued");
   }
   t.match(await finish(desire("force-shutdown"), "vdb"), { state: "failed" }, "consent covers only what it names");
-  t.equal(vm().acceptedLosses, undefined, "and ends with its request");
+  t.equal(getGuest(vm()).acceptedLosses, undefined, "and ends with its request");
   t.match(await finish(desire("force-shutdown"), "vda"), { state: "done" });
 });
 

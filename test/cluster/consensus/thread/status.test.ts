@@ -7,7 +7,8 @@ import { ManualClock } from "../../../support/fakes/manual-clock.ts";
 t.test("the state's age counts from when it was last known to be up to date", (t) => {
   const clock = new ManualClock();
   const status = new StatusPublisher({ clock, leadsAloneMs: 2_000, post: () => {} });
-  const [heard, complete] = [0, 1];
+  const heard = 0;
+  const complete = 1;
   const agoMs = (which: number): number => clock.monotonicMs() - new Float64Array(status.freshness)[which]!;
   const HOUR_MS = 3_600_000;
   t.ok(Number.isNaN(agoMs(complete)), "never");

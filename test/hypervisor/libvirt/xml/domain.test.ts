@@ -113,7 +113,6 @@ const CASES: [string, DomainSpec, boolean][] = [
     "tuned-kvm",
     {
       ...LARGE,
-      tuned: true,
       hugePages: true,
       cpu: { model: "EPYC", features: ["ibpb"], isBaseline: true },
       disks: [
@@ -141,7 +140,7 @@ for (const [name, spec, kvm] of CASES) {
       ...TCG,
       kvm,
       hasIoUring: true,
-      hasIoThread: spec.tuned === true,
+      hasIoThread: name === "tuned-kvm",
       ...(spec.tpm === undefined ? {} : { tpmSocket: "/run/tpm.sock" }),
     });
     const path = join(GOLDEN, `${name}.xml`);

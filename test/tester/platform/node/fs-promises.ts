@@ -61,7 +61,8 @@ class FileHandle {
 export function open(path: string, how: string | number = "r"): Promise<FileHandle> {
   const flags = typeof how === "number" ? how : how.split("").reduce((all, letter) => all | (FLAGS[letter] ?? 0), 0);
   return whenResponding(path, () => {
-    const [{ mounts }, resolved] = [currentProcess().machine, resolvePath(path)];
+    const { mounts } = currentProcess().machine;
+    const resolved = resolvePath(path);
     const creates = (flags & O_CREAT) !== 0 && ((flags & O_EXCL) !== 0 || mounts.find(resolved) === undefined);
     const inode = creates ? mounts.create(resolved, "file") : mounts.get(resolved);
     if ((flags & O_TRUNC) !== 0) inode.truncate(0);
@@ -142,7 +143,8 @@ export function rename(from: string, to: string): Promise<void> {
 
 export function copyFile(from: string, to: string, mode = 0): Promise<void> {
   return change(to, (mounts, resolved) => {
-    const [source, target] = [getInode(from), mounts.find(resolved) ?? mounts.create(resolved, "file")];
+    const source = getInode(from);
+    const target = mounts.find(resolved) ?? mounts.create(resolved, "file");
     if (mode === COPYFILE_FICLONE_FORCE && !(source.filesystem === target.filesystem && target.filesystem.hasReflink))
       throw systemError("ENOTSUP", to);
     target.copyFrom(source);

@@ -118,7 +118,8 @@ class Client {
         signal: cancelled.signal,
       };
       try {
-        const [method, refusal] = [methods.get(path)!, options.admit(info, {})];
+        const method = methods.get(path)!;
+        const refusal = options.admit(info, {});
         if (refusal !== null) return refusal;
         if (method.kind === "duplex") return { code: STATUS.UNIMPLEMENTED, details: "duplex calls are not simulated" };
         const responses =

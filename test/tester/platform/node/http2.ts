@@ -7,7 +7,8 @@ import type { GrpcServer } from "../roost/rpc.ts";
 import { parseCertificate } from "./grpc.ts";
 
 export function connect(url: string, { cert }: { cert: string }): EventEmitter {
-  const [client, session] = [currentProcess(), new EventEmitter()];
+  const client = currentProcess();
+  const session = new EventEmitter();
   const { host: address } = new URL(url);
   const streams = new Map<Process, Duplex>();
   const request = ({ ":path": path }: { ":path": string }): Duplex => {

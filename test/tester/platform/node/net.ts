@@ -12,7 +12,8 @@ export const isIPv6 = real.isIPv6;
 export type Responder = (request: string) => string;
 
 export function connect(target: string | { host: string; port: number }): EventEmitter {
-  const [process, socket] = [currentProcess(), new EventEmitter()];
+  const process = currentProcess();
+  const socket = new EventEmitter();
   const address = typeof target === "string" ? target : `${target.host}:${target.port}`;
   const emit = (event: string, read: (respond: Responder) => unknown): void => {
     let value;

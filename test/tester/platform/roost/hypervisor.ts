@@ -146,7 +146,8 @@ function withDisks(session: Session, specs: Map<string, DomainSpec>): Session {
     },
     migrateIn: (spec, ...rest) => (specs.set(refKey(spec), spec), session.migrateIn(spec, ...rest)),
     async migrateOut(ref, options) {
-      const [source, outgoing] = [getQemu(ref), await session.migrateOut(ref, options)];
+      const source = getQemu(ref);
+      const outgoing = await session.migrateOut(ref, options);
       source.backup?.exit();
       return {
         ...outgoing,
@@ -234,7 +235,9 @@ const MIRRORS = {
   },
   async startMirror(ref, target, to) {
     const qemu = getQemu(ref);
-    const [drive, path, { random, nowMs }] = [qemu.getDrive(target), formatDiskAddress(to), qemu.simulation];
+    const drive = qemu.getDrive(target);
+    const path = formatDiskAddress(to);
+    const { random, nowMs } = qemu.simulation;
     if (drive.mirror !== null || drive.image.backing !== undefined) throw new Error(`disk ${target} already has a block job`);
     const image = new Image(qemu.machine.mounts.get(path), to.format).lock(qemu, "write");
     qemu.backup?.exit();

@@ -64,7 +64,8 @@ async function request<T>(signal: AbortSignal | undefined, work: () => Promise<T
 export const serveNbd: typeof server.serveNbd = async (source, socketPath) => {
   const blocks = Array.from({ length: Math.ceil(source.sizeBytes / BLOCK_BYTES) }, (_, block) => block);
   // The source runs in this process, and the socket only stands for as long as its own.
-  const [agent, listener] = [currentProcess(), currentProcess().spawn("nbd-server")];
+  const agent = currentProcess();
+  const listener = currentProcess().spawn("nbd-server");
   const read = async (block: number): Promise<string> => {
     let word = "";
     await source.withBlock(block, async (data) => void (word = data === null ? "" : trimZeros(data).toString("latin1")));

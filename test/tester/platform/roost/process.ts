@@ -52,7 +52,8 @@ const THREADS: Record<worker.WorkerName, (port: MessagePort, data: never) => voi
 export const startWorker: typeof worker.startWorker = (name, data) => {
   const process = currentProcess();
   const { queue, observer } = process.simulation;
-  const [inside, outside] = [new EventEmitter(), new EventEmitter()];
+  const inside = new EventEmitter();
+  const outside = new EventEmitter();
   // Like a real port, it keeps messages until somebody listens.
   const postTo = (port: EventEmitter): ((message: unknown) => void) => {
     const waiting: unknown[] = [];

@@ -100,7 +100,8 @@ const QEMU_IMG: Readonly<Record<string, (options: Record<string, string | undefi
   },
 
   async compare(_, ...names) {
-    const [a, b] = [await readBlocks(await openSource(names[0]!)), await readBlocks(await openSource(names[1]!))];
+    const a = await readBlocks(await openSource(names[0]!));
+    const b = await readBlocks(await openSource(names[1]!));
     const differing = [...a.keys(), ...b.keys()].find((block) => a.get(block) !== b.get(block));
     if (differing !== undefined) throw new Exit(1, `Content mismatch at offset ${differing * BLOCK_BYTES}!`);
   },
@@ -123,7 +124,8 @@ const QEMU_IMG: Readonly<Record<string, (options: Record<string, string | undefi
   async rebase({ f, F, b, u }, path) {
     const image = await openImage(path, f!, "write");
     if (u === undefined) {
-      const [old, next] = [await readBlocks(image), b === "" ? new Map() : await readBlocks(await openSource(b!, F))];
+      const old = await readBlocks(image);
+      const next = b === "" ? new Map() : await readBlocks(await openSource(b!, F));
       const differing = [...new Set([...old.keys(), ...next.keys()])].filter((block) => old.get(block) !== next.get(block));
       await copyBlocks(image, image, differing);
     }
@@ -160,7 +162,8 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
   },
 
   async cp(args) {
-    const [source, target] = [await open(args.at(-2)!), await open(args.at(-1)!)];
+    const source = await open(args.at(-2)!);
+    const target = await open(args.at(-1)!);
     const sharesBlocks = source.filesystem === target.filesystem && target.filesystem.hasReflink;
     if (!sharesBlocks && args.includes("--reflink=always")) throw new Error("Operation not supported");
     if (!sharesBlocks) await takeCopyTime();
@@ -234,7 +237,8 @@ export const runProgram: typeof real.runProgram = async (name, args, options) =>
   const program = args.join(" ") === "version -o json" ? () => reportVersion(name) : PROGRAMS[basename(name)];
   if (program === undefined) throw real.notInstalledError(name, options, null);
   signal?.throwIfAborted();
-  const [parent, child] = [currentProcess(), currentProcess().spawn(name)];
+  const parent = currentProcess();
+  const child = currentProcess().spawn(name);
   if (options.privileges?.unconfined === undefined) jails.set(child, Object.values(options.files ?? {}).flat());
   const kill = (): void => child.exit();
   let isLate = false;

@@ -21,7 +21,8 @@ export class Transport implements Tunnels {
 
   async connect(ticket: string, options: ConnectOptions): Promise<Tunnel> {
     await takeTime(10);
-    const [{ simulation, machine }, [peerName, offerName = "", remotePath = ""]] = [currentProcess(), ticket.split(" ")];
+    const { simulation, machine } = currentProcess();
+    const [peerName, offerName = "", remotePath = ""] = ticket.split(" ");
     const peer = simulation.machines.find(({ name }) => name === peerName)!;
     const offer = peer.find(offerName);
     if (offer === undefined || !simulation.isLinked(machine, peer))
@@ -47,7 +48,9 @@ export class Transport implements Tunnels {
 
 function openEnd(name: string, signal: AbortSignal | undefined): Omit<Offer, "ticket"> & { process: Process } {
   signal?.throwIfAborted();
-  const [agent, process, closed] = [currentProcess(), currentProcess().spawn(name), new AbortController()];
+  const agent = currentProcess();
+  const process = currentProcess().spawn(name);
+  const closed = new AbortController();
   process.onExit(() =>
     agent.run(() => closed.abort(signal?.aborted ? asRoostError(signal.reason) : unavailable("unreachable", "the tunnel was closed"))),
   );

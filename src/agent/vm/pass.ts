@@ -1,0 +1,146 @@
+/**
+ * The thinking part of one pass of the agent's loop. Pure: agent.ts queries the host before, and runs the plans after.
+ *
+ * 1. `observe` picks what concerns this node from the state, the hypervisor's domains and the keeper's list.
+ * 2. `decide` plans each VM (reconcile.ts), and says whether the keeper guards everything that may run here. Until it does, the node must not
+ *    register with the cluster, which would take that as proof that its expired claims have ended.
+ */
+import type { DomainStatus } from "../../hypervisor/driver.ts";
+import { toEdgeId } from "../../model/edge/edge.ts";
+import { findClaim, isClaimedByOtherNode } from "../../model/ha/claim.ts";
+import type { NotReadyReason } from "../../model/node/node.ts";
+import { findLocalPool } from "../../model/placement/constraints.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { KeeperStatus } from "../keeper/protocol.ts";
+import { listDispatchedJobs } from "./pending-jobs.ts";
+import type { Plan, ReconcileInput } from "./plan.ts";
+import { isUnguarded, jobId, reconcile, SHUTDOWN_RETRY_MS } from "./reconcile.ts";
+
+/** Poll interval while changes on the host produce no events. */
+const DEGRADED_POLL_MS = 2_000;
+
+/** The answers of the host. Getting them takes time, during which plans go on. */
+export interface HostReport {
+  /** By VM, the plans that were running when the queries began. The answers may lack their effects. */
+  running: ReadonlyMap<string, Plan>;
+  /** The hypervisor's daemon was unresponsive, so the domains are only the processes that were found. */
+  isBlind: boolean;
+  domains: readonly DomainStatus[];
+  keeper: KeeperStatus;
+  /** See `ReconcileInput.resumable`. */
+  resumable: ReadonlySet<string>;
+  /** Time until a pool that a paused guest waits for is checked again; Infinity if none waits. */
+  recheckPoolsMs: number;
+}
+
+/** What the agent knows about itself. */
+export interface AgentStatus extends Pick<
+  ReconcileInput,
+  "clusterId" | "nodeId" | "run" | "hasCurrentClaims" | "keeperCannotKill" | "stranded" | "nowMs" | "cache"
+> {
+  notReady: NotReadyReason | null;
+  /** The node was removed from the cluster. */
+  isRetired: boolean;
+}
+
+export interface Observation extends ReconcileInput {
+  host: HostReport;
+  /** The host has booted since the node last registered. */
+  hasRebooted: boolean;
+}
+
+export interface Decision {
+  plans: Plan[];
+  /** True if the keeper knows every domain of this cluster that runs here or is about to, and none is left without a claim. */
+  isGuarded: boolean;
+}
+
+export function observe(view: View, host: HostReport, { notReady, isRetired, ...agent }: AgentStatus): Observation {
+  const { nodeId } = agent;
+  const node = view.nodes.get(nodeId);
+  const domains = host.domains.filter((domain) => {
+    const vm = view.vms.get(domain.vmId);
+    // A process does not reveal its VM's cluster, so only VMs that the state assigns to this node count.
+    return vm === undefined ? !host.isBlind : !isClaimedByOtherNode(vm, domain.generation, nodeId);
+  });
+  const registered = new Map(host.keeper.vms.filter(({ vmId }) => toEdgeId(vmId) === null).map((vm) => [vm.vmId, vm]));
+  const presentIds = [...domains.map(({ vmId }) => vmId), ...registered.keys()];
+  return {
+    ...agent,
+    host,
+    domains,
+    registered,
+    // A removed node has no claims and no work, whatever the state said last.
+    vms: isRetired ? new Map() : selectVms(view, nodeId, presentIds),
+    jobs: isRetired ? new Map() : listDispatchedJobs(view, nodeId),
+    notReady: notReady?.why ?? null,
+    resumable: host.resumable,
+    givenUp: new Set(host.isBlind && node?.givesUp === true ? listMigratableVms(view, nodeId) : []),
+    // The state has the previous boot until the hello, which never precedes the first pass.
+    hasRebooted: (node?.info?.bootId ?? host.keeper.bootId) !== host.keeper.bootId,
+  };
+}
+
+/** The VMs that have a claim or a task on this node, or are present on its host. */
+function selectVms(view: View, nodeId: string, presentIds: readonly string[]): Map<string, Vm> {
+  const claimedIds = view.claimsByNode.get(nodeId) ?? [];
+  const taskVmIds = [...(view.tasksByNode.get(nodeId) ?? [])].flatMap((taskId) => view.tasks.get(taskId)?.object.id ?? []);
+  const vms = [...claimedIds, ...presentIds, ...taskVmIds].flatMap((vmId) => view.vms.get(vmId) ?? []);
+  return new Map(vms.map((vm) => [vm.id, vm]));
+}
+
+/** The IDs of the node's VMs whose disks are accessible from other nodes, so that they can run there. */
+function listMigratableVms(view: View, nodeId: string): string[] {
+  const claimedIds = [...(view.claimsByNode.get(nodeId) ?? [])];
+  return claimedIds.filter((id) => findLocalPool(view, view.vms.get(id)!.definition) === null);
+}
+
+/** HA covers the failure of a host even if that returns before it is fenced. Taken for a crash, it would leave these VMs stopped. */
+export function listLostWithHost({ hasRebooted, host, nodeId, vms, domains }: Observation): Vm[] {
+  if (!hasRebooted || host.isBlind) return [];
+  return [...vms.values()].filter(({ id, claim, state, underHa, definition }) => {
+    const wasRunning = claim?.nodeId === nodeId && ["running", "paused", "unknown"].includes(state);
+    return wasRunning && underHa && definition.restart === "never" && !domains.some(({ vmId }) => vmId === id);
+  });
+}
+
+export function decide(observed: Observation): Decision {
+  const plans = reconcile(observed);
+  const running = [...observed.host.running.values()];
+  const ownDomains = observed.domains.filter(({ clusterId }) => clusterId === observed.clusterId);
+  const isGuarded =
+    !running.some(mayAddDomain) &&
+    ![...running, ...plans].some((plan) => isUnguarded(plan, observed)) &&
+    ownDomains.every((domain) => isClaimedAndRegistered(domain, observed));
+  return { plans, isGuarded };
+}
+
+/** A start in progress may create a domain that this pass has not seen. */
+function mayAddDomain({ goal, job }: Plan): boolean {
+  return goal === "adopt" || goal === "immigrate" || (job?.name === "power-on" && !job.undo);
+}
+
+function isClaimedAndRegistered({ vmId, generation }: DomainStatus, { nodeId, vms, registered }: Observation): boolean {
+  const vm = vms.get(vmId);
+  const claim = vm === undefined ? null : findClaim(vm, nodeId);
+  const registration = registered.get(vmId);
+  if (claim?.generation !== generation || registration?.generation !== generation) return false;
+  // A registration from a stale view can lack a deadline that the claim has gained since.
+  return registration.deadline || !claim.deadline;
+}
+
+/** When the next pass is due although no event asks for it: at a timeout, a retry or a poll. Monotonic ms; Infinity if never. */
+export function computeNextPassMs({ host, domains, jobs, cache, nowMs }: Observation): number {
+  // No event reports that a process was continued after SIGSTOP.
+  const needsPolling = host.isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
+  const dueTimesMs = [nowMs + host.recheckPoolsMs, needsPolling ? nowMs + DEGRADED_POLL_MS : Infinity];
+  for (const [vmId, cached] of cache) {
+    if (cached.notBeforeMs > nowMs) dueTimesMs.push(cached.notBeforeMs);
+    const job = jobs.get(vmId);
+    if (job === undefined || cached.job?.id !== jobId(job.key)) continue;
+    dueTimesMs.push(cached.job.sinceMs + job.limitMs);
+    if (job.name === "wait-for-power-off") dueTimesMs.push((cached.shutdownAskedMs ?? nowMs) + SHUTDOWN_RETRY_MS);
+  }
+  return Math.min(...dueTimesMs);
+}
