@@ -1,6 +1,7 @@
 /**
- * A rolling reboot of two hosts that have their own kernel, systemd and a disk of the cluster storage. One of them is a voter with a monitor.
- * A guest on a lab node writes to that storage throughout, and another leaves the first host and returns to it.
+ * A rolling reboot of two hosts that have their own kernel, systemd and a disk of the cluster storage. The voters and the monitors are lab
+ * nodes, because an emulated monitor is too slow to stay in quorum. A guest on a lab node writes to that storage throughout, and another
+ * leaves the first host and returns to it.
  */
 import { chmod, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -35,10 +36,11 @@ t.test("hosts reboot through systemd, and the cluster storage keeps serving", { 
   const work = await mkdtemp(join(tmpdir(), "roost-reboot-"));
   await chmod(work, 0o755);
   const disk = await buildKvmDisk(work, say, NO_APPARMOR, ROOT, addUpdateHook);
-  const lab = await Lab.up({ nodes: 2, base: join(work, "lab"), ground: "namespaces", agentArgs: [SLOW_RAFT] });
+  const lab = await Lab.up({ nodes: 3, base: join(work, "lab"), ground: "namespaces", agentArgs: [SLOW_RAFT] });
   const cluster = new Cluster(lab);
   t.teardown(async () => {
-    if (!t.passing()) say(`${await cluster.logs()}\n${readCephLogs(cluster)}`);
+    if (!t.passing())
+      say(`${(await cluster.roost(["activity", "--limit", "40"])).stdout}\n${await cluster.logs()}\n${readCephLogs(cluster)}`);
     await cluster.close();
     await lab.down();
     await rm(work, { recursive: true });
@@ -57,18 +59,21 @@ t.test("hosts reboot through systemd, and the cluster storage keeps serving", { 
   const hosts = [await KvmHost.create(lab, disk, 1), await KvmHost.create(lab, disk, 2)];
   await Promise.all([formCluster(lab, say), ...hosts.map((host) => host.powerOn())]);
   for (const [name, value] of Object.entries(SLOW_HOST_SETTINGS)) await roost(`settings set ${name} ${value}`);
-  await roost(`pool create shared --path ${lab.sharedDir} --shared --nodes n1 n2`);
-  // In this order, because only the third node gets a vote.
-  for (const { machine } of hosts) {
-    const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
-    await machine.must(`echo ${token} | roost join ${SLOW_RAFT} --acceleration emulation`);
-  }
-  await until("four nodes", async () => (await cluster.nodes()).filter(({ state }) => state === "ready").length === 4);
+  await roost(`pool create shared --path ${lab.sharedDir} --shared --nodes n1 n2 n3`);
+  await Promise.all(
+    hosts.map(async ({ machine }) => {
+      const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
+      await machine.must(`echo ${token} | roost join ${SLOW_RAFT} --acceleration emulation`);
+    }),
+  );
+  await until("five nodes", async () => (await cluster.nodes()).filter(({ state }) => state === "ready").length === 5);
   await roost("storage init --file-size 2GiB");
+  // An emulated OSD would be taken for dead whenever its host is busy.
+  await runCeph(cluster.node(1), "config", "set", "global", "osd_heartbeat_grace", "60");
   await writeBootSectorDisk(join(lab.sharedDir, "tiny.raw"), "tiny");
   await roost(`image import tiny ${lab.sharedDir}/tiny.raw --pool cluster --wait`);
   await roost("vm create web --image tiny --cpus 1 --memory 16MiB --disk 16MiB --node h1 --wait");
-  const writer = await startWriter(cluster, "writer", cluster.node(1));
+  const writer = await startWriter(cluster, "writer", cluster.node(1), { isSlow: true, timeoutMs: STEP_MS });
 
   const plan = await until(
     "the storage to be complete",
@@ -79,7 +84,7 @@ t.test("hosts reboot through systemd, and the cluster storage keeps serving", { 
   for (const host of hosts) {
     await until(`${host.name} to reboot`, async () => (await isRebootAt(/./)) && !host.machine.isOn);
     t.notMatch(host.machine.output, /softdog/, `${host.name} has shut down by itself`);
-    await writer.waitForWrites(STEP_MS);
+    await writer.waitForWrites();
     t.match(await runCeph(cluster.node(1), "health", "detail"), /OSD_FLAGS|noout/i, "its data is not copied elsewhere meanwhile");
     await host.powerOn();
     t.equal(await host.machine.must("cat /root/updates"), host.name);

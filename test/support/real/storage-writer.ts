@@ -11,17 +11,17 @@ import { LabStorage } from "./lab-storage.ts";
 const DISK_MIB = 128;
 
 /** The guest writes each block to its second disk once Ceph has acknowledged it. That disk is a plain file, and so an independent record. */
-export async function startWriter(cluster: Cluster, name: string, node: LabNode) {
+export async function startWriter(cluster: Cluster, name: string, node: LabNode, { isSlow = false, timeoutMs: usualMs = SOON_MS } = {}) {
   const recordPath = join(cluster.lab.sharedDir, `${name}-record.img`);
   writeFileSync(recordPath, Buffer.alloc(DISK_MIB * 2 ** 20));
-  writeFileSync(join(cluster.lab.sharedDir, `${name}.img`), blockWriterDisk());
+  writeFileSync(join(cluster.lab.sharedDir, `${name}.img`), blockWriterDisk({ isSlow }));
   const disk = `{pool: cluster, source: shared/${name}.img, size: ${DISK_MIB}MiB}`;
   const record = `{pool: shared, source: shared/${name}-record.img, clone: false, format: raw}`;
   const input = `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: [${disk}, ${record}]`;
   await cluster.must(["vm", "create", "-f", "-", "--node", node.name, "--wait"], { input });
   const countAcknowledged = (): number => countBlocks(readFileSync(recordPath));
   const writer = {
-    async waitForWrites(timeoutMs = SOON_MS): Promise<void> {
+    async waitForWrites(timeoutMs = usualMs): Promise<void> {
       const before = countAcknowledged();
       await waitFor(`more blocks of ${name}`, () => countAcknowledged() > before + 20, timeoutMs, { everyMs: 500 });
     },
