@@ -1,6 +1,6 @@
 /**
  * A rolling reboot of two hosts that have their own kernel, systemd and a disk of the cluster storage. The voters and the monitors are lab
- * nodes, because an emulated monitor is too slow to stay in quorum. A guest on a lab node writes to that storage throughout, and another
+ * nodes, which spares the emulated hosts that work. A guest on a lab node writes to that storage throughout, and another
  * leaves the first host and returns to it.
  */
 import { chmod, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
