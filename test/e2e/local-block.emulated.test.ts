@@ -32,9 +32,9 @@ t.test("thin LVM and ZFS under KVM", async (t) => {
     await cluster.roost("backup create old --store nas --wait");
   });
 
-  await cluster.step("it pauses while the thin pool is full", async () => {
+  await cluster.step("it pauses while the thin pool is full", async (t) => {
     await h1.machine.run("lvcreate --virtualsize 256M --name filler pve/data && dd if=/dev/zero of=/dev/pve/filler bs=4M oflag=direct");
-    await cluster.waitForVm("old", "paused", h1);
+    await t.resolves(cluster.waitForVm("old", "paused", h1));
     await h1.machine.must("lvextend --size +512M pve/data");
     await cluster.waitForWrites("old", h1);
   });

@@ -30,21 +30,23 @@ t.test("a SAN under KVM", async (t) => {
     t.match(await cluster.virsh("db", h1, "dumpxml", "| grep qcow2"), /cache='none' error_policy='stop'.* io='native'/);
   });
 
-  await cluster.step("it migrates live, and its old host deactivates its volumes", async () => {
+  await cluster.step("it migrates live, and its old host deactivates its volumes", async (t) => {
     await cluster.roost("vm migrate db --node h2 --wait");
     await cluster.waitForWrites("db", h2);
-    await until("h1 to deactivate them", async () => !/^roost-/m.test(await h1.machine.must("dmsetup ls")));
+    await t.resolves(until("h1 to deactivate them", async () => !/^roost-/m.test(await h1.machine.must("dmsetup ls"))));
   });
 
-  await cluster.step("it keeps writing during a snapshot and two backups", async () => {
+  await cluster.step("it keeps writing during a snapshot and two backups", async (t) => {
     await cluster.roost("snapshot create db early --wait");
     for (let i = 0; i < 2; i++) await cluster.roost("backup create db --store nas --wait");
-    acknowledged += await cluster.waitForWrites("db", h2);
+    const writes = await cluster.waitForWrites("db", h2);
+    t.ok(writes > 0, `${writes} writes on h2`);
+    acknowledged += writes;
   });
 
-  await cluster.step("it fails over when its host loses all paths", async () => {
+  await cluster.step("it fails over when its host loses all paths", async (t) => {
     await san.cutPaths(h2.machine, 2);
-    await cluster.waitForVm("db", "running", h1);
+    await t.resolves(cluster.waitForVm("db", "running", h1));
     await san.cutPaths(h2.machine, 0);
     await cluster.waitForPool("san", 2);
     acknowledged += await cluster.waitForWrites("db", h1);
@@ -57,9 +59,9 @@ t.test("a SAN under KVM", async (t) => {
     await cluster.roost("vm stop db --force --wait");
   });
 
-  await cluster.step("the host that lost power has the SAN again", async () => {
+  await cluster.step("the host that lost power has the SAN again", async (t) => {
     await cluster.powerOn(h1);
     await connectSan(h1);
-    await cluster.waitForPool("san", 2);
+    await t.resolves(cluster.waitForPool("san", 2));
   });
 });
