@@ -1,5 +1,5 @@
 /**
- * The thinking part of one pass of the agent's loop. Pure: agent.ts queries the host before, and runs the plans after.
+ * The decision logic of one pass of the agent's loop. Pure: agent.ts queries the host before, and runs the plans after.
  *
  * 1. `observe` picks what concerns this node from the state, the hypervisor's domains and the keeper's list.
  * 2. `decide` plans each VM (reconcile.ts), and says whether the keeper guards everything that may run here. Until it does, the node must not
@@ -20,7 +20,7 @@ import { isUnguarded, jobId, reconcile, SHUTDOWN_RETRY_MS } from "./reconcile.ts
 /** Poll interval while changes on the host produce no events. */
 const DEGRADED_POLL_MS = 2_000;
 
-/** The answers of the host. Getting them takes time, during which plans go on. */
+/** What the host reports. Querying it takes time, and plans keep running meanwhile. */
 export interface HostReport {
   /** By VM, the plans that were running when the queries began. The answers may lack their effects. */
   running: ReadonlyMap<string, Plan>;

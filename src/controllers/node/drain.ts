@@ -65,7 +65,7 @@ class Drainer {
     }
   }
 
-  /** Returns the VMs that need no start any more. One that only its own node can run is pending until that is back in service. */
+  /** Returns the VMs that no longer need to be started. One that only its own node can run is pending until that is back in service. */
   async #startEvictedVms({ id, drain, restarting = [] }: Node): Promise<string[]> {
     const restarted: string[] = [];
     for (const vmId of [...restarting, ...(drain?.restarting ?? [])]) {

@@ -5,7 +5,7 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
-import type { Reservation } from "../../model/placement/capacity.ts";
+import { addReservation, type Reservation } from "../../model/placement/capacity.ts";
 import { numaMemoryMib } from "../../model/placement/cpu-pinning.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
@@ -173,16 +173,6 @@ function sumReservations(plans: ReadonlySet<InFlightPlan>): Map<string, Reservat
   const sums = new Map<string, Reservation>();
   for (const { reserved } of plans) for (const [nodeId, reservation] of reserved) addReservation(sums, nodeId, reservation);
   return sums;
-}
-
-function addReservation(sums: Map<string, Reservation>, nodeId: string, { memoryMib, cpus, pinned, hostDevices }: Reservation): void {
-  const before = sums.get(nodeId) ?? { memoryMib: 0, cpus: 0, pinned: [] };
-  sums.set(nodeId, {
-    memoryMib: before.memoryMib + memoryMib,
-    cpus: before.cpus + cpus,
-    pinned: [...(before.pinned ?? []), ...(pinned ?? [])],
-    hostDevices: [...(before.hostDevices ?? []), ...(hostDevices ?? [])],
-  });
 }
 
 /** Null if nothing is placed and the reasons are unchanged, so that pending VMs do not flood the log. */

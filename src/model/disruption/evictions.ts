@@ -1,7 +1,7 @@
 /** Where the VMs that drains shut down could start again. They hold no capacity meanwhile, so each counts on what the earlier ones leave. Pure. */
 import { listNodes } from "../node/choose.ts";
 import type { Node } from "../node/node.ts";
-import type { Reservation } from "../placement/capacity.ts";
+import { addReservation, type Reservation } from "../placement/capacity.ts";
 import { checkPlacement, findLocalPool, getSettings } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
@@ -21,7 +21,7 @@ export class Evictions {
   constructor(view: View, migrations: readonly { vmId: string; nodeId: string }[] = []) {
     this.#view = view;
     this.#targets = getSettings(view)["scheduler.enabled"] === "on" ? listNodes(view.nodes.values(), { state: "ready" }) : [];
-    for (const { vmId, nodeId } of migrations) this.#reserve(view.vms.get(vmId)!, nodeId);
+    for (const { vmId, nodeId } of migrations) addReservation(this.#reserved, nodeId, getVmSize(view.vms.get(vmId)!));
     for (const { drain, restarting = [] } of listNodes(view.nodes.values(), { state: "member" }))
       for (const vm of [...(drain?.restarting ?? []), ...restarting].flatMap((id) => view.vms.get(id) ?? [])) this.add(vm);
   }
@@ -39,7 +39,7 @@ export class Evictions {
     if (this.has(vm)) return;
     const target = this.#findTarget(vm);
     this.#restarts.set(vm.id, target !== undefined);
-    if (target !== undefined) this.#reserve(vm, target.id);
+    if (target !== undefined) addReservation(this.#reserved, target.id, getVmSize(vm));
   }
 
   #findTarget(vm: Vm): Node | undefined {
@@ -48,11 +48,5 @@ export class Evictions {
     const stopped = { ...vm, claim: null, desired: { ...vm.desired, nodeId: null } };
     const options = { usage: view.usage, inFlight: this.#reserved };
     return this.#targets.find((node) => node.id !== vm.claim?.nodeId && checkPlacement(view, stopped, node, options) === null);
-  }
-
-  #reserve(vm: Vm, nodeId: string): void {
-    const size = getVmSize(vm);
-    const { memoryMib = 0, cpus = 0 } = this.#reserved.get(nodeId) ?? {};
-    this.#reserved.set(nodeId, { memoryMib: memoryMib + size.memoryMib, cpus: cpus + size.cpus });
   }
 }

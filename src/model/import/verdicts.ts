@@ -5,7 +5,7 @@
 
 /**
  * - `accepted`: the format's reader maps it, or it says what every VM gets anyway.
- * - `changed`: the VM gets something similar instead, and the user is told what.
+ * - `changed`: the VM gets something similar instead, and the plan names it.
  * - `ignored`: it has no effect, and the user is warned.
  * - `refused`: the VM would mean something else without it.
  */

@@ -88,7 +88,7 @@ export const NODE_COMMANDS = {
   "node.undrain": command({ nodeId: text, why: text }),
   /** Shuts down a VM that cannot be live-migrated off a drained node. The leader then starts it again. */
   "node.evict": command({ nodeId: text, vmId: text }, { byLeader: true }),
-  /** The leader's progress report for a drain. `restarted`: evicted VMs that need no start any more. */
+  /** The leader's progress report for a drain. `restarted`: evicted VMs that no longer need to be started. */
   "node.drain-report": command({ nodeId: text, done: flag, blocked: list(drainBlockSchema), restarted: list(text) }, { byLeader: true }),
   "node.enable": command({ nodeId: text, enabled: flag }),
   /** An operator has made sure that the node is off. The proof of a fence device comes with `fence.report`. */

@@ -9,7 +9,7 @@ import { formatList } from "../../base/text/words.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import { verifyPlacement } from "../../model/placement/constraints.ts";
-import type { Reservation } from "../../model/placement/capacity.ts";
+import { addReservation, type Reservation } from "../../model/placement/capacity.ts";
 import { numaMemoryMib } from "../../model/placement/cpu-pinning.ts";
 import type { Task } from "../../model/task/task.ts";
 import { getVmSize, type Claim, type Vm } from "../../model/vm/vm.ts";
@@ -126,12 +126,11 @@ function findWaitingVm(tx: Transaction, { vmId, generation }: { vmId: string; ge
 }
 
 function reserve({ reserved }: Batch, vm: Vm, { nodeId, cpus }: Placement): void {
-  const before = reserved.get(nodeId) ?? { memoryMib: 0, cpus: 0 };
-  reserved.set(nodeId, {
-    memoryMib: before.memoryMib + getVmSize(vm).memoryMib,
-    cpus: before.cpus + countCpus(vm.definition),
-    hostDevices: [...(before.hostDevices ?? []), ...(vm.definition.hostDevices ?? [])],
-    pinned: [...(before.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }])],
+  addReservation(reserved, nodeId, {
+    memoryMib: getVmSize(vm).memoryMib,
+    cpus: countCpus(vm.definition),
+    hostDevices: vm.definition.hostDevices ?? [],
+    pinned: cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }],
   });
 }
 
