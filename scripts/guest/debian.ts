@@ -11,7 +11,6 @@ import { run } from "../lab/run.ts";
 import { ensurePackage } from "../packages.ts";
 import { GRUB_PACKAGES, writeGuestDisk } from "./disk.ts";
 
-const FOLDER = join(CHECKOUT, ".lab", "debian-guest");
 const PACKAGES = [
   ..."systemd-sysv dbus udev kmod linux-image-cloud-amd64 zstd e2fsprogs fdisk".split(" "),
   ..."cloud-init cloud-guest-utils qemu-guest-agent openssh-server sudo rsync".split(" "),
@@ -19,11 +18,9 @@ const PACKAGES = [
 ];
 const BOOTSTRAP = [
   ..."mmdebstrap --variant=minbase --mode=root --format=dir".split(" "),
-  `--include=${PACKAGES.join(",")}`,
   ...["doc", "man", "locale"].map((name) => `--dpkgopt=path-exclude=/usr/share/${name}/*`),
   '--customize-hook=rm -f "$1"/etc/ssh/ssh_host_*; chroot "$1" systemctl enable systemd-networkd',
   '--customize-hook=chroot "$1" systemctl mask apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service',
-  "bookworm",
 ];
 const FILES = {
   "etc/hostname": "debian\n",
@@ -47,22 +44,25 @@ export interface DebianGuest {
   rootPath: string;
 }
 
-export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest> {
-  const guest = { imagePath: join(FOLDER, "debian.qcow2"), rootPath: join(FOLDER, "root") };
+/** @param packages are installed in addition, in an image of its own */
+export async function ensureDebianGuest(progress: Progress, packages: readonly string[] = []): Promise<DebianGuest> {
+  const dir = join(CHECKOUT, ".lab", ["debian-guest", ...packages].join("-"));
+  const bootstrap = [...BOOTSTRAP, `--include=${[...PACKAGES, ...packages].join(",")}`, "bookworm"];
+  const guest = { imagePath: join(dir, "debian.qcow2"), rootPath: join(dir, "root") };
   const recipe = createHash("sha256")
-    .update(JSON.stringify([BOOTSTRAP, FILES, DISK]))
+    .update(JSON.stringify([bootstrap, FILES, DISK]))
     .digest("hex");
-  if ((await readFile(join(FOLDER, "recipe"), "utf8").catch(() => "")) === recipe) {
-    progress(`Debian: cached in ${FOLDER}`);
+  if ((await readFile(join(dir, "recipe"), "utf8").catch(() => "")) === recipe) {
+    progress(`Debian: cached in ${dir}`);
     return guest;
   }
   await ensurePackage("mmdebstrap", progress);
   progress("Debian: building an image from packages (first run only; takes a few minutes)");
-  await rm(FOLDER, { recursive: true, force: true });
-  const work = join(FOLDER, "work");
+  await rm(dir, { recursive: true, force: true });
+  const work = join(dir, "work");
   await mkdir(work, { recursive: true });
   // Use a private mount namespace, so that an interrupted run leaves no /dev mounted in a directory that the next run deletes.
-  await run(["unshare", "--mount", ...BOOTSTRAP, guest.rootPath], { timeoutMs: 30 * 60_000 });
+  await run(["unshare", "--mount", ...bootstrap, guest.rootPath], { timeoutMs: 30 * 60_000 });
   for (const [name, text] of Object.entries(FILES)) {
     await mkdir(dirname(join(guest.rootPath, name)), { recursive: true });
     await writeFile(join(guest.rootPath, name), text);
@@ -72,6 +72,6 @@ export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest
   await writeGuestDisk(raw, { ...DISK, files: guest.rootPath, grubTree: await unpackPackages(work, GRUB_PACKAGES), work });
   await run(["qemu-img", "convert", "-O", "qcow2", raw, guest.imagePath], { timeoutMs: 300_000 });
   await rm(work, { recursive: true });
-  await writeFile(join(FOLDER, "recipe"), recipe);
+  await writeFile(join(dir, "recipe"), recipe);
   return guest;
 }

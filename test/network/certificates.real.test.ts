@@ -5,7 +5,6 @@ import type { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { createServer } from "node:https";
-import { connect } from "node:tls";
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edge/load-balancer.ts";
@@ -23,7 +22,7 @@ import { createNetworkRunner, isInstalled } from "../../src/network/programs.ts"
 import { catchError, create, LIMITS, openTestApi } from "../support/api/users.ts";
 import { createNetwork } from "../support/cluster/commands.ts";
 import { createControllers, reconcileAll } from "../support/cluster/controllers.ts";
-import { selfSign } from "../support/real/self-signed.ts";
+import { fetchCertificate, selfSign } from "../support/real/self-signed.ts";
 
 const ACME = { email: "ann@example.org", acmeDirectory: "https://localhost:14000/dir" };
 
@@ -41,12 +40,8 @@ const listFindings = (name: string, nowMs: number) =>
   tlsCertificateFindings(state, nowMs).filter(({ subject }) => subject === `certificate ${name}`);
 await store.propose(createNetwork({ id: "net", name: "default", base: "10.200.0.0", size: 20, prefix: 16, mtu: 1_450 }), { actor: "test" });
 
-async function handshake(port: number, servername: string): Promise<X509Certificate> {
-  const socket = connect({ host: "127.0.0.1", port, servername, rejectUnauthorized: false });
-  await once(socket, "secureConnect");
-  const certificate = socket.getPeerX509Certificate()!;
-  socket.destroy();
-  return certificate;
+function handshake(port: number, servername: string): Promise<X509Certificate> {
+  return fetchCertificate("127.0.0.1", port, servername);
 }
 
 await t.test("an upload is checked, and its key is never returned", async (t) => {
