@@ -73,11 +73,15 @@ t.test("hosts reboot through systemd, and the cluster storage keeps serving", { 
   await Promise.all(
     hosts.map(async ({ machine }) => {
       const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
+      // Its first run takes an emulated host longer than the agent waits.
+      await machine.must("ceph-osd --version");
       await machine.must(`echo ${token} | roost join ${SLOW_RAFT} --acceleration emulation`);
     }),
   );
   await until("five nodes", async () => (await cluster.nodes()).filter(({ state }) => state === "ready").length === 5);
   await setSessionNice(-10);
+  // For a minute or two after it has joined, a host is too busy to pass the checks.
+  await until("the hosts to settle", () => roost("storage init --file-size 2GiB --dry-run"));
   await roost("storage init --file-size 2GiB");
   // An emulated OSD would be taken for dead whenever its host is busy.
   await runCeph(cluster.node(1), "config", "set", "global", "osd_heartbeat_grace", "60");
