@@ -241,7 +241,7 @@ const FORBIDDEN: readonly { pattern: RegExp; what: string; only?: RegExp }[] = [
     only: /^src\/state\/apply\.ts$/,
   },
   {
-    pattern: /^\s*(?:const|let) \[[^=.]*,[^=.]*\](?:: \[.*\])? = \[(?:$|(?:(?!\.\.\.|\]\.).)*\];$)/,
+    pattern: /^\s*(?:const|let) \[[^=.]*,[^=.]*\](?:: \[.*\])? = \[(?:$|(?:(?!\.\.\.|\]\.).)*\](?: as const)?;$)/,
     what: "declarations packed into a tuple: declare each by itself",
     only: /\.tsx?$/,
   },

@@ -4,7 +4,7 @@
  */
 import { type Files } from "./checks.ts";
 
-const TEXT = String.raw`\b(?:message|what|reason|why|hint|detail|subject|problem|title)\b`;
+const TEXT = String.raw`\b(?:message|what|reason|why\w*|where|warning|cause|hint|detail|subject|problem|title)\b`;
 const MATCHING = new RegExp(
   String.raw`${TEXT}[)!?]*\.(?:includes|startsWith|endsWith|match|matchAll|search|indexOf|replace|replaceAll|split)\(|\.(?:test|exec)\([^()]*${TEXT}[^()]*\)`,
 );
@@ -23,6 +23,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "src/base/text/json.ts": DISPLAY,
   "src/base/text/yaml.ts": FOREIGN,
   "src/cli/client/context.ts": "It is the subject of a certificate.",
+  "src/cli/commands/vm/vm.ts": DISPLAY,
   "src/cli/program.ts": FOREIGN,
   "src/cloud/vsphere/soap.ts": FOREIGN,
   "src/controllers/edge/certificates.ts": FOREIGN,

@@ -308,7 +308,7 @@ export class Agent {
     this.#loops?.reconciler.wake(delayMs);
   }
 
-  /** One pass: observe, decide, act, register. */
+  /** One pass: observe, decide, act, and register the node with the cluster (`node.hello`). */
   async #reconcile(): Promise<void> {
     const clusterId = this.#deps.store.view().cluster?.id;
     // The arrival of a state triggers another pass.
@@ -503,7 +503,8 @@ export class Agent {
     return [...changedIds].some((id) => {
       const task = isTaskId(id) ? view.tasks.get(id) : undefined;
       if (task?.jobs.some((job) => job.nodeId === nodeId) === true) return true;
-      const vm = view.vms.get(id);
+      // Only the VMs of other nodes, and their tasks, are known not to matter here.
+      const vm = view.vms.get(task?.object.id ?? id);
       return vm === undefined || findClaim(vm, nodeId) !== null || vm.homeNodeId === nodeId;
     });
   }

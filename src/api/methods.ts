@@ -194,7 +194,7 @@ const RULES = {
   CloudService: {
     TerminateStrays: needsRecentLogin(admin("cloud", "POST /clouds/{name}/terminate-strays")),
     AbandonInstances: needsRecentLogin(admin("cloud", "POST /clouds/{name}/abandon")),
-    InspectCloud: admin("cloud", "GET /clouds/{name}/inventory"),
+    DiscoverCloud: admin("cloud", "GET /clouds/{name}/inventory"),
     AdoptInstances: admin("cloud", "POST /clouds/{name}/adopt"),
   },
   DiscoveryService: {
@@ -428,6 +428,11 @@ const RULES = {
     GetAuditNotes: forVoters("cluster"),
     GetNodeLoad: forVoters("node"),
     GetLoadAverages: forNodes("node"),
+    GetNodeUsage: forNodes("vm"),
+    GetNodeUsageHistory: forNodes("vm"),
+    GetRuleCounters: forNodes("firewall"),
+    InspectComponents: forNodes("cluster"),
+    ExplainRoles: forNodes("service"),
   },
   InternalDiskService: {
     CheckDisks: forNodes("vm"),

@@ -14,7 +14,7 @@
 import type { Clock } from "../base/clock.ts";
 import type { RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { InspectCloudResponse__Output } from "../gen/roost/v1/cloud.ts";
+import type { DiscoverCloudResponse__Output } from "../gen/roost/v1/cloud.ts";
 import type { CloudSpec, CloudVm } from "../model/cloud/cloud.ts";
 import type { VmDevices } from "../model/cloud/devices.ts";
 import type { ImportNote } from "../model/import/foreign-vm.ts";
@@ -112,7 +112,7 @@ export interface CloudSnapshots {
 
 /** Reads everything in the cloud, including what is not the cluster's. */
 export interface CloudInventory {
-  read(): Promise<InspectCloudResponse__Output>;
+  read(): Promise<DiscoverCloudResponse__Output>;
   /** @param texts names, IDs or instance ids */
   describeVms(texts: readonly string[]): Promise<FoundVm[]>;
 }

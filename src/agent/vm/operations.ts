@@ -8,7 +8,7 @@ import { STEPS } from "../../model/task/definitions.ts";
 import { type JobProgress, mayBeStall, type TaskError, toStallError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
-import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
+import { findClaim, shouldHaveDeadline } from "../../model/ha/claim.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
@@ -187,7 +187,8 @@ export class Operations {
       }
       case "register": {
         const vm = this.#deps.view().vms.get(ref.vmId);
-        const deadline = this.#requireClaim().deadline || (vm !== undefined && hasDeadline(this.#deps.view(), vm, this.#deps.nodeId));
+        const deadline =
+          this.#requireClaim().deadline || (vm !== undefined && shouldHaveDeadline(this.#deps.view(), vm, this.#deps.nodeId));
         const node = this.#deps.view().nodes.get(this.#deps.nodeId);
         // At least 1. A keeper without a claim set (revision 0) trusts the agent until it receives one.
         const revision = Math.max(1, node?.claimRevision ?? 0);

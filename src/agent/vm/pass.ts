@@ -3,7 +3,7 @@
  *
  * 1. `observe` picks what concerns this node from the state, the hypervisor's domains and the keeper's list.
  * 2. `decide` plans each VM (reconcile.ts), and says whether the keeper guards everything that may run here. Until it does, the node must not
- *    register with the cluster, which would take that as proof that its expired claims have ended.
+ *    send its hello to the cluster, which would take that as proof that its expired claims have ended.
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
 import { toEdgeId } from "../../model/edge/edge.ts";
@@ -46,7 +46,7 @@ export interface AgentStatus extends Pick<
 
 export interface Observation extends ReconcileInput {
   host: HostReport;
-  /** The host has booted since the node last registered. */
+  /** The host has booted since the node's last hello. */
   hasRebooted: boolean;
 }
 

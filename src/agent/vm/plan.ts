@@ -65,7 +65,7 @@ export interface Plan {
   /** The generation of the domain or claim that the actions concern. */
   generation: number;
   goal: Goal;
-  /** The job that the plan serves. Null for plans that only destroy unclaimed domains or report, which never wait. */
+  /** The job that the plan serves. Null if the plan follows from the state alone, such as destroying an unclaimed domain. */
   job: DispatchedJob | null;
   actions: Action[];
 }

@@ -64,7 +64,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "vm.protect": ONE_VM,
   "vm.undelete": ONE_VM,
   "guest.quiesce": ONE_VM,
-  "replica.fail-over": ONE_VM,
+  "vm.fail-over": ONE_VM,
   "trash.purge": inVdcs(({ vmIds, snapshotIds = [] }, view) => [
     ...vmIds.map((id) => getVmScope(view, id)),
     ...snapshotIds.map((id) => getSnapshotScope(view, id)),
@@ -106,8 +106,8 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
     ],
     definitions: listRestored,
   },
-  "restore.attach": inVdcs(({ backupId, vmId }, view) => [getBackupScope(view, backupId), getVmScope(view, vmId)]),
-  "restore.detach": ONE_VM,
+  "backup.attach": inVdcs(({ backupId, vmId }, view) => [getBackupScope(view, backupId), getVmScope(view, vmId)]),
+  "backup.detach": ONE_VM,
   "restore.resume": ONE_VM,
 
   "service.apply": {

@@ -62,14 +62,14 @@ export const restoreMethods: ApiHandlers<"BackupService", Methods> = {
       const disks = listDataDisks(await readManifestOrNameCopy(context, view, backup));
       const disk = request.disk || (disks[0] ?? "");
       if (!disks.includes(disk)) throw invalid("disk", `backup ${backup.id} has no disk ${disk}`, `choose from ${disks.join(", ")}`);
-      return { type: "restore.attach", backupId: backup.id, disk, vmId: vm.id };
+      return { type: "backup.attach", backupId: backup.id, disk, vmId: vm.id };
     });
     const target = ids[1] ?? "";
     return { target, guestPath: guestDiskPath({ target }), task: taskIds.at(-1) ?? "", warnings };
   },
 
   async DetachBackup({ vm, targets, requestId }, context) {
-    const { taskIds } = await proposeOnce(context, requestId, (view) => ({ type: "restore.detach", vmId: findVm(view, vm).id, targets }));
+    const { taskIds } = await proposeOnce(context, requestId, (view) => ({ type: "backup.detach", vmId: findVm(view, vm).id, targets }));
     return { tasks: taskIds };
   },
 };

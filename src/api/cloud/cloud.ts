@@ -24,7 +24,7 @@ export const cloudService: ApiHandlers<"CloudService"> = {
       return { type: "cloud.abandon", cloudId: findCloudByName(view, name, "destroy").id, vmIds };
     }),
 
-  async InspectCloud({ name }, context) {
+  async DiscoverCloud({ name }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     return await readInventory(context, view, findCloudByName(view, name));
   },

@@ -5,7 +5,7 @@ import { deferAsync } from "../../base/defer.ts";
 import { withDefaults } from "../../base/rpc/rpc.ts";
 import type { CloudInventory } from "../../cloud/driver.ts";
 import { decryptCloud } from "../../cluster/secrets/resource-secrets.ts";
-import type { AdoptInstancesRequest__Output, InspectCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
+import type { AdoptInstancesRequest__Output, DiscoverCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
 import type { VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import { type Cloud, listCloudVms } from "../../model/cloud/cloud.ts";
 import { toVmName } from "../../model/import/plan.ts";
@@ -39,7 +39,7 @@ export async function useInventory<T>(
   });
 }
 
-export async function readInventory(context: CallContext, view: View, cloud: Cloud): Promise<InspectCloudResponse__Output> {
+export async function readInventory(context: CallContext, view: View, cloud: Cloud): Promise<DiscoverCloudResponse__Output> {
   const inventory = await useInventory(context, view, cloud, (one) => one.read());
   const names = new Map(listCloudVms(view, cloud.id).map(({ instance, definition }) => [instance.id, definition.name]));
   return { ...inventory, vms: inventory.vms.map((vm) => ({ ...vm, managedAs: names.get(vm.instanceId) ?? "" })) };

@@ -119,14 +119,11 @@ export const statusService: ApiHandlers<"StatusService"> = {
     });
   },
 
-  async ListComponents({ localOnly }, context) {
+  async ListComponents(_request, context) {
     const view = context.store.view();
-    const checkOwn = async (): Promise<Component__Output[]> =>
-      (await context.subsystems.daemon.checkComponents()).map((component) => ({ ...component, node: nodeName(view, context.nodeId) }));
-    if (localOnly) return { components: await checkOwn() };
-    const responses = await queryNodes(context, listClusterNodes(view), async (client): Promise<Component__Output[]> => {
-      if (client === null) return await checkOwn();
-      return (await client.call("StatusService", "ListComponents", { localOnly: true }, callLimits(context))).components;
+    const responses = await queryNodes(context, listClusterNodes(view), async (client): Promise<Omit<Component__Output, "node">[]> => {
+      if (client === null) return await context.subsystems.daemon.checkComponents();
+      return (await client.call("InternalHostService", "InspectComponents", {}, callLimits(context))).components;
     });
     const all = responses.flatMap(({ node, answer, why }) =>
       (answer ?? [{ name: "agent", health: "down" as const, detail: why }]).map((component) => ({ ...component, node: node.name })),

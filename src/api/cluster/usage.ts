@@ -1,7 +1,8 @@
 /** Current and recent resource usage of nodes and VMs. Each node stores its own, so the others are queried. */
 import { invalid } from "../../base/errors.ts";
 import { formatDuration, HOUR_MS, DAY_MS } from "../../base/units.ts";
-import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../gen/roost/v1/usage.ts";
+import type { GetNodeUsageHistoryRequest__Output, GetNodeUsageHistoryResponse, GetNodeUsageResponse } from "../../gen/roost/v1/internal.ts";
+import type { Usage, UsagePoint__Output } from "../../gen/roost/v1/usage.ts";
 import type { Node } from "../../model/node/node.ts";
 import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../model/health/usage.ts";
 import type { View } from "../../model/view.ts";
@@ -18,17 +19,16 @@ export const usageService: ApiHandlers<"UsageService"> = {
     // A stale read, because usage does not depend on quorum.
     const view = context.store.view();
     const seesNodes = visibleVdcs(context.identity) === null;
-    if (request.localOnly) return { ...localUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
     const wanted = request.nodes.map((name) => findNode(view, name));
     const nodes = wanted.length > 0 ? wanted : listClusterNodes(view);
     const answers = await queryNodes(context, nodes, async (client) => {
-      if (client === null) return localUsage(context, view);
-      return await client.call("UsageService", "ListUsage", { localOnly: true }, callLimits(context));
+      if (client === null) return readLocalUsage(context);
+      return await client.call("InternalHostService", "GetNodeUsage", {}, callLimits(context));
     });
     // A migrating VM is on two nodes.
     const isThere = (node: Node, vmId: string): boolean => view.vms.get(vmId)?.claim?.nodeId === node.id;
     return {
-      nodes: seesNodes ? answers.flatMap(({ answer }) => answer?.nodes ?? []) : [],
+      nodes: seesNodes ? answers.flatMap(({ answer }) => answer?.node ?? []) : [],
       vms: answers.flatMap(({ node, answer }) => (answer?.vms ?? []).filter(({ vmId }) => isThere(node, vmId ?? ""))),
       unreachableNodes: answers.flatMap(({ node, why }) => (why === "" ? [] : [{ node: node.name, reason: why }])),
     };
@@ -42,18 +42,11 @@ export const usageService: ApiHandlers<"UsageService"> = {
     const vm = request.vm === "" ? null : findVm(view, request.vm);
     if (vm === null && visibleVdcs(context.identity) !== null)
       requireRole(context.identity, view, { right: "viewer", scope: null, what: "viewing node usage" });
-    const own = (): GetUsageHistoryResponse => ({
-      stepMs: resolutionMs(windowMs),
-      points: context.subsystems.usage
-        .since(vm?.id ?? null, context.nowMs() - windowMs)
-        .map(({ atMs, ...rates }) => ({ atMs, usage: toUsage(rates) })),
-    });
-    if (request.localOnly) return own();
+    const query = { vmId: vm?.id ?? "", windowMs };
     const nodes = vm === null ? [findNode(view, request.node)] : listHistoryNodes(view, vm, windowMs);
     const answers = await queryNodes(context, nodes, async (client) => {
-      if (client === null) return own();
-      const subject = vm === null ? { node: request.node } : { vm: vm.id };
-      return await client.call("UsageService", "GetUsageHistory", { ...subject, windowMs, localOnly: true }, callLimits(context));
+      if (client === null) return readLocalHistory(context, query);
+      return await client.call("InternalHostService", "GetNodeUsageHistory", query, callLimits(context));
     });
     const points = answers.flatMap(({ answer }) => (answer?.points ?? []) as UsagePoint__Output[]);
     return { stepMs: resolutionMs(windowMs), points: points.toSorted((a, b) => a.atMs - b.atMs) };
@@ -84,22 +77,26 @@ export const usageService: ApiHandlers<"UsageService"> = {
   },
 };
 
-function localUsage({ subsystems, nodeId }: CallContext, view: View): ListUsageResponse {
+export function readLocalHistory(
+  { subsystems, nowMs }: CallContext,
+  { vmId, windowMs }: GetNodeUsageHistoryRequest__Output,
+): GetNodeUsageHistoryResponse {
+  const points = subsystems.usage.since(vmId || null, nowMs() - windowMs);
+  return { points: points.map(({ atMs, ...rates }) => ({ atMs, usage: toUsage(rates) })) };
+}
+
+export function readLocalUsage({ store, subsystems, nodeId }: CallContext): GetNodeUsageResponse {
+  const view = store.view();
   const node = view.nodes.get(nodeId)?.name ?? nodeId;
   const used = subsystems.usage.node();
   return {
-    nodes:
-      used === null
-        ? []
-        : [
-            {
-              node,
-              cpus: used.total.cpus,
-              memoryTotalBytes: used.total.memoryTotalBytes,
-              uptimeMs: used.total.uptimeMs,
-              usage: used.rates && toUsage(used.rates),
-            },
-          ],
+    node: used && {
+      node,
+      cpus: used.total.cpus,
+      memoryTotalBytes: used.total.memoryTotalBytes,
+      uptimeMs: used.total.uptimeMs,
+      usage: used.rates && toUsage(used.rates),
+    },
     vms: subsystems.usage.vms().flatMap(({ total, rates }) => {
       const definition = view.vms.get(total.vmId)?.definition;
       if (definition === undefined) return [];
@@ -108,7 +105,6 @@ function localUsage({ subsystems, nodeId }: CallContext, view: View): ListUsageR
       const { vmId, cpus } = total;
       return [{ vm: name, vmId, node, cpus, memoryTotalBytes, usage: rates && toUsage(rates) }];
     }),
-    unreachableNodes: [],
   };
 }
 

@@ -1,8 +1,12 @@
 /** Tells other nodes what only this one knows about its host. */
 import { type ApiHandlers, readState } from "../context.ts";
 import { getLoadAverages } from "../../agent/usage/load-averages.ts";
+import { notFound, unavailable } from "../../base/errors.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { readLocalEntries, validateFilter } from "../access/audit-log.ts";
+import { readLocalHistory, readLocalUsage } from "../cluster/usage.ts";
+import { readLocalHits } from "../network/network.ts";
+import { explainRoles } from "../service/autoscale.ts";
 
 export const hostService: ApiHandlers<"InternalHostService"> = {
   async InspectNode({ onlyVmId }, context) {
@@ -50,4 +54,19 @@ export const hostService: ApiHandlers<"InternalHostService"> = {
   GetNodeLoad: async (_, { subsystems }) => ({ samples: await subsystems.autoscaling.measure() }),
 
   GetLoadAverages: async (_, { subsystems, store, nowMs }) => getLoadAverages(subsystems.usage, getSettings(store.view()), nowMs()),
+
+  GetNodeUsage: async (_, context) => readLocalUsage(context),
+
+  GetNodeUsageHistory: async (request, context) => readLocalHistory(context, request),
+
+  GetRuleCounters: ({ counters }, context) => readLocalHits(context, counters),
+
+  InspectComponents: async (_, { subsystems }) => ({ components: await subsystems.daemon.checkComponents() }),
+
+  async ExplainRoles({ serviceId }, context) {
+    if (!context.store.leadership().leading) throw unavailable("no-leader", "it is no longer the leader");
+    const service = context.store.view().services.get(serviceId);
+    if (service === undefined) throw notFound("service", serviceId);
+    return { roles: explainRoles(context, service) };
+  },
 };

@@ -46,24 +46,28 @@ export const networkService: ApiHandlers<"NetworkService"> = {
   }),
 };
 
+export async function readLocalHits({ subsystems }: CallContext, counters: readonly string[]): Promise<{ hits: number[] }> {
+  const hitsByCounter = await subsystems.host.readFirewallHits();
+  return { hits: counters.map((counter) => hitsByCounter.get(counter) ?? 0) };
+}
+
 /** Hit counters, which each node keeps for itself, and connection tests. */
 export const firewallService: ApiHandlers<"FirewallService"> = {
-  async GetFirewallHits({ name, localOnly }, context) {
+  async GetFirewallHits({ name }, context) {
     // A stale read, because counters do not depend on quorum.
     const view = context.store.view();
     const firewall = view.firewalls.get(name);
     if (firewall === undefined) throw notFound("firewall", name, "list firewalls with `roost firewall list`");
     const rules = listRules(firewall);
-    const nodes = listClusterNodes(view).filter(({ id, witness }) => (localOnly ? id === context.nodeId : witness !== true));
-    const answers = await queryNodes(context, nodes, async (client) => {
-      if (client === null) return await context.subsystems.host.readFirewallHits();
-      const remote = await client.call("FirewallService", "GetFirewallHits", { name, localOnly: true }, callLimits(context));
-      return new Map(remote.rules.map((one) => [getCounterName(formatRuleKey({ ...one, firewall: name })), Math.max(0, one.hits)]));
+    const counters = rules.map((ref) => getCounterName(formatRuleKey(ref)));
+    const hosts = listClusterNodes(view).filter(({ witness }) => witness !== true);
+    const answers = await queryNodes(context, hosts, async (client) => {
+      if (client === null) return await readLocalHits(context, counters);
+      return await client.call("InternalHostService", "GetRuleCounters", { counters }, callLimits(context));
     });
     return {
-      rules: rules.map((ref) => {
-        const counter = getCounterName(formatRuleKey(ref));
-        const hits = answers.reduce((sum, { answer }) => sum + (answer?.get(counter) ?? 0), 0);
+      rules: rules.map((ref, i) => {
+        const hits = answers.reduce((sum, { answer }) => sum + Math.max(0, answer?.hits[i] ?? 0), 0);
         return { direction: ref.direction, action: ref.action, rule: ref.rule, hits };
       }),
       unreachableNodes: answers.flatMap(({ node, why }) => (why === "" ? [] : [{ node: node.name, reason: why }])),

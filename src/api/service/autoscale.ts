@@ -1,4 +1,4 @@
-/** Explains the size of services, and gives the leader this node's measurements. */
+/** Explains the size of services. */
 import { asRoostError, notFound } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { RoleExplanation } from "../../gen/roost/v1/autoscale.ts";
@@ -15,19 +15,25 @@ export const autoscaleService: ApiHandlers<"AutoscaleService"> = {
     if (service === undefined) throw notFound("service", request.service);
     const { leading, leaderNodeId } = context.store.leadership();
     const leader = view.nodes.get(leaderNodeId ?? "");
+    const { name, scalings } = service;
     let problem = leading ? "" : "the cluster has no leader";
-    if (!leading && leader !== undefined && !request.localOnly) {
+    if (!leading && leader !== undefined) {
       try {
-        const forwarded = { service: service.id, localOnly: true };
-        return await nodeCaller(context.dialer, leader)("AutoscaleService", "ExplainService", forwarded, callLimits(context));
+        const callLeader = nodeCaller(context.dialer, leader);
+        const { roles } = await callLeader("InternalHostService", "ExplainRoles", { serviceId: service.id }, callLimits(context));
+        return { name, roles, scalings };
       } catch (thrown) {
         problem = `cannot reach the leader ${leader.name}: ${asRoostError(thrown).message}`;
       }
     }
-    const roles = service.roles.map((role) => explainRole(context, service, role));
-    return { name: service.name, roles, scalings: service.scalings, problem };
+    return { name, roles: explainRoles(context, service), scalings, problem };
   },
 };
+
+/** Only the leader has measurements. */
+export function explainRoles(context: CallContext, service: Service): RoleExplanation[] {
+  return service.roles.map((role) => explainRole(context, service, role));
+}
 
 function explainRole(context: CallContext, service: Service, role: Role): RoleExplanation {
   const view = context.store.view();

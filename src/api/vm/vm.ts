@@ -305,6 +305,7 @@ export const vmService: ApiHandlers<"VmService"> = {
       vms: candidates.map(({ id, definition }) => ({ id, definition, hold: request.hold, nodeId: only?.id ?? null, power })),
     };
     if (context.isDryRun) {
+      // This commits nothing, but throws if the state machine would refuse the command.
       await propose(context, command, "");
       const planned = await dryRunCreate(context, view, command, request);
       return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
@@ -381,7 +382,7 @@ export const vmService: ApiHandlers<"VmService"> = {
   ...serveActions(VM_ACTIONS, actOnVm),
   ProtectVm: (request, context) => actOnVm(context, request, ({ id }) => ({ type: "vm.protect", vmId: id, protected: request.protected })),
   FailOverVm: (request, context) =>
-    actOnVm(context, request, ({ id }) => ({ type: "replica.fail-over", vmId: id, acceptLoss: request.acceptLoss })),
+    actOnVm(context, request, ({ id }) => ({ type: "vm.fail-over", vmId: id, acceptLoss: request.acceptLoss })),
 
   async ReplaceDisks(request, context) {
     if (request.disks.length === 0)

@@ -4,6 +4,7 @@ import { checkServerIdentity, createSecureContext, type PeerCertificate, type Se
 import grpc from "@grpc/grpc-js";
 import { asRoostError, canTryOtherNode, denied, RoostError, unavailable } from "../errors.ts";
 import { markHandled } from "../failures.ts";
+import { formatCauses } from "../text/words.ts";
 import { formatDuration } from "../units.ts";
 import { splitHostPort } from "../host-port.ts";
 import { fromServiceError } from "./error-details.ts";
@@ -208,8 +209,7 @@ export function createClient(options: ClientOptions): RpcClient {
     const errors = all.flatMap((endpoint) => failures.get(endpoint) ?? []);
     const last = errors.at(-1);
     if (errors.length === 1 && last !== undefined) throw last;
-    const reasons = errors.map((error) => (error.fault.kind === "unavailable" ? error.fault.reason : error.message));
-    const reason = reasons.join("; ");
+    const reason = formatCauses(all.filter((one) => failures.has(one)).map((one) => toCause(one, failures.get(one)!)));
     // If all nodes refused permanently, for example because they were removed, report `precondition` so that callers stop retrying.
     const isFinal = errors.length > 0 && errors.every((error) => error.fault.kind === "precondition");
     throw new RoostError(
@@ -306,6 +306,12 @@ function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, re
     };
     step();
   });
+}
+
+/** A connection error begins with its endpoint, because it may stand alone. */
+function toCause(endpoint: string, { fault, message }: RoostError): { node: string; cause: string } {
+  const reason = fault.kind === "unavailable" ? fault.reason : message;
+  return { node: endpoint, cause: reason.replace(`${endpoint}: `, "") };
 }
 
 interface MethodCodec {

@@ -1,7 +1,7 @@
 /** Rules that a method's name, or the comment of a field in proto/, states in a fixed form. Clients, servers and generated files follow them. */
 
 const READ_VERBS = ["Get", "List", "Watch", "Download", "Inspect", "Describe", "Explain", "Export", "Forecast", "Lint"] as const;
-const OTHER_READS = ["AuditRuns", "CheckDisks", "Diagnose", "DryRun", "PlanRebalance", "ReplayPlans", "WhatIf"] as const;
+const OTHER_READS = ["AuditRuns", "CheckDisks", "Diagnose", "DiscoverCloud", "DryRun", "PlanRebalance", "ReplayPlans", "WhatIf"] as const;
 const READ_PATTERN = new RegExp(`^(${READ_VERBS.join("|")})(?![a-z])|^(${OTHER_READS.join("|")})$`);
 
 export type ReadMethod = `${(typeof READ_VERBS)[number]}${string}` | (typeof OTHER_READS)[number];

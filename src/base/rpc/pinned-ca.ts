@@ -1,6 +1,7 @@
 /** Gets another cluster's CA certificate by its fingerprint. */
 import { X509Certificate } from "node:crypto";
 import { asRoostError, denied, invalid, unavailable } from "../errors.ts";
+import { formatCauses } from "../text/words.ts";
 import { parseAddress } from "../host-port.ts";
 import { normalizeFingerprint } from "../http.ts";
 import { sanitize } from "../text/sanitize.ts";
@@ -17,7 +18,7 @@ export async function fetchPinnedCa(
   const pinned = normalizeFingerprint(caFingerprint);
   const fetchCa = async (endpoint: string): Promise<string> => {
     const chain = await fetchServerChain(endpoint, timeoutMs).catch((error: Error) => {
-      throw unavailable("cloud-unreachable", `${endpoint}: ${sanitize(error.message)}`);
+      throw unavailable("cloud-unreachable", sanitize(error.message));
     });
     const ca = chain.map((der) => new X509Certificate(der)).find(({ fingerprint256 }) => normalizeFingerprint(fingerprint256) === pinned);
     if (ca !== undefined) return ca.toString();
@@ -28,7 +29,7 @@ export async function fetchPinnedCa(
     const failures = (errors as unknown[]).map(asRoostError);
     throw (
       failures.find(({ fault }) => fault.kind === "denied") ??
-      unavailable("cloud-unreachable", failures.map(({ message }) => message).join("; "))
+      unavailable("cloud-unreachable", formatCauses(failures.map(({ message }, i) => ({ node: endpoints[i]!, cause: message }))))
     );
   });
 }

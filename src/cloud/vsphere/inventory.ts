@@ -2,7 +2,7 @@
 import { sleep } from "../../base/async/timeout.ts";
 import { invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
-import type { InspectCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
+import type { DiscoverCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
 import { isBarred } from "./bar.ts";
 import { retry } from "./retry.ts";
 import type { Element, ManagedObject, Ref, SoapSession } from "./soap.ts";
@@ -11,7 +11,7 @@ const POLL_MS = 1_000;
 const STOP_HINT = "shut it down from inside the guest, or force stop it";
 const STATE_PATHS = ["name", "runtime.powerState", "summary.config"];
 
-export async function readInventory(session: SoapSession): Promise<InspectCloudResponse__Output> {
+export async function readInventory(session: SoapSession): Promise<DiscoverCloudResponse__Output> {
   const [hosts, datastores, vms] = await Promise.all([
     session.list("HostSystem", ["name", "runtime.connectionState", "summary.hardware"]),
     session.list("Datastore", ["name", "summary"]),

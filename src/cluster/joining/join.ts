@@ -3,6 +3,7 @@
  * so a join that fails half-way leaves the node as it was.
  */
 import { denied, unavailable } from "../../base/errors.ts";
+import { formatCauses } from "../../base/text/words.ts";
 import { pick } from "../../base/pick.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
@@ -86,13 +87,13 @@ const DIAL_TIMEOUT_MS = 5_000;
 
 /** The first node of the cluster that answers, and the CA that the token names. */
 export async function findJoinTarget(addresses: string[], wanted: string, deadlineMs: number): Promise<{ address: string; ca: string }> {
-  const failures: string[] = [];
+  const failures: { node: string; cause: string }[] = [];
   for (const address of addresses) {
     const leftMs = Math.min(DIAL_TIMEOUT_MS, deadlineMs - Date.now());
     if (leftMs <= 0) break;
     const shown = await fetchServerChain(address, leftMs).catch((error: Error) => error);
     if (shown instanceof Error) {
-      failures.push(`${address}: ${shown.message}`);
+      failures.push({ node: address, cause: shown.message });
       continue;
     }
     const ca = shown.find((der) => fingerprint(der) === wanted);
@@ -102,5 +103,5 @@ export async function findJoinTarget(addresses: string[], wanted: string, deadli
     throw denied("ca-mismatch", `${address} does not belong to this token's cluster: its CA fingerprint does not match`, hint);
   }
   const hint = "check that the agent is running at these addresses and that no firewall blocks them";
-  throw unavailable("unreachable", `cannot reach any cluster node: ${failures.join("; ") || "timed out"}`, hint);
+  throw unavailable("unreachable", `cannot reach any cluster node: ${formatCauses(failures) || "timed out"}`, hint);
 }

@@ -83,11 +83,12 @@ function hides(obstacle: Problem, alert: Alert): boolean {
   if (BLIND_STORAGE.has(obstacle.code))
     return obstacle.severity === "error" && alert.code.startsWith("storage-") && !BLIND_STORAGE.has(alert.code);
   if (!SEEN_BY_NODE.has(alert.code)) return false;
-  if (obstacle.code === "pool") {
-    const { subject: pool, where: node } = obstacle;
-    return alert.code !== "pool" && (alert.subject === pool ? [node, "cluster"] : [pool, `${pool} on ${node}`]).includes(alert.where);
-  }
-  return alert.where === obstacle.where || alert.where.endsWith(` on ${obstacle.where}`);
+  const { storedIn, about, where } = alert;
+  const isOnNode = (storedIn?.node ?? where) === obstacle.where;
+  if (obstacle.code !== "pool") return isOnNode;
+  const pool = storedIn?.pool ?? (about?.kind === "pool" ? about.name : null);
+  const isShared = storedIn === undefined ? where === "cluster" : storedIn.node === undefined;
+  return alert.code !== "pool" && pool === obstacle.about?.name && (isOnNode || isShared);
 }
 
 function limitKinds(problems: readonly Problem[], open: readonly Alert[]): Problem[] {
@@ -113,6 +114,16 @@ function limitTexts(problem: ScopedProblem): ScopedProblem {
   };
 }
 
-function toStored({ code, severity, where, subject, what, do: todo, about, item }: Problem): Problem {
-  return { code, severity, where, subject, what, do: todo, ...(about && { about }), ...(item !== undefined && { item }) };
+function toStored({ code, severity, where, subject, what, do: todo, about, item, storedIn }: Problem): Problem {
+  return {
+    code,
+    severity,
+    where,
+    subject,
+    what,
+    do: todo,
+    ...(about && { about }),
+    ...(item !== undefined && { item }),
+    ...(storedIn && { storedIn }),
+  };
 }

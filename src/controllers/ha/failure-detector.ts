@@ -32,7 +32,7 @@ export interface DetectorInput {
   /** For parked nodes: when the leader first saw the present park. */
   parkedSinceMs: ReadonlyMap<string, number>;
   /** When the leader first saw each node excluded by a recovery accounted for. Until then, others may have acknowledged it. */
-  accountedMs: ReadonlyMap<string, number>;
+  exclusionEndedMs: ReadonlyMap<string, number>;
   /** Nodes that hold at least one claim with a deadline. Only these have something to expire. */
   deadlineHolders: ReadonlySet<string>;
   /** Longest time that any leader may have granted with an acknowledgement that is still in force. */
@@ -65,7 +65,7 @@ export function expiryWait(durationMs: number, limits: { claimMs: number; margin
 export function computeExpiry(node: Node, input: DetectorInput): { atMs: number; sinceMs: number; grantedMs: number; marginMs: number } {
   const beat = input.beats.get(node.id);
   // A new leader does not know what its predecessors acknowledged. But all of it was for heartbeats minted before its own election.
-  let sinceMs = Math.max(input.electedMs, input.accountedMs.get(node.id) ?? -Infinity, beat?.lastAckedMs ?? -Infinity);
+  let sinceMs = Math.max(input.electedMs, input.exclusionEndedMs.get(node.id) ?? -Infinity, beat?.lastAckedMs ?? -Infinity);
   let durationMs = Math.max(input.longestGrantedMs, beat?.grantedMs ?? 0);
   if (node.parkedMs > 0) {
     sinceMs = Math.max(sinceMs, input.parkedSinceMs.get(node.id) ?? input.nowMs);
@@ -87,8 +87,9 @@ function detectNode(node: Node, input: DetectorInput): Decision[] {
   const decisions: Decision[] = [];
   const expiry = computeExpiry(node, input);
   // A suspicion from an earlier term is stale: this leader counts from its own election.
-  const isNews = node.state === "unreachable" ? node.silence !== undefined && node.silence.term !== input.term : node.state !== "fenced";
-  if (silent && isNews && input.nowMs >= input.graceUntilMs) {
+  const isUnrecorded =
+    node.state === "unreachable" ? node.silence !== undefined && node.silence.term !== input.term : node.state !== "fenced";
+  if (silent && isUnrecorded && input.nowMs >= input.graceUntilMs) {
     const ends = input.deadlineHolders.has(node.id) && canExpire(node);
     decisions.push({ kind: "suspect", nodeId: node.id, silentMs, claimsEndInMs: ends ? Math.max(0, expiry.atMs - input.nowMs) : null });
   }

@@ -59,7 +59,7 @@ const MAX_BATCH = 500;
 export function forecastFailure(
   view: View,
   lost: readonly string[],
-  about: { zone: string | null; leaderId: string | null; whyNoExpiry: (node: Node) => string | null },
+  about: { zone: string | null; leaderId: string | null; whyNoExpiry: (node: Node, subject: string) => string | null },
 ): Forecast {
   const gone = new Set(lost);
   // A VM that is only migrating to a failed node keeps running on its source.
@@ -136,7 +136,7 @@ export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
 /** Returns a function of the failed nodes, which returns a function of the VM. Each stage does the work that the next one shares. */
 export function failoverObstacles(
   view: View,
-  whyNoExpiry: (node: Node) => string | null,
+  whyNoExpiry: (node: Node, subject: string) => string | null,
 ): (lost: readonly string[]) => (vm: Vm) => Obstacle | null {
   const keepsQuorum = createQuorumCheck(view);
   const images = new Map([...groupImageCopies(view).values()].map((copies) => [volumeReference(copies[0]!), copies]));
@@ -171,7 +171,7 @@ export function failoverObstacles(
       if (impact !== null) return { code: "storage", fate: "waits", why: impact.why };
       const { nodeId } = vm.claim!;
       const node = view.nodes.get(nodeId);
-      const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node));
+      const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node, "its node"));
       const canFence = (view.fencing.get(nodeId)?.devices.length ?? 0) > 0 && getSettings(view)["ha.fence"] !== "never";
       if (noProof !== null && (!canFence || node?.leftOut !== undefined)) return { code: "no-proof", fate: "waits", why: noProof };
       const server = listSingleNodePools(view, vm).find(({ nodeId }) => gone.has(nodeId));
@@ -198,7 +198,7 @@ function findReplicaObstacle(view: View, vm: Vm, gone: ReadonlySet<string>): Obs
 
 function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {
   if (!needsDeadline(vm)) return "on-quorum-loss is set to keep, so failover requires a fence device or an operator's confirmation";
-  if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
+  if (whyNoExpiry !== null) return whyNoExpiry;
   return vm.claim?.deadline === true ? null : "its node has not yet activated HA for this VM";
 }
 

@@ -1,4 +1,7 @@
-/** Decides which VMs a node kills and releases because it has lost their storage. One that cannot restart elsewhere usually waits. */
+/**
+ * Runs on each node, and decides which of its VMs it kills and releases because it has lost their storage. One that cannot restart elsewhere
+ * usually waits.
+ */
 import { listVmDataPools } from "../../model/ceph/failures.ts";
 import { findLocalPool, listRequiredPools } from "../../model/placement/constraints.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";

@@ -1,7 +1,7 @@
 /**
  * Runs the failure detector on the leader and carries out its decisions: it suspects a silent node, and later lets its claims expire. That is
- * safe because the node's keeper has stopped the VMs by then (`expireVms` in agent/keeper/machine.ts). fencer.ts is the other way to end
- * claims, by powering the node off. On other nodes this sleeps until the node becomes leader.
+ * safe because the node's keeper has frozen or killed the VMs by then (`expireVms` in agent/keeper/machine.ts), or its guardian has reset
+ * the host. fencer.ts is the other way to end claims, by powering the node off. On other nodes this sleeps until the node becomes leader.
  */
 import { type Clock, delay } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
@@ -17,7 +17,7 @@ import { nodeIdSuffix, nodeRequestId } from "../../state/requests/deduplication.
 import { type Decision, detectFailures, type DetectorInput, expiryWait, nextCheckMs, type NodeBeat } from "./failure-detector.ts";
 import type { Command } from "../../state/commands.ts";
 
-/** The supervisor's interface to the consensus thread. All times are Clock.monotonicMs. */
+/** The supervisor's interface to the consensus thread's `AckTracker`, implemented in cluster/raft-store.ts. All times are Clock.monotonicMs. */
 export interface HeartbeatSource {
   /** When this node's present leadership began; never earlier than it won the election. */
   leadingSinceMs(): number;
@@ -148,7 +148,7 @@ export class Supervisor {
       stopped: new Set(this.#stopped.keys()),
       expiring: new Set(this.#expiring.keys()),
       parkedSinceMs: this.#parkedSince(view, nowMs),
-      accountedMs: this.#exclusions.update(view, nowMs),
+      exclusionEndedMs: this.#exclusions.update(view, nowMs),
       deadlineHolders: this.#deadlineHolders(view),
       longestGrantedMs: cluster.longestClaimMs,
       claimMs: settings["ha.claimMs"],

@@ -1,6 +1,6 @@
 /**
  * The HA verdict: would each running VM restart on another node, without an operator, if its node failed now? The API, CLI, web UI, dry runs and
- * metrics all show this one answer. When in doubt, it says no. Pure.
+ * metrics all show this one answer. When in doubt, it says no. It only predicts: a real failover begins in supervisor.ts. Pure.
  */
 import { type Steps, mapSteps } from "../../base/async/steps.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";

@@ -363,7 +363,7 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
 function readinessChange(node: Node): Pick<SuggestedChange, "text" | "remedy"> {
   switch (node.state) {
     case "disabled":
-      return { text: `enable ${node.name} with \`roost node enable ${node.name}\``, remedy: remedy("node enable", [node.name]) };
+      return { text: `enable ${node.name}`, remedy: remedy("node enable", [node.name]) };
     case "maintenance":
     case "draining":
       return {

@@ -71,7 +71,7 @@ export function planReplication(view: View, nowMs: number): Command[] {
         why: `VM ${vm.definition.name} must fail over to its replica on this node`,
       });
     if (!isDue || point === null || checkAutomaticFailover(view, vm, replica, nowMs, { inFlight: reserved.byNode }) !== null) continue;
-    commands.push({ type: "replica.fail-over", vmId, acceptLoss: false });
+    commands.push({ type: "vm.fail-over", vmId, acceptLoss: false });
     reserve(point.nodeId, vm);
   }
   return commands;

@@ -18,7 +18,7 @@ export function startCertificateRenewal(context: PartContext, store: Store, read
     log: log.child("certificates"),
   });
   controllers.start({
-    name: "ca-follower",
+    name: "ca-watcher",
     watches: ["cluster"],
     async reconcile() {
       const { cluster } = store.view();

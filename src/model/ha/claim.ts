@@ -49,8 +49,8 @@ export function needsDeadline({ underHa, definition }: Pick<Vm, "underHa" | "def
   return underHa && definition.ha.onQuorumLoss !== "keep";
 }
 
-/** True if the VM's claim on this node has a deadline: the VM needs one, and the node's keeper can enforce it. */
-export function hasDeadline(view: Pick<View, "cluster" | "nodes">, vm: Vm, nodeId: string): boolean {
+/** True if a claim of the VM on this node gets a deadline: the VM needs one, and the node's keeper can enforce it. */
+export function shouldHaveDeadline(view: Pick<View, "cluster" | "nodes">, vm: Vm, nodeId: string): boolean {
   return needsDeadline(vm) && canKeeperKill(view, nodeId);
 }
 

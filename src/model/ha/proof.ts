@@ -30,12 +30,12 @@ export function canExpire(node: Node): boolean {
 }
 
 /** Why the node's claims cannot expire, or null if they can. */
-export function checkExpirable(node: Node): string | null {
-  if (node.leftOut !== undefined) return "it was excluded from a recovery or restore, so it must rejoin or be fenced first";
-  if (node.info === null) return "it has never reported its status, so it is not known whether it has a guardian";
+export function checkExpirable(node: Node, subject = "it"): string | null {
+  if (node.leftOut !== undefined) return `${subject} was excluded from a recovery or restore, so it must rejoin or be fenced first`;
+  if (node.info === null) return `${subject} has never reported its status, so it is not known whether it has a guardian`;
   if (node.info.keeperCannotKill === true)
-    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill, so failover requires a fence device or an operator's confirmation`;
-  if (node.info.guardian === null) return "it has no guardian, so failover requires a fence device or an operator's confirmation";
+    return `${subject} uses the ${node.info.driver} driver, whose VMs the keeper cannot kill, so failover requires a fence device or an operator's confirmation`;
+  if (node.info.guardian === null) return `${subject} has no guardian, so failover requires a fence device or an operator's confirmation`;
   if (node.guardianLateMs !== undefined)
     return `its guardian was ${formatDuration(node.guardianLateMs)} late in a self-test, so failover requires a fence device or an operator's confirmation`;
   return null;

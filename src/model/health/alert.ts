@@ -23,6 +23,7 @@ export const problemSchema = objectSchema<Problem>({
   do: text,
   about: optional(object({ kind: text, name: text })),
   item: optional(text),
+  storedIn: optional(object({ pool: text, node: optional(text) })),
 });
 
 export interface Alert extends Problem {

@@ -362,12 +362,13 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
       const { name: pool = poolId, shared = false } = view.pools.get(poolId) ?? {};
       if (!isGeneratedFileName(name) || known.get(`${pool}/${name}`)?.some((home) => shared || (home ?? nodeId) === nodeId) === true)
         continue;
-      const where = describePool(view, poolId, nodeId);
+      const { where, storedIn } = locateFile(view, poolId, nodeId);
       const mayBeNewer = view.cluster?.recoveredAtMs !== undefined && !isCopySinceRecovery(view.cluster, view.pools.get(poolId));
       const finding: Finding = {
         code: "orphan-volume",
         severity: "error",
         where,
+        storedIn,
         subject: `volume ${name}`,
         about: { kind: "pool", name: pool },
         what: `the file is in ${where}, but does not belong to any VM`,
@@ -387,12 +388,13 @@ function describeInheritedFile(file: string, where: string): Pick<Finding, "what
   };
 }
 
-function describePool(view: View, poolId: string, nodeId: string | null): string {
-  const pool = view.pools.get(poolId);
-  return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
+function locateFile(view: View, poolId: string, nodeId: string | null): Required<Pick<Finding, "where" | "storedIn">> {
+  const { name: pool = poolId, shared = false } = view.pools.get(poolId) ?? {};
+  if (shared || nodeId === null) return { where: `pool ${pool}`, storedIn: { pool } };
+  const node = view.nodes.get(nodeId)?.name ?? nodeId;
+  return { where: `pool ${pool} on ${node}`, storedIn: { pool, node } };
 }
 
-/** What to do about a stopped VM's lost disk, from the newest data to none. */
 /** Undefined if the disk has no file yet, or the next start recreates it. */
 function findExpectedFile(view: View, vm: Vm, disk: DiskDefinition): string | undefined {
   // UEFI and TPM state need not have a row.
@@ -401,6 +403,7 @@ function findExpectedFile(view: View, vm: Vm, disk: DiskDefinition): string | un
   return volume?.state === "planned" || vm.givenUp?.includes(disk.target) === true ? undefined : volume?.file;
 }
 
+/** What to do about a stopped VM's lost disk, from the newest data to none. */
 function describeRecovery(view: View, vm: Vm, disk: DiskDefinition): string {
   const { name } = vm.definition;
   const { target } = disk;
@@ -434,12 +437,14 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       const nodeId = vm.claim?.nodeId ?? vm.homeNodeId;
       const place = shared ? poolId : `${nodeId ?? ""} ${poolId}`;
       if (!listed.has(place) || there.has(`${place} ${name}`)) continue;
+      const { where, storedIn } = locateFile(view, poolId, nodeId);
       found.push({
         code: "lost-volume",
         severity: "error",
-        where: describePool(view, poolId, nodeId),
+        where,
+        storedIn,
         ...findingSubject("vm", vm.definition.name),
-        what: `volume ${name} no longer exists in ${describePool(view, poolId, nodeId)}`,
+        what: `volume ${name} no longer exists in ${where}`,
         do: vm.claim === null ? describeRecovery(view, vm, disk) : RESCUE_FIRST,
       });
     }

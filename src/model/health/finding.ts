@@ -17,6 +17,8 @@ export interface Finding {
   about?: ObjectRef;
   /** The part of that object which is concerned, such as the disk `osd.3` of a node. */
   item?: string;
+  /** For a finding about a file. `node` is absent in a shared pool. */
+  storedIn?: { pool: string; node?: string };
   /** Narrows down whose data it concerns. Without it, that is every VM that depends on its subject (../protection/impact.ts). */
   scope?: FindingScope;
 }

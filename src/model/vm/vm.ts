@@ -250,7 +250,7 @@ export type VmState =
 export interface Claim {
   nodeId: string;
   generation: number;
-  /** True if the claim expires unless heartbeats renew it, as for most HA-protected VMs; see `hasDeadline`. */
+  /** True if the claim expires unless heartbeats renew it, as for most HA-protected VMs; see `shouldHaveDeadline`. */
   deadline: boolean;
   /** Wall clock of the placement, ms. */
   sinceMs: number;
@@ -439,7 +439,7 @@ interface VmOperations {
   /** Set from the request to suspend the VM until its vCPUs may run again. */
   memoryImage?: MemoryImage;
   /** The VM is restarting to apply `nextDefinition` or to get other disks, so it starts again when it has stopped. */
-  renews?: true;
+  restartsAfterStop?: true;
   /** It is not placed until this task has ended: a snapshot, clone or template that was requested before its start. */
   startsAfter?: string;
   /**

@@ -20,7 +20,7 @@ import { getGuest } from "../../model/vm/guest.ts";
 const TARGETS = ["vdy", "vdx", "vdw", "vdv", "vdu", "vdt", "vds", "vdr"];
 
 /** @returns the VM's id and the disk's target in it */
-export function attach(tx: Transaction, { backupId, disk, vmId }: Command<"restore.attach">): CommandResult {
+export function attach(tx: Transaction, { backupId, disk, vmId }: Command<"backup.attach">): CommandResult {
   const backup = requireBackup(tx, backupId);
   const vm = requireChangeable(tx, vmId);
   const { name } = vm.definition;
@@ -44,7 +44,7 @@ export function attach(tx: Transaction, { backupId, disk, vmId }: Command<"resto
   return { ids: [vmId, target], taskIds: tasks.map(({ id }) => id) };
 }
 
-export function detach(tx: Transaction, { vmId, targets }: Command<"restore.detach">): CommandResult {
+export function detach(tx: Transaction, { vmId, targets }: Command<"backup.detach">): CommandResult {
   const vm = requireChangeable(tx, vmId);
   const attached = (vm.backupDisks ?? []).map(({ target }) => target);
   const unknown = targets.find((target) => !attached.includes(target));

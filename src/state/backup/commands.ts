@@ -78,6 +78,6 @@ export const RESTORE_COMMANDS = {
   "restore.resume": command({ vmId: text, skipDamaged: optional(flag) }),
   /** Fails a test whose task is stuck, or a scheduled one that could not be started. */
   "restore.fail-test": command({ backupId: text, taskId: optional(text), message: text }, { byLeader: true }),
-  "restore.attach": command({ backupId: text, disk: text, vmId: text }),
-  "restore.detach": command({ vmId: text, targets: list(text) }),
+  "backup.attach": command({ backupId: text, disk: text, vmId: text }),
+  "backup.detach": command({ vmId: text, targets: list(text) }),
 };

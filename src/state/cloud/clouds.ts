@@ -138,7 +138,7 @@ export function abandon(tx: Transaction, { cloudId, vmIds }: Command<"cloud.aban
     const vm = tx.requireVm(vmId);
     if (vm.instance?.cloudId !== cloudId) throw precondition("no-instance", `VM ${vm.definition.name} has no instance in cloud ${name}`);
     requireNotMovingHome(vm);
-    const { renews: _, ...stopping } = vm;
+    const { restartsAfterStop: _, ...stopping } = vm;
     const row = dropInstance(tx, vm.claim === null ? vm : releaseVm(tx, stopping, { to: "stop", why }));
     if (vm.instance.isAdopted === true && !row.desired.deleted) for (const task of tx.listOpenTasks(vm.id)) abandonTask(tx, task, why);
     if (row.desired.deleted || vm.instance.isAdopted === true) removeVm(tx, row);

@@ -73,7 +73,7 @@ const HOST_ONLY: { [Type in CommandType]?: string | ((command: Command<Type>) =>
   "snapshot.create": ({ kind }) => (kind === "template" ? "create a template from it" : undefined),
   "volume.attach": "attach a volume to it",
   "volume.detach": "detach its disk",
-  "restore.attach": "attach a backup to it",
+  "backup.attach": "attach a backup to it",
   "guest.quiesce": "freeze its file systems",
   "task.start": "run this job",
 };

@@ -33,7 +33,7 @@ export function planMoveHome(tx: Transaction, vmId: string, instanceId: string, 
 
 /** For a VM whose original is off. A restart that was requested earlier must not bring it back. */
 export function releaseMovingVm(tx: Transaction, vm: Vm, why: Message): Vm {
-  const { renews: _, ...row } = vm;
+  const { restartsAfterStop: _, ...row } = vm;
   return releaseVm(tx, row, { to: "stop", why });
 }
 

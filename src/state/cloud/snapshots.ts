@@ -31,7 +31,8 @@ export function rollBackInstance(tx: Transaction, snapshot: Snapshot, { start, f
   const vm = tx.requireVm(snapshot.source.id);
   requireSettled(vm);
   if (vm.claim !== null) setDesired(tx, { type: "vm.desire", vmId: vm.id, action: force ? "force-shutdown" : "shutdown", nodeId: null });
-  const [action, cause] = ["roll-back-instance", msg("from-source", { source: nameSnapshot(snapshot) })] as const;
+  const action = "roll-back-instance";
+  const cause = msg("from-source", { source: nameSnapshot(snapshot) });
   const name = trashSnapshotName(taskId(tx.requireCluster().nextTaskNumber));
   const description = msg("replaced-by-task", { action, cause });
   const { id } = addSnapshot(tx, vm, { id: newVolumeId(tx, `${vm.id}/${name}`), name, description, inTrash: true });

@@ -17,7 +17,9 @@ export function updateCloudGateways(tx: Transaction, { before, after }: Change<V
   if (left === joined) return;
   for (const network of [left, joined].filter((one) => one !== undefined)) {
     const isNeeded = network === joined || tx.rows("vms", (vm) => findNetwork(vm) === network).length > 0;
-    const [id, kind, vdc] = [toGatewayId(network.id), "cloud-gateway", getNetworkVdc(network)] as const;
+    const id = toGatewayId(network.id);
+    const kind = "cloud-gateway";
+    const vdc = getNetworkVdc(network);
     // The lease's name is its name in DNS.
     const leases = leaseAddresses(tx, { kind, id, name: kind, vdc }, isNeeded ? [{ networkId: network.id, field: "clouds" }] : []);
     putEdge(tx, { id, kind, name: network.name, vdc }, leases, isNeeded ? {} : null);

@@ -21,7 +21,7 @@ import { confirmShared, recordLunIds } from "../pool/pools.ts";
 import { markReachable, recordRenewal, markIfLapsed } from "./certificates.ts";
 import {
   endClaims,
-  markVmsUnknown,
+  markVmsUnknownIfBlind,
   transitionNode,
   getNotReadyReason,
   requireOwnNode,
@@ -185,7 +185,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   tx.putNode(markReachable(tx, node, row, describeStart(tx, node, command.info)));
   emitAddressChange(tx, node, row.apiAddress);
   if (node.info !== null && node.info.bootId !== command.info.bootId) queueAfterNodeBoot(tx, node.id);
-  markVmsUnknown(tx, row);
+  markVmsUnknownIfBlind(tx, row);
   confirmShared(tx, node.id);
   recordLunIds(tx, node.id);
   reassignCleanup(tx);
@@ -236,7 +236,7 @@ export function report(tx: Transaction, command: Command<"node.info">): CommandR
   const isOther = row.lapsed !== node.lapsed || getNotReadyReason(row)?.why !== getNotReadyReason(node)?.why;
   const why = row.lapsed === node.lapsed ? msg("node-ready-again") : msg("certificate-valid-again");
   tx.putNode(isOther && isResponsive(node) ? markReachable(tx, node, row, why) : row);
-  markVmsUnknown(tx, row);
+  markVmsUnknownIfBlind(tx, row);
   confirmShared(tx, node.id);
   recordLunIds(tx, node.id);
   return { ids: [node.id] };
@@ -307,10 +307,11 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
   if (node.parkedMs > 0 && command.parkRevision !== undefined && command.parkRevision !== node.parkRevision)
     throw conflict("node-parked", `node ${node.name} was parked for a planned restart before its claims could be marked as expired`);
   const { lastHeartbeatMs, leaderChanged, suspectMs } = command;
-  endClaims(tx, node, command.proof, { lastHeartbeatMs, leaderChanged, suspectMs }, (vm) => vm.deadline);
+  endClaims(tx, node, command.proof, { lastHeartbeatMs, leaderChanged, suspectMs }, (claim) => claim.deadline);
   return { ids: [node.id] };
 }
 
+/** An operator confirms that the node's VMs have stopped. A fence device's proof arrives in ha/fencing.ts instead. */
 export function fence(tx: Transaction, command: Command<"node.fence">): CommandResult {
   const node = tx.requireNode(command.nodeId);
   // The node is still up, so an operator's confirmation cannot end its claims. It kills its VMs itself and reports each one.

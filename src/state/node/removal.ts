@@ -14,7 +14,7 @@ import type { Transaction } from "../transaction.ts";
 import { endClaims, getSilenceTimes } from "./transitions.ts";
 import { forgetNode } from "../placement/policies.ts";
 import { removeVm as deleteVm } from "../task/effects.ts";
-import { isRecoverable, reassignCleanup } from "../vm/transitions.ts";
+import { hasOnlySharedStorage, reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { removeNodeDisks } from "../ceph/ceph.ts";
 import { forgetNodeVolumes, listOnlyCopies } from "../volume/volumes.ts";
@@ -116,7 +116,7 @@ function requireAccountedFor(node: Node): void {
 
 /** VMs with disks that only this node has. */
 export function listNodeBoundVms(tx: Transaction, node: Node): Vm[] {
-  return tx.rows("vms", (vm) => vm.homeNodeId === node.id && vm.state !== "deleted" && !isRecoverable(tx, vm));
+  return tx.rows("vms", (vm) => vm.homeNodeId === node.id && vm.state !== "deleted" && !hasOnlySharedStorage(tx, vm));
 }
 
 function formatVmNames(vms: readonly Vm[]): string {

@@ -73,7 +73,7 @@ export function getNotReadyReason({ info }: Node): NotReadyReason | null {
 }
 
 /** The node's hypervisor daemon is not responding, so its VMs' states are unknown, although their processes exist. */
-export function markVmsUnknown(tx: Transaction, node: Node): void {
+export function markVmsUnknownIfBlind(tx: Transaction, node: Node): void {
   const notReady = getNotReadyReason(node);
   if (notReady?.blind !== true) return;
   const why = msg("hypervisor-blind", { why: notReady.why, node: node.name });

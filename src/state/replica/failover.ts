@@ -20,7 +20,7 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { joinMessages, listNames, msg } from "../../model/messages/message.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
-export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"replica.fail-over">): CommandResult {
+export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"vm.fail-over">): CommandResult {
   const vm = tx.requireVm(vmId);
   const replica = requireReplica(tx, vmId);
   const { name } = vm.definition;

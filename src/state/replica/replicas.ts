@@ -72,10 +72,10 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
 
 /** QEMU can no longer read the disks. The VM's node ends it and releases the claim, which is the proof for the failover. */
 function stopForFailover(tx: Transaction, vm: Vm): void {
-  const isRestarting = vm.renews === true && tx.listOpenTasks(vm.id).some(isStopTask);
+  const isRestarting = vm.restartsAfterStop === true && tx.listOpenTasks(vm.id).some(isStopTask);
   const isActive = (vm.state === "running" || vm.state === "paused") && vm.desired.power === "on" && !isRestarting;
   if (!isActive || isStopRefused(vm, tx.atMs) || tx.get("diskReplicas", vm.id)?.sourceLost === undefined) return;
-  tx.putVm({ ...vm, renews: true });
+  tx.putVm({ ...vm, restartsAfterStop: true });
   const task = enqueue(tx, { action: "force-shutdown", vm, cause: msg("disks-unreadable"), restarts: true });
   cancelVmTasks(tx, vm.id, msg("task-with-cause", { task: task.id, cause: task.cause }), task);
 }

@@ -92,9 +92,9 @@ function onJobDone(tx: Transaction, task: Task, job: Job, vm: Vm): void {
 }
 
 /** A VM that was stopped because its disks have failed is due for a failover. */
-function chooseOutcome(tx: Transaction, { id, renews }: Vm, claim: Claim): ReleaseOutcome {
+function chooseOutcome(tx: Transaction, { id, restartsAfterStop }: Vm, claim: Claim): ReleaseOutcome {
   const lost = tx.get("diskReplicas", id)?.sourceLost;
-  if (renews !== true || lost?.generation !== claim.generation) return { to: "stop", why: msg("shut-down") };
+  if (restartsAfterStop !== true || lost?.generation !== claim.generation) return { to: "stop", why: msg("shut-down") };
   const times = { lastHeartbeatMs: lost.atMs, suspectMs: lost.atMs, leaderChanged: false };
   return { to: "recover", proof: releaseProof(claim), ...times, why: msg("disks-unreadable") };
 }
@@ -112,7 +112,7 @@ function setPaused(tx: Transaction, vm: Vm, paused: boolean): Vm {
 /** Called when the last task that would stop the VM has failed or been cancelled. */
 export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   if (tx.listOpenTasks(vm.id).some((task) => isStopTask(task) && task.state !== "rolling-back")) return;
-  const { renews: _, ...kept } = vm;
+  const { restartsAfterStop: _, ...kept } = vm;
   // If the guest still acts on a restart request, it starts again afterwards.
   const row: Vm = {
     ...(getGuest(vm).shutdownTimedOutAtMs !== undefined ? vm : kept),

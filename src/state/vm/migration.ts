@@ -6,7 +6,7 @@
 import { formatGeneration } from "../../base/units.ts";
 import { conflict, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import { hasDeadline } from "../../model/ha/claim.ts";
+import { shouldHaveDeadline } from "../../model/ha/claim.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import { findSourceBlocker, findTargetBlocker } from "../../model/placement/migration-blockers.ts";
@@ -79,7 +79,7 @@ function startMigration(tx: Transaction, command: Command<"vm.migrate">, mustWai
   const claim: Claim = {
     nodeId: target.id,
     generation,
-    deadline: hasDeadline(tx.state, vm, command.nodeId),
+    deadline: shouldHaveDeadline(tx.state, vm, command.nodeId),
     sinceMs: tx.atMs,
     ...(cpus === undefined ? {} : { cpus }),
     ...(vm.claim.cpu !== undefined && { cpu: vm.claim.cpu }),

@@ -2,7 +2,7 @@
  * Applies a plan of the scheduler: grants each waiting VM a claim on its node, which completes the first job of its start task. The task
  * controller then dispatches `configure` and `power-on` to that node.
  */
-import { grantClaim, hasDeadline, isUnclaimed, type UnclaimedVm } from "../../model/ha/claim.ts";
+import { grantClaim, shouldHaveDeadline, isUnclaimed, type UnclaimedVm } from "../../model/ha/claim.ts";
 import { isStartBlocked } from "../../model/replica/replica.ts";
 import { precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -80,7 +80,7 @@ function placeOnNode(tx: Transaction, placement: Placement, batch: Batch): { cod
   const claim: Claim = {
     nodeId,
     generation,
-    deadline: hasDeadline(tx.state, vm, nodeId),
+    deadline: shouldHaveDeadline(tx.state, vm, nodeId),
     sinceMs: tx.atMs,
     ...(cpus !== undefined && { cpus }),
     ...(unpinned !== undefined && { unpinned }),

@@ -1,6 +1,6 @@
-/** Applies agents' reports to VM rows. */
+/** Applies agents' reports, and the results of their start jobs (task/effects.ts), to VM rows. */
 import { backoffMs } from "../../base/backoff.ts";
-import { hasDeadline, releaseProof } from "../../model/ha/claim.ts";
+import { shouldHaveDeadline, releaseProof } from "../../model/ha/claim.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
 import { isDispatched } from "../../model/task/task.ts";
 import { type Claim, type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
@@ -11,13 +11,10 @@ import { completeMigrationTask } from "../task/migration.ts";
 import { getNotReadyReason } from "../node/transitions.ts";
 import { onHandover } from "./migration.ts";
 import { onDiskIoError } from "./disks.ts";
-import { releaseVm, abandonMigration } from "./transitions.ts";
+import { abandonMigration, hasRunStably, releaseVm } from "./transitions.ts";
 import { onImageObsolete, onSaved } from "./suspend.ts";
 import { onDiskMoveResumed, onDisksSwitched } from "../volume/disk-transfer.ts";
 import { getGuest } from "../../model/vm/guest.ts";
-
-/** After this much uptime, a VM's earlier failures no longer count. */
-const STABLE_UPTIME_MS = 60_000;
 
 /** How long a guest may take to act on a request to shut down or reboot, for example while it installs updates. */
 const SLOW_SHUTDOWN_MS = 3_600_000;
@@ -44,7 +41,7 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
       if (observed.signal === true) return tx.transitionVm(vm, "paused", msg("stopped-by-signal"), msg("stopped-by-signal"));
       return onDiskIoError(tx, vm, claim, observed.trouble) ?? tx.transitionVm(vm, "paused", msg("vcpus-paused"));
     case "deadline-armed":
-      if (claim.deadline || !hasDeadline(tx.state, vm, claim.nodeId)) return vm;
+      if (claim.deadline || !shouldHaveDeadline(tx.state, vm, claim.nodeId)) return vm;
       tx.emit("vm.changed", vm.id, vm.definition.name, msg("ha-active"), claim.nodeId);
       return { ...vm, claim: { ...claim, deadline: true } };
     case "disks-switched":
@@ -123,7 +120,7 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
 
 /** A restart that the guest ignored long ago must not override the restart policy. */
 function dropIgnoredRestart(tx: Transaction, vm: Vm): Vm {
-  const { renews: _, ...row } = vm;
+  const { restartsAfterStop: _, ...row } = vm;
   const { shutdownTimedOutAtMs = tx.atMs } = getGuest(vm);
   const isIdle = vm.reservedDefinition === undefined && tx.listOpenTasks(vm.id).length === 0;
   return isIdle && tx.atMs - shutdownTimedOutAtMs >= SLOW_SHUTDOWN_MS ? row : vm;
@@ -132,9 +129,7 @@ function dropIgnoredRestart(tx: Transaction, vm: Vm): Vm {
 export function onVmGone(tx: Transaction, reported: Vm, claim: Claim, observed: { cause: GoneCause; detail: Text }): Vm {
   const vm = dropIgnoredRestart(tx, reported);
   const { detail } = observed;
-  // Read from the history, because its present state may be `unknown` or `shutdown` although it ran before.
-  const ranSinceMs = vm.history.findLast((entry) => entry.state === "running" && entry.generation === claim.generation)?.atMs;
-  const ranWell = ranSinceMs !== undefined && tx.atMs - ranSinceMs > STABLE_UPTIME_MS;
+  const ranWell = hasRunStably(tx, vm, claim);
   const failed = ranWell ? 1 : vm.failures + 1;
   const recover = {
     to: "recover",
@@ -160,7 +155,7 @@ export function onVmGone(tx: Transaction, reported: Vm, claim: Claim, observed: 
       if (isRecent(shutdownTimedOutAtMs) || (!vm.underHa && vm.definition.restart === "never"))
         return releaseVm(tx, vm, { to: "stop", why });
       const { row, ...retry } = applyCrashBackoff(tx, vm, ranWell, why);
-      return releaseVm(tx, row, vm.underHa ? { ...recover, ...retry } : { to: "restart", ...retry, failures: vm.failures });
+      return releaseVm(tx, row, vm.underHa ? { ...recover, ...retry } : { to: "wait", ...retry });
     }
     case "fenced":
       return releaseVm(tx, vm, recover);

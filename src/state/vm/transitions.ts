@@ -7,7 +7,7 @@ import { chooseNode } from "../../model/node/choose.ts";
 import { listPersistentPools, listRequiredPools } from "../../model/placement/constraints.ts";
 import type { Proof } from "../../model/ha/proof.ts";
 import { listDataDisks, forgetDisks } from "../../model/volume/written-disks.ts";
-import { listDefinitions, type VmSpec, type Vm, isFailingOver } from "../../model/vm/vm.ts";
+import { type Claim, listDefinitions, type VmSpec, type Vm, isFailingOver } from "../../model/vm/vm.ts";
 import { releaseLeases } from "../network/release.ts";
 import { onClaimEnded } from "../task/claim-ended.ts";
 import { failMigrationTask } from "../task/migration.ts";
@@ -18,6 +18,15 @@ import { reassignDeletions } from "../volume/volumes.ts";
 import { isSaved } from "../../model/vm/memory-image.ts";
 import { listHostDisks } from "../../model/volume/host-disk.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
+
+/** After this much uptime, a VM's earlier failures no longer count. */
+const STABLE_UPTIME_MS = 60_000;
+
+/** Reads the history, because the VM's present state may be `unknown` or `shutdown` although it ran before. */
+export function hasRunStably(tx: Transaction, vm: Vm, { generation }: Claim): boolean {
+  const ranSinceMs = vm.history.findLast((entry) => entry.state === "running" && entry.generation === generation)?.atMs;
+  return ranSinceMs !== undefined && tx.atMs - ranSinceMs > STABLE_UPTIME_MS;
+}
 
 /** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */
 export function markVmUnknown(tx: Transaction, vm: Vm, why: Message): Vm {
@@ -86,7 +95,8 @@ function describeClaimEnd(tx: Transaction, proof: Proof): Message {
 
 function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
   assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
-  const { backupDisks: _, renews, ...ended } = vm;
+  const { backupDisks: _, restartsAfterStop, ...rest } = vm;
+  const ended = { ...rest, failures: hasRunStably(tx, vm, vm.claim) ? 0 : vm.failures };
   // A failed node may have created disks without reporting it.
   if (outcome.to === "recover") setVolumesPrepared(tx, vm, true);
   const unclaimed = endClaim(
@@ -108,7 +118,7 @@ function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
     const reason = outcome.to === "recover" ? msg("its-node-failed") : msg("shut-down");
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);
   }
-  if (renews === true && outcome.to !== "recover")
+  if (restartsAfterStop === true && outcome.to !== "recover")
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", msg("restarting-for-changes"));
   switch (outcome.to) {
     case "recover": {
@@ -135,12 +145,14 @@ function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
       const arriving = tx.get("nodes", released.migration?.claim.nodeId ?? "")?.name;
       const waits = arriving === undefined ? null : msg("awaiting-incoming-cleanup", { node: arriving });
       const { why = describeClaimEnd(tx, proof), retryAtMs = 0 } = outcome;
-      return tx.transitionVm({ ...released, failover, retryAtMs }, "recovering", why, waits ?? outcome.why ?? null);
+      // If the requested node has failed during the start, the VM must not wait for it.
+      const desired = { ...vm.desired, nodeId: null };
+      return tx.transitionVm({ ...released, desired, failover, retryAtMs }, "recovering", why, waits ?? outcome.why ?? null);
     }
     case "restart":
     case "wait": {
       const { why, retryAtMs } = outcome;
-      const failures = outcome.to === "restart" ? outcome.failures : vm.failures;
+      const failures = outcome.to === "restart" ? outcome.failures : released.failures;
       return tx.transitionVm({ ...released, retryAtMs, failures }, isFailingOver(vm) ? "recovering" : "pending", why, why);
     }
     case "stop":
@@ -176,7 +188,7 @@ export function reassessHa(tx: Transaction, vm: Vm): Vm {
 }
 
 /** True if all of the VM's files and disks are in shared pools. */
-export function isRecoverable(tx: Transaction, vm: Pick<Vm, "definition">): boolean {
+export function hasOnlySharedStorage(tx: Transaction, vm: Pick<Vm, "definition">): boolean {
   return listLocalPools(tx, vm).length === 0;
 }
 
@@ -234,7 +246,7 @@ function abortStuckDiskMoves(tx: Transaction): void {
 /** A ready node that reaches all of the VM's pools. For local volumes this is the node that has them. */
 function findCleanupNode(tx: Transaction, vm: Vm): string {
   if (vm.homeNodeId === null) throw new RoostError({ kind: "internal", reason: `VM ${vm.id} has no home node to clean up` });
-  if (!isRecoverable(tx, vm)) return vm.homeNodeId;
+  if (!hasOnlySharedStorage(tx, vm)) return vm.homeNodeId;
   const poolIds = listRequiredPools(vm.definition).map((name) => tx.state.poolIdByName.get(name) ?? "");
   return chooseNode(tx.rows("nodes"), { state: "ready", poolIds })?.id ?? vm.homeNodeId;
 }

@@ -176,8 +176,8 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     case "shutdown":
     case "force-shutdown": {
       const isRequested = same?.action === action && same.cancel === null;
-      if (isRequested && vm.renews !== true) return same;
-      const { renews: _, ...kept } = vm;
+      if (isRequested && vm.restartsAfterStop !== true) return same;
+      const { restartsAfterStop: _, ...kept } = vm;
       const row: Vm = { ...kept, desired: { ...vm.desired, power: "off", how: action === "force-shutdown" ? "force" : "graceful" } };
       tx.putVm(row);
       // It was going to restart, and now stays stopped.
@@ -221,7 +221,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
         return enqueue(tx, { action, vm, cause: msg("asked") });
       }
       // A guest reboot keeps the hypervisor process, and with it the old definition.
-      tx.putVm({ ...tx.requireVm(vm.id), renews: true });
+      tx.putVm({ ...tx.requireVm(vm.id), restartsAfterStop: true });
       return enqueue(tx, {
         action: action === "restart" ? "shutdown" : "force-shutdown",
         vm,
@@ -242,7 +242,7 @@ function requireTrashSpace(tx: Transaction, vdc: string): void {
 
 /** Withdraws an earlier shutdown request, even if the guest still acts on it. A restart, also that of a rollback, goes ahead. */
 function cancelShutdown(tx: Transaction, vm: Vm): void {
-  if (vm.renews === true || vm.reservedDefinition !== undefined) return;
+  if (vm.restartsAfterStop === true || vm.reservedDefinition !== undefined) return;
   if (getGuest(vm).shutdownTimedOutAtMs !== undefined) tx.putVm(updateGuest(vm, { shutdownTimedOutAtMs: undefined }));
 }
 

@@ -94,7 +94,7 @@ export const DISK_REPLICA_COMMANDS = {
     /** The VM's own disks are missing or unreadable, as found in this generation. If it is running, it is stopped. */
     lostGeneration: optional(wholeNumber),
   }),
-  "replica.fail-over": command({ vmId: text, acceptLoss: flag }),
+  "vm.fail-over": command({ vmId: text, acceptLoss: flag }),
   "replica.promote": command({ vmId: text, revision: wholeNumber }),
 };
 

@@ -16,7 +16,7 @@ import { joinMessages, type Message, msg } from "../../model/messages/message.ts
 import { abandonTask, tryUpdateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { isRecoverable } from "../vm/transitions.ts";
+import { hasOnlySharedStorage } from "../vm/transitions.ts";
 import { startDeletion } from "../task/volumes.ts";
 
 const isSave = ({ name }: Job): boolean => name === "save-disk";
@@ -30,7 +30,7 @@ export function addSaveJobs(tx: Transaction, task: Task, vm: Vm): Task {
     const refusal = checkSave(tx.state, vm, disk, nodeId ?? vm.homeNodeId);
     if (refusal !== null) throw refusal;
     // The deletion could not be undone, and removing the node would complete it without the save.
-    if (!isRecoverable(tx, vm)) requireReachable(tx, vm.homeNodeId, vm, disk.target);
+    if (!hasOnlySharedStorage(tx, vm)) requireReachable(tx, vm.homeNodeId, vm, disk.target);
     if (nodeId !== null) requireReachable(tx, nodeId, vm, disk.target);
     const params = { target: disk.target, to: disk.save, ...(nodeId !== null && { nodeId }) };
     return { ...newJob(disk.target, "save-disk", []), params };

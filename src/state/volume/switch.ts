@@ -149,7 +149,7 @@ function restart(tx: Transaction, vm: Vm, parent: Task, force: boolean): void {
     ...restarts,
   });
   tx.put("tasks", stop.id, { ...stop, parentId: parent.id, actor: parent.actor });
-  if (restarts) tx.putVm({ ...vm, renews: true });
+  if (restarts) tx.putVm({ ...vm, restartsAfterStop: true });
   if (force) cancelVmTasks(tx, vm.id, msg("superseding-task", { task: parent.id, action: parent.action, actor: parent.actor }), stop);
 }
 

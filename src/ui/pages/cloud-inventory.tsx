@@ -1,7 +1,7 @@
 /** What a vSphere cloud has. */
 import type { JSX } from "preact";
 import { formatBytes, formatMib } from "../../base/units.ts";
-import type { InspectCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
+import type { DiscoverCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
 import { PERIODIC, useQuery } from "../client/store.ts";
 import { StatusBadge } from "../components/basics.tsx";
 import { FormButton } from "../components/form/button.tsx";
@@ -9,7 +9,7 @@ import { Table } from "../components/table.tsx";
 import { objectPath } from "../router.ts";
 
 export function CloudInventory({ name }: { name: string }): JSX.Element {
-  const { value, error } = useQuery<InspectCloudResponse__Output>(`/clouds/${encodeURIComponent(name)}/inventory`, [PERIODIC]).value;
+  const { value, error } = useQuery<DiscoverCloudResponse__Output>(`/clouds/${encodeURIComponent(name)}/inventory`, [PERIODIC]).value;
   return (
     <>
       <section class="stack">

@@ -154,10 +154,9 @@ tap.test("a user with a role in only one vdc cannot see node usage", async (t) =
   const { root, withToken } = await openTestApi(t);
   await create(root, "alice", "admin");
   const tenant = await withToken({ user: "alice", vdcs: { web: "viewer" } });
-  for (const own of [false, true]) {
-    t.match(await tenant.call("UsageService", "ListUsage", { localOnly: own }, LIMITS), { nodes: [] });
-    t.match(await catchError(tenant.call("UsageService", "GetUsageHistory", { node: "n1", localOnly: own }, LIMITS)), { kind: "denied" });
-  }
+  t.match(await tenant.call("UsageService", "ListUsage", {}, LIMITS), { nodes: [] });
+  t.match(await catchError(tenant.call("UsageService", "GetUsageHistory", { node: "n1" }, LIMITS)), { kind: "denied" });
+  t.match(await catchError(tenant.call("InternalHostService", "GetNodeUsage", {}, LIMITS)), { kind: "denied" });
 });
 
 tap.test("a scoped token can restart the VMs of one vdc, and sees no others", async (t) => {

@@ -41,7 +41,7 @@ await t.test("tenants, operators and non-voters cannot use it", async (t) => {
     for (const call of [
       () => by.call("ImportService", "ImportVm", request, LIMITS),
       () => by.call("ImportService", "ImportVm", { ...request, validateOnly: true }, LIMITS),
-      () => by.call("CloudService", "InspectCloud", { name: "esx" }, LIMITS),
+      () => by.call("CloudService", "DiscoverCloud", { name: "esx" }, LIMITS),
       () => by.call("CloudService", "AdoptInstances", { name: "esx", vms: ["wiki"], vdc: "web" }, LIMITS),
       () => by.call("InternalSecretService", "GetCloudSecrets", { cloudId }, LIMITS),
       () => by.call("ResourceService", "SetCloud", { name: "esx", username: "other" }, LIMITS),

@@ -6,7 +6,7 @@ import { execFileSync } from "node:child_process";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import type { InspectCloudResponse__Output } from "../../../src/gen/roost/v1/cloud.ts";
+import type { DiscoverCloudResponse__Output } from "../../../src/gen/roost/v1/cloud.ts";
 import { setPower } from "../../../src/cloud/vsphere/inventory.ts";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
 import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
@@ -36,7 +36,7 @@ t.test("imports from vCenter", { timeout: 800_000 }, async (t) => {
   ];
   t.match((await n1.roost(...create)).err, /is not trusted .*fingerprint is [\da-f]{64}/);
   await n1.must(...create, "--fingerprint", vcenter.fingerprint);
-  const { vms } = JSON.parse(await n1.must("cloud", "discover", "vc", "-o", "json")) as InspectCloudResponse__Output;
+  const { vms } = JSON.parse(await n1.must("cloud", "discover", "vc", "-o", "json")) as DiscoverCloudResponse__Output;
   const first = vms[0]!;
   const second = vms[1]!;
   const third = vms[2]!;

@@ -8,7 +8,7 @@ import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { setPower } from "../../../src/cloud/vsphere/inventory.ts";
-import type { InspectCloudResponse__Output } from "../../../src/gen/roost/v1/cloud.ts";
+import type { DiscoverCloudResponse__Output } from "../../../src/gen/roost/v1/cloud.ts";
 import type { Vm__Output } from "../../../src/gen/roost/v1/vm.ts";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
 import { StrictHost, toRef } from "../../support/vsphere/strict-host.ts";
@@ -33,7 +33,7 @@ t.test("VMs are adopted, driven, created and moved home", { timeout: 800_000 }, 
   };
   const show = async (name: string) => JSON.parse(await n1.must("vm", "show", name, "-o", "json")) as Vm__Output;
   const until = (name: string, state: string) => n1.until(`${name} is ${state}`, async () => (await show(name)).state === state, 120_000);
-  const discover = async () => (JSON.parse(await roost("cloud discover vc -o json")) as InspectCloudResponse__Output).vms;
+  const discover = async () => (JSON.parse(await roost("cloud discover vc -o json")) as DiscoverCloudResponse__Output).vms;
   const password = join(hosts.root, "password");
   await writeFile(password, `${CREDENTIALS.password}\n`, { mode: 0o600 });
   const login = `--endpoint https://${vcenter.address}/ui --username root --secret-file ${password} --fingerprint ${vcenter.fingerprint}`;

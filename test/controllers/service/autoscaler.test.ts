@@ -21,7 +21,7 @@ async function deployWeb(changes: Partial<Role> = {}): Promise<{ world: ServiceW
 async function explain({ store, autoscaler }: ServiceWorld): Promise<string> {
   const subsystems = { autoscaling: { findLoad: autoscaler.findLoad.bind(autoscaler) } };
   const context = { store, subsystems, nowMs: () => store.nowMs } as unknown as CallContext;
-  const { reason, problems } = (await autoscaleService.ExplainService({ service: "shop", localOnly: false }, context)).roles!.at(-1)!;
+  const { reason, problems } = (await autoscaleService.ExplainService({ service: "shop" }, context)).roles!.at(-1)!;
   return [reason, ...problems!.map(({ source, problem }) => `${source}: ${problem}`)].join("\n");
 }
 

@@ -130,7 +130,7 @@ export class Leader {
     const { state } = this.host.peer;
     const { mutation } = this.#shared;
     const nowMs = this.host.monotonicMs();
-    const accountedMs = this.#accounted.update(state, nowMs);
+    const exclusionEndedMs = this.#accounted.update(state, nowMs);
     const settings = state.cluster?.settings;
     const parkedSinceMs = new Map<string, number>();
     for (const node of state.nodes.values()) {
@@ -152,7 +152,7 @@ export class Leader {
       beats: new Map(this.#acks.beats().map((beat) => [beat.nodeId, beat])),
       stopped: this.#stopped,
       parkedSinceMs,
-      accountedMs: mutation === "forget-what-others-granted" ? new Map() : accountedMs,
+      exclusionEndedMs: mutation === "forget-what-others-granted" ? new Map() : exclusionEndedMs,
       expiring: mutation === "resume-while-expiring" ? new Set() : this.#expiring,
       electedMs: mutation === "new-leader-does-not-wait" ? this.#electedMs - 2 * CLAIM_MS : this.#electedMs,
       deadlineHolders: new Set([...holders.map(([nodeId]) => nodeId), ...[...state.edges.values()].flatMap(({ nodeId }) => nodeId ?? [])]),

@@ -37,7 +37,7 @@ const MINUTE_MS = 60_000;
 const HA = { enabled: null, priority: 0, onQuorumLoss: "stop", maxLoss: "5m" } as const;
 const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes: GIB });
 const drain = (nodeId: string): Command => ({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
-const failOver = (acceptLoss = false): Command => ({ type: "replica.fail-over", vmId: "v", acceptLoss });
+const failOver = (acceptLoss = false): Command => ({ type: "vm.fail-over", vmId: "v", acceptLoss });
 
 /** The VM `v` is running on n2. Its replica is on n3, and has had one sync. */
 class Cluster {
@@ -166,7 +166,7 @@ t.test("a failover, the node's return, and a second failover", async (t) => {
   cluster.fail("n2", 4 * MINUTE_MS);
   t.equal(log.refused(cluster.promotion(), { origin: "n3" }).kind, "denied", "the replica's node cannot decide");
   t.same(cluster.plan(2 * MINUTE_MS - 4_001), []);
-  t.same(cluster.plan(1), ["replica.fail-over"], "the wait does not count as loss");
+  t.same(cluster.plan(1), ["vm.fail-over"], "the wait does not count as loss");
   t.equal(log.refused(cluster.promotion(), { origin: "n1" }).kind, "denied");
   log.ok(cluster.promotion(), { origin: "n3" });
   t.same(cluster.listFiles(), copies);
@@ -227,7 +227,7 @@ t.test("a start on a pool that has just failed does not hold up the failover", a
   cluster.sync();
   cluster.failStart(POOL_STALLED);
   cluster.losePool("n2");
-  t.ok(cluster.plan(10 * MINUTE_MS).includes("replica.fail-over"), "the VM has not run since the last sync");
+  t.ok(cluster.plan(10 * MINUTE_MS).includes("vm.fail-over"), "the VM has not run since the last sync");
   log.ok(cluster.promotion(), { origin: "n3" });
   t.equal(log.vm("v").homeNodeId, "n3");
 });
@@ -283,7 +283,7 @@ t.test("no failover without a proof", async (t) => {
   t.match(cluster.log.refused(failOver(true)), { code: "vm-may-be-running" });
   cluster.log.ok(fencing("n2"));
   t.equal(computeLossMs(cluster.replica, Infinity), 3 * MINUTE_MS + 5_000, "it may have run until the fence");
-  t.same(cluster.plan(2 * MINUTE_MS), ["replica.fail-over"]);
+  t.same(cluster.plan(2 * MINUTE_MS), ["vm.fail-over"]);
 });
 
 t.test("a larger loss needs an operator", async (t) => {
@@ -481,9 +481,9 @@ t.test("a VM fails over while its node stays up only if its pool has failed and 
   t.equal(log.vm("v").state, "running");
   disk.isUnreadable = true;
   await probe();
-  t.notOk(cluster.plan().includes("replica.fail-over"), "not before the node has ended the VM");
+  t.notOk(cluster.plan().includes("vm.fail-over"), "not before the node has ended the VM");
   log.done("v", "power-off");
-  t.ok(cluster.plan().includes("replica.fail-over"));
+  t.ok(cluster.plan().includes("vm.fail-over"));
   log.ok(cluster.promotion(), { origin: "n3" });
   t.match(log.vm("v"), { homeNodeId: "n3", failover: { fromNodeId: "n2", proof: { kind: "release" } } });
 });
@@ -537,7 +537,7 @@ t.test("a drain of the replica's node gives way to the failover", async (t) => {
   const cluster = new Cluster();
   cluster.log.ok(drain("n3"));
   cluster.fail("n2", 1_000);
-  t.same([cluster.plan(60 * MINUTE_MS), cluster.plan()], [["node.undrain"], ["replica.fail-over"]]);
+  t.same([cluster.plan(60 * MINUTE_MS), cluster.plan()], [["node.undrain"], ["vm.fail-over"]]);
 });
 
 t.test("a VM that a drain has stopped does not fail over without its last writes", async (t) => {

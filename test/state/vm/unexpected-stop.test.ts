@@ -160,3 +160,28 @@ t.test("a guest that is reset is no longer quiesced", async (t) => {
   log.done("v", "reset");
   t.equal(log.vm("v").claim?.guest?.quiesced, undefined);
 });
+
+t.test("failures from before a stable run do not count against a failover", async (t) => {
+  const log = cluster();
+  log.running("v", "n1");
+  for (let crash = 1; crash <= 5; crash++) endAfter(log, 5_000, "crashed");
+  t.equal(log.vm("v").failures, 5, "one less than `ha.maxFailures`");
+  log.nowMs += 3_600_000;
+  log.suspect("n1");
+  log.expire("n1");
+  log.place("v", "n2");
+  log.report("v", { kind: "gone", cause: "failed", detail: "" });
+  t.match(log.vm("v"), { state: "recovering", failures: 1 });
+});
+
+t.test("a VM fails over if the node that was requested for it fails during its start", async (t) => {
+  const log = cluster();
+  log.create("v", {}, "off");
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: "n1" });
+  log.place("v", "n1");
+  log.suspect("n1");
+  log.expire("n1");
+  t.equal(log.vm("v").desired.nodeId, null);
+  log.place("v", "n2");
+  t.equal(log.vm("v").claim?.nodeId, "n2");
+});

@@ -104,7 +104,7 @@ t.test("a restart applies pending changes, however the guest shuts down", async 
       log.done("v", "wait-for-power-off");
     }
     t.match(log.vm("v"), { state: "pending", claim: null, desired: { power: "on" }, definition: { cpus: 2 } }, end);
-    t.notOk("renews" in log.vm("v"));
+    t.notOk("restartsAfterStop" in log.vm("v"));
     t.match(log.state.tasks.get([...log.state.tasks.keys()].at(-1) ?? ""), { action: "deploy", state: "waiting" }, "it starts again");
     t.same(log.replayed(3), log.state);
   }

@@ -12,7 +12,7 @@ import { systemClock } from "../../../src/base/clock.ts";
 import { asRoostError, conflict, unavailable } from "../../../src/base/errors.ts";
 import { runInBackground } from "../../../src/base/failures.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { findClaim, hasDeadline } from "../../../src/model/ha/claim.ts";
+import { findClaim, shouldHaveDeadline } from "../../../src/model/ha/claim.ts";
 import { toTaskError } from "../../../src/model/task/task.ts";
 import type { View } from "../../../src/model/view.ts";
 import { mayHaveImage, requireCurrentImage } from "../../../src/model/vm/memory-image.ts";
@@ -227,7 +227,13 @@ export class Reconciler {
     const vm = this.#view.vms.get(vmId);
     const claim = vm === undefined ? null : findClaim(vm, nodeId);
     if (vm === undefined || claim?.generation !== generation) throw toClaimLostError(plan);
-    registered.set(vmId, { vmId, generation, deadline: claim.deadline || hasDeadline(this.#view, vm, nodeId), phase: "live", why: "" });
+    registered.set(vmId, {
+      vmId,
+      generation,
+      deadline: claim.deadline || shouldHaveDeadline(this.#view, vm, nodeId),
+      phase: "live",
+      why: "",
+    });
   }
 
   #startPaused(plan: Plan, { drives }: Progress): void {

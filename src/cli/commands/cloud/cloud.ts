@@ -1,7 +1,7 @@
 /** roost cloud discover, adopt, terminate-strays and abandon. The standard verbs come from src/cli/resource.ts. */
 import { formatCount, formatList } from "../../../base/text/words.ts";
 import { formatBytes, formatMib } from "../../../base/units.ts";
-import type { Cloud__Output, InspectCloudResponse__Output } from "../../../gen/roost/v1/cloud.ts";
+import type { Cloud__Output, DiscoverCloudResponse__Output } from "../../../gen/roost/v1/cloud.ts";
 import { ABANDON_WARNING, TERMINATE_WARNING } from "../../../model/cloud/format.ts";
 import type { ResourceKind } from "../../../model/resource.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -15,8 +15,8 @@ export function addCloudVerbs(group: RoostCommand, io: Io, kind: ResourceKind): 
     .command("discover <cloud>")
     .description("List the hosts, datastores and VMs of a vSphere cloud")
     .sessionAction(async (session, name: string) => {
-      const inventory = await session.call("CloudService", "InspectCloud", { name });
-      await session.printResult("InspectCloudResponse", inventory, formatInventory(inventory));
+      const inventory = await session.call("CloudService", "DiscoverCloud", { name });
+      await session.printResult("DiscoverCloudResponse", inventory, formatInventory(inventory));
       if (session.isStructured || inventory.vms.length === 0) return;
       io.err(
         `\nManage VMs in place with \`roost cloud adopt ${name} VM...\`, or copy them with \`roost vm import --source ${name} VM...\`.\n`,
@@ -67,7 +67,7 @@ export function addCloudVerbs(group: RoostCommand, io: Io, kind: ResourceKind): 
     });
 }
 
-function formatInventory({ product, hosts, datastores, vms }: InspectCloudResponse__Output): string {
+function formatInventory({ product, hosts, datastores, vms }: DiscoverCloudResponse__Output): string {
   return [
     `${product}\n`,
     formatTable(

@@ -10,8 +10,6 @@ export interface AutoscaleService {
 export interface ExplainServiceRequest__Output {
   /** Required. The service's name or id. */
   service: string;
-  /** Used between nodes: do not ask the leader. */
-  localOnly: boolean;
 }
 export type ExplainServiceRequest = Sent<ExplainServiceRequest__Output>;
 

@@ -7,25 +7,25 @@ export interface CloudService {
   /** Confirms that the instances of VMs are gone although the cloud does not say so. The VMs stop, and can then start anywhere with a new disk. If such an instance still exists, the VM then runs twice. An adopted VM is only forgotten, and stays in its cloud as it is. */
   AbandonInstances: Rpc<AbandonInstancesRequest__Output, AbandonInstancesResponse__Output>;
   /** Asks an ESXi host or a vCenter server for its hosts, datastores and VMs. */
-  InspectCloud: Rpc<InspectCloudRequest__Output, InspectCloudResponse__Output>;
+  DiscoverCloud: Rpc<DiscoverCloudRequest__Output, DiscoverCloudResponse__Output>;
   /** Manages existing VMs of an ESXi host or a vCenter server from now on. They stay there, and are not changed. */
   AdoptInstances: Rpc<AdoptInstancesRequest__Output, AdoptInstancesResponse__Output>;
 }
 
-export interface InspectCloudRequest__Output {
+export interface DiscoverCloudRequest__Output {
   /** Required. */
   name: string;
 }
-export type InspectCloudRequest = Sent<InspectCloudRequest__Output>;
+export type DiscoverCloudRequest = Sent<DiscoverCloudRequest__Output>;
 
-export interface InspectCloudResponse__Output {
+export interface DiscoverCloudResponse__Output {
   /** Such as `VMware ESXi 8.0.2 build-22380479`. */
   product: string;
   hosts: InventoryHost__Output[];
   datastores: InventoryDatastore__Output[];
   vms: InventoryVm__Output[];
 }
-export type InspectCloudResponse = Sent<InspectCloudResponse__Output>;
+export type DiscoverCloudResponse = Sent<DiscoverCloudResponse__Output>;
 
 export interface InventoryHost__Output {
   name: string;

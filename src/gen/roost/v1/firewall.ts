@@ -15,8 +15,6 @@ export interface FirewallService {
 export interface GetFirewallHitsRequest__Output {
   /** Required. */
   name: string;
-  /** Count only on the serving node. */
-  localOnly: boolean;
 }
 export type GetFirewallHitsRequest = Sent<GetFirewallHitsRequest__Output>;
 

@@ -62,6 +62,8 @@ export interface ProtectionCheck__Output {
   evidence: ProtectionEvidence__Output | null;
   /** The open findings that concern this aspect of the VM, except those that `reason` says already. */
   findings: ProtectionFinding__Output[];
+  /** The kind of gap, such as no-backup or disks-left-out. Empty unless the state is `warning` or `error`. */
+  kind: string;
 }
 export type ProtectionCheck = Sent<ProtectionCheck__Output>;
 

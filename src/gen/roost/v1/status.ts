@@ -90,10 +90,7 @@ export interface PoolUsage__Output {
 }
 export type PoolUsage = Sent<PoolUsage__Output>;
 
-export interface ListComponentsRequest__Output {
-  /** Checks only the serving node. Nodes use this to query each other. */
-  localOnly: boolean;
-}
+export type ListComponentsRequest__Output = Record<never, never>;
 export type ListComponentsRequest = Sent<ListComponentsRequest__Output>;
 
 export interface ListComponentsResponse__Output {
@@ -107,8 +104,8 @@ export interface Component__Output {
   name: string;
   /** Empty for a leader service that is not running on any reachable node. */
   node: string;
-  /** `standby` is a leader service on another node, and only appears with `local_only`. `unknown` is a node whose version predates this method. One of: healthy, degraded, down, standby, unknown. */
-  health: "healthy" | "degraded" | "down" | "standby" | "unknown";
+  /** `standby` is a leader service on a node that is not the leader. ListComponents leaves those out. One of: healthy, degraded, down, standby. */
+  health: "healthy" | "degraded" | "down" | "standby";
   /** What the check found. */
   detail: string;
 }

@@ -47,8 +47,6 @@ export type VmUsage = Sent<VmUsage__Output>;
 export interface ListUsageRequest__Output {
   /** Only these nodes and their VMs. Empty for all. */
   nodes: string[];
-  /** Used between nodes: return only this node's own measurements. */
-  localOnly: boolean;
 }
 export type ListUsageRequest = Sent<ListUsageRequest__Output>;
 
@@ -63,10 +61,8 @@ export interface GetUsageHistoryRequest__Output {
   /** Set either `vm` or `node`. */
   vm: string;
   node: string;
-  /** How far back to go, up to a day. Defaults to an hour. Longer windows have coarser points: 5 seconds, 1 minute or 5 minutes apart. */
+  /** How far back to go, up to a year. Defaults to an hour. Longer windows have coarser points, from 5 seconds to a day apart. */
   windowMs: number;
-  /** Return only this node's own measurements. */
-  localOnly: boolean;
 }
 export type GetUsageHistoryRequest = Sent<GetUsageHistoryRequest__Output>;
 

@@ -174,11 +174,6 @@ function Decision({
   );
 }
 
-/** The button next to the text replaces the command in it. */
-function withoutCommand(text: string): string {
-  return text.replace(/ with `roost [^`]+`$/, "");
-}
-
 function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
   return (
     <section class="stack">
@@ -191,7 +186,7 @@ function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
           changes.map(({ text, remedy }, k) => (
             <li key={`${i} ${text}`} class="head">
               <span class={i === 0 ? undefined : "soft"}>
-                <Prose text={`${k > 0 ? "and " : i > 0 ? "or " : ""}${remedy === null ? text : withoutCommand(text)}`} period={false} />
+                <Prose text={`${k > 0 ? "and " : i > 0 ? "or " : ""}${text}`} period={false} />
               </span>
               <RemedyButton remedy={remedy} />
             </li>

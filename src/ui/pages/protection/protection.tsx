@@ -95,7 +95,7 @@ function CheckCell({ row, check }: { row: VmProtection__Output; check: Protectio
           Open HA checks
         </a>
       )}
-      {isGap(check) && remedies.length === 0 && label.endsWith("left out") && (
+      {check.kind === "disks-left-out" && remedies.length === 0 && (
         <DocsLink page="how-to/protection#disks-that-are-left-out">How to include them</DocsLink>
       )}
     </div>
