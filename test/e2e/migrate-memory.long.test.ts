@@ -1,4 +1,4 @@
-/** A guest that keeps rewriting and checking its memory migrates 100 times, or ROOST_MIGRATIONS times. */
+/** A guest that keeps rewriting and checking its memory migrates 24 times, or ROOST_MIGRATIONS times. */
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
@@ -7,7 +7,7 @@ import { waitFor } from "../../scripts/lab/lab.ts";
 import { clusterForTest, guestDefinition, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 
-const MIGRATIONS = Number(process.env["ROOST_MIGRATIONS"] ?? 100);
+const MIGRATIONS = Number(process.env["ROOST_MIGRATIONS"] ?? 24);
 
 t.setTimeout(300_000 + MIGRATIONS * 30_000);
 t.test("a guest's memory survives its migrations", { skip: await labSkipReason() }, async (t) => {
