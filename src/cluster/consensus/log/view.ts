@@ -14,7 +14,7 @@ import type { CheckpointSource } from "../checkpoints/source.ts";
 import type { LogLimits } from "../thread/effects.ts";
 import type { FromConsensus } from "../thread/protocol.ts";
 
-const LOG_LIMITS: LogLimits = {
+export const LOG_LIMITS: LogLimits = {
   maxEntries: 20_000,
   keepEntries: 5_000,
   maxBytes: 32 << 20,
