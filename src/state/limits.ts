@@ -7,6 +7,7 @@ import { limitFirewallRules } from "./network/firewalls.ts";
 import { requireQuotas } from "./access/quotas.ts";
 import { requireValidDataPools } from "./volume/attachments.ts";
 import type { Transaction } from "./transaction.ts";
+import { requireSuspendedDisksKept } from "./vm/suspend.ts";
 import { requireUserDataSpace } from "./vm/user-data.ts";
 import { requireFilesStayInVdc } from "./access/file-references.ts";
 
@@ -17,6 +18,7 @@ export function requireWithinLimits(tx: Transaction, command: Command): void {
   service.requireSourcesKept(tx, command);
   requireGrants(tx);
   requireFilesStayInVdc(tx);
+  requireSuspendedDisksKept(tx);
   selfTest.requireCanariesUntouched(tx);
   limitFirewallRules(tx);
   requireQuotas(tx);

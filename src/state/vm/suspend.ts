@@ -115,12 +115,20 @@ function listWrittenInPlace({ disks }: VmDefinition): string[] {
   return disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly || disk.device === "cdrom" ? [] : (disk.source ?? [])));
 }
 
-/** Refuses a definition that would invalidate the memory image of this VM, or that writes to a disk of another suspended VM. */
-export function requireImagesKept(tx: Transaction, vm: Vm | null, wanted: VmDefinition): void {
-  if (vm?.memoryImage !== undefined && changesHardware(vm.definition, wanted)) requireNotSuspended(tx, vm);
-  const written = listWrittenInPlace(wanted);
+/** Refuses a definition that would invalidate the VM's memory image. */
+export function requireImageKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  if (vm.memoryImage !== undefined && changesHardware(vm.definition, wanted)) requireNotSuspended(tx, vm);
+}
+
+/** No VM may gain write access to a disk of a suspended one, whether it is created, changed, undeleted or rolled back. */
+export function requireSuspendedDisksKept(tx: Transaction): void {
+  const listWritten = (vm: Vm | undefined): string[] =>
+    vm === undefined || vm.desired.deleted ? [] : listDefinitions(vm).flatMap(listWrittenInPlace);
+  const written = tx
+    .writtenRows("vms")
+    .flatMap((vm) => listWritten(vm).filter((file) => !listWritten(tx.state.vms.get(vm.id)).includes(file)));
   if (written.length === 0) return;
-  for (const other of tx.rows("vms", ({ id, memoryImage }) => memoryImage !== undefined && id !== vm?.id)) {
+  for (const other of tx.rows("vms", ({ memoryImage }) => memoryImage !== undefined)) {
     const files = listDiskFiles(tx, other);
     const file = written.find((one) => files.has(one));
     if (file !== undefined) throw precondition("disk-of-suspended-vm", `cannot write to ${file}, because it is a disk of a suspended VM`);

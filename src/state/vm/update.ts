@@ -23,7 +23,7 @@ import { onVmRenamed } from "../network/firewalls.ts";
 import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../volume/attachments.ts";
-import { requireImagesKept } from "./suspend.ts";
+import { requireImageKept } from "./suspend.ts";
 import { findCloud, isInHypervisor, requireOnHost } from "../../model/cloud/cloud.ts";
 import { chooseType } from "../../model/cloud/offer.ts";
 import { requireNotMovingHome } from "../cloud/instances.ts";
@@ -56,7 +56,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   const local = vm.migration?.phase === "incoming" ? findPendingLocalSource(tx.state, { ...vm, nextDefinition: wanted }) : undefined;
   if (local !== undefined)
     throw precondition("vm-state", `VM ${name} is migrating, and ${local} is local to a node`, "wait for the migration to finish");
-  requireImagesKept(tx, vm, wanted);
+  requireImageKept(tx, vm, wanted);
   requireNamesFree(tx, vm, wanted);
   if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
   requireHotAddFits(tx, vm, wanted);

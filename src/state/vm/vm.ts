@@ -29,7 +29,7 @@ import { bindDisks, keepVolumes } from "../volume/attachments.ts";
 import { checkDisksDeletable } from "../volume/volumes.ts";
 import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
-import { discardImage, requireImagesKept } from "./suspend.ts";
+import { discardImage } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/volume/disk-transfer.ts";
 import { startColdMigration } from "../volume/disk-transfer.ts";
 import { skipStartQueue } from "./start-order.ts";
@@ -61,7 +61,6 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     if (tx.state.vmIdByName.has(requested.name) || names.has(requested.name)) throw alreadyExists("vm", requested.name);
     if (nodeId !== null) tx.requireNode(nodeId);
     names.add(requested.name);
-    requireImagesKept(tx, null, requested);
     const definition = allocateLeases(tx, id, requested, cursors);
     const local = listLocalPools(tx, { definition });
     const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));

@@ -186,3 +186,15 @@ t.test("a VM that is being suspended stays as it is, and one with pending change
   changed.ok(change(changed, { cpus: 2 }));
   t.match(changed.refused(SUSPEND), { reason: /pending a restart/ });
 });
+
+t.test("a VM that writes to the disk of a suspended VM cannot come back from the trash", async (t) => {
+  const log = running();
+  const inPlace = { ...diskIn("shared"), target: "vdb", source: `shared/${log.volume("v").file}`, sizeBytes: null, clone: false };
+  log.running("w", "n2", { disks: [diskIn("shared"), inPlace] });
+  log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null, keepDisks: true });
+  log.done("w", "power-off");
+  log.ok(SUSPEND);
+  log.send("v");
+  log.report("v", { kind: "saved" });
+  t.match(log.refused({ type: "vm.undelete", vmId: "w", name: null }), { code: "disk-of-suspended-vm" });
+});
