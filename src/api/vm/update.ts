@@ -93,14 +93,18 @@ function rerunWarnings(view: View, vm: Vm, wanted: VmDefinition): string[] {
     : [`${name}: cloud-init applies ${fields} only on first boot; to apply the change, run \`roost vm set ${name} --rerun\``];
 }
 
-/** A disk that cannot be created would prevent the VM's next start. */
+/** A disk that cannot be created, or a missing kernel, would prevent the VM's next start. */
 async function validateNewDisks(context: CallContext, view: View, vm: Vm, definition: VmDefinition): Promise<Violation[]> {
   const present = listDefinitions(vm).flatMap(({ disks }) => disks);
-  const isNew = ({ target, source }: DiskDefinition): boolean => !present.some((disk) => disk.target === target && disk.source === source);
+  const isNew = ({ target, source, format }: DiskDefinition): boolean =>
+    !present.some((disk) => disk.target === target && disk.source === source && (isOwnDisk(disk) || disk.format === format));
   const disks = definition.disks.filter(isNew);
-  if (disks.length === 0) return [];
+  const hasSameKernel = ({ boot }: VmDefinition): boolean =>
+    boot?.kernel === definition.boot?.kernel && boot?.initrd === definition.boot?.initrd;
+  const boot = listDefinitions(vm).some(hasSameKernel) ? null : definition.boot;
+  if (disks.length === 0 && boot === null) return [];
   const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "") ?? null;
-  const [violations = []] = await precheckDisks(context, view, [{ ...definition, boot: null, disks }], node);
+  const [violations = []] = await precheckDisks(context, view, [{ ...definition, boot, disks }], node);
   // The indexes refer to the list of new disks only.
   const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(disks[Number(index)]!)}]`;
   return violations.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));

@@ -2,10 +2,11 @@
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatMib } from "../../base/units.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
+import { DEFAULT_HYPERVISOR } from "./fields.ts";
 import { isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
 import { quote, type Validator } from "./validator.ts";
 import type { DiskDefinition, NicDefinition, VmDefinition } from "./vm.ts";
-import { isValidSerial } from "../volume/disk.ts";
+import { isValidSerial, SEED_TARGET } from "../volume/disk.ts";
 
 /** PCIe has 13 bits for the physical slot number. */
 const MAX_SLOT = 8_191;
@@ -94,6 +95,18 @@ export function validateHardware(definition: VmDefinition, errors: Validator): v
     }
   });
   validateSlots(definition, errors);
+  validateDrives(definition, errors);
+}
+
+/** The node would refuse these only at the VM's next start, which may be a failover. */
+function validateDrives({ disks, context, hypervisor = DEFAULT_HYPERVISOR }: VmDefinition, errors: Validator): void {
+  for (const [i, { bus, device, readonly, target }] of disks.entries()) {
+    if (readonly && device === "disk" && (bus === "sata" || bus === "ide") && hypervisor === DEFAULT_HYPERVISOR)
+      errors.add(`disks[${i}].readonly`, `not supported for a hard disk on the ${bus} bus; use virtio or scsi`);
+    if (bus === "ide" && /[e-z]$/.test(target))
+      errors.add(`disks[${i}].bus`, `ide has only the positions a to d, so ${target} does not fit; use sata`);
+    if (target === SEED_TARGET && context !== undefined) errors.add(`disks[${i}].target`, `${target} is reserved for the cloud-init seed`);
+  }
 }
 
 /** Slot numbers belong to PCIe root ports, which only the q35 machine has. */

@@ -124,4 +124,26 @@ t.test("a disk that could not be created is refused for a running VM, which coul
   const disks = [{ pool: "p", sizeBytes: 2 ** 20 }, { source: "p/typo.raw" }];
   t.match(await faultOf(change(cluster, { disks })), { violations: [{ field: "disks[1].source", message: "no file" }] });
   t.same(asked, [1], "disks that it has are not looked at");
+  context.subsystems.vms.checkDisks = (definitions) =>
+    Promise.resolve(definitions.map(({ boot }) => (boot === null ? [] : [{ field: "boot.kernel", message: "no file" }])));
+  t.match(
+    await faultOf(change(cluster, { disks: disks.slice(0, 1), boot: { kernel: "p/typo" } })),
+    { violations: [{ field: "boot.kernel" }] },
+    "and so is a missing kernel",
+  );
+});
+
+t.test("drives that the node would refuse at the next start are refused at once", async (t) => {
+  const cluster = await withVm();
+  await cluster.store.propose(createPool({ id: "p-p", name: "p", shared: true }), { actor: "test" });
+  const cases = [
+    [{ bus: "sata", readonly: true }, "readonly"],
+    [{ bus: "ide", readonly: true }, "readonly"],
+    [{ bus: "ide", target: "vde" }, "bus"],
+    [{ target: "vdz" }, "target"],
+  ] as const;
+  for (const [disk, key] of cases) {
+    const definition = { disks: [{ pool: "p", sizeBytes: 2 ** 20, ...disk }], context: { hostname: "v" } };
+    t.match(await faultOf(change(cluster, definition, { dryRun: true })), { violations: [{ field: `disks[0].${key}` }] });
+  }
 });
