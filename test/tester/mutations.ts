@@ -38,6 +38,16 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "stuck",
     script: "disk-that-only-qemu-holds.txt",
   },
+  "a disk that cannot grow keeps its VM from starting": {
+    edits: [["agent/vm/disks/disks.ts", "if (kept === null) throw error;", "if (MUTATED) throw error; $&"]],
+    causes: "failover",
+    script: "disk-larger-than-its-pool.txt",
+  },
+  "a disk that cannot be created stays pending": {
+    edits: [["state/vm/refused-disks.ts", "nextDefinition === undefined || plugging === undefined", "MUTATED || $&"]],
+    causes: "failover",
+    script: "disk-larger-than-its-pool.txt",
+  },
   "a missing TPM file becomes a new TPM": {
     edits: [["agent/vm/disks/disks.ts", "(isNvram(step.disk) && !isTpmState(step.disk))", "(MUTATED ? isNvram(step.disk) : $&)"]],
     causes: "wrong data",

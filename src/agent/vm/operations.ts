@@ -10,6 +10,7 @@ import type { View } from "../../model/view.ts";
 import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
 import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import type { RefusedDisk } from "../../model/vm/records.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
 import type { NicUpHook } from "../network/nic-scripts.ts";
@@ -29,7 +30,7 @@ import { buildDomainSpec, toNicAttachment } from "./domain-spec.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. `createVmVolumes` wires them to disks/disks.ts. */
 export interface VmVolumes extends Partial<BootFileCarrier> {
-  prepare(vm: Vm, call: VolumeCall & { only?: string }): Promise<Attachments>;
+  prepare(vm: Vm, call: VolumeCall & { only?: string; onRefused?: (disk: RefusedDisk) => void }): Promise<Attachments>;
   /** Deletes what the VM's current generation created. */
   rollbackPrepare(vm: Vm, call: VolumeCall): Promise<void>;
   /** Deletes clones and swap, but never a disk that was not created for the VM. */
@@ -126,6 +127,7 @@ export class Operations {
   #newDisks: DiskAttachment[] = [];
   /** Targets and MAC addresses of devices whose change has to wait for a restart. */
   readonly #skippedDevices = new Set<string>();
+  readonly #refusedDisks: RefusedDisk[] = [];
 
   constructor(plan: Plan, deps: OperationDeps, signal: AbortSignal) {
     this.#plan = plan;
@@ -157,7 +159,9 @@ export class Operations {
     };
     switch (action.op) {
       case "prepare-disks":
-        this.#attachments = await onVolumes("preparing disks", (call) => volumes.prepare(this.#requireVm(), call));
+        this.#attachments = await onVolumes("preparing disks", (call) =>
+          volumes.prepare(this.#requireVm(), { ...call, onRefused: (disk) => this.#refuse(disk) }),
+        );
         if (job?.name === "configure") this.#step(STEPS.disksReady, this.#attachments.disks.map(({ target }) => target).join(", "));
         return;
       case "prepare-devices":
@@ -291,7 +295,9 @@ export class Operations {
       case "answer": {
         if (job === null) throw new RoostError({ kind: "internal", reason: "no job to report on" });
         const error = job.name === "configure" || job.name === "power-on" ? await this.#blameStalledPool(action.error) : action.error;
-        return await awaitReport(reporter.answer(job, error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
+        return await awaitReport(
+          reporter.answer(job, error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices], this.#refusedDisks),
+        );
       }
     }
   }
@@ -344,13 +350,20 @@ export class Operations {
     const { definition, plugging = definition } = vm;
     const others = definition.disks.filter(({ target }) => !plugging.disks.some((disk) => disk.target === target));
     const whole: Vm = { ...vm, definition: { ...definition, disks: [...plugging.disks, ...others] } };
-    for (const { target } of addedDisks)
-      await this.#tryOrSkip(target, async () => {
+    for (const { target } of addedDisks) {
+      const prepare = async (): Promise<void> => {
         const { disks } = await onVolumes(`preparing disk ${target}`, (call) =>
           this.#deps.volumes.prepare(whole, { ...call, only: target }),
         );
         this.#newDisks.push(...disks);
-      });
+      };
+      await this.#tryOrSkip(target, prepare, (reason) => this.#refuse({ target, sizeBytes: null, reason }));
+    }
+  }
+
+  #refuse(disk: RefusedDisk): void {
+    this.#refusedDisks.push(disk);
+    this.#step(STEPS.diskRefused, `${disk.target}: ${disk.reason}`);
   }
 
   async #hotplug(session: Session): Promise<void> {
@@ -425,14 +438,18 @@ export class Operations {
   }
 
   /** A device that cannot be changed now does not block the others. */
-  async #tryOrSkip(name: string, work: () => Promise<void>): Promise<void> {
+  async #tryOrSkip(
+    name: string,
+    work: () => Promise<void>,
+    onSkipped = (reason: string): void => this.#step(STEPS.left, `${name}: ${reason}`),
+  ): Promise<void> {
     try {
       await work();
     } catch (thrown) {
       const error = asRoostError(thrown);
       if (isRetryable(error.fault) || this.#signal.aborted) throw thrown;
       this.#skippedDevices.add(name);
-      this.#step(STEPS.left, `${name}: ${error.message}`);
+      onSkipped(error.message);
     }
   }
 

@@ -2,6 +2,7 @@
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { JobProgress, Step, TaskError } from "../../model/task/task.ts";
+import type { RefusedDisk } from "../../model/vm/records.ts";
 import type { Command } from "../../state/commands.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
 import type { DispatchedJob } from "./plan.ts";
@@ -15,7 +16,13 @@ export interface StatusReporter {
   /** Commits that this agent run is about to act on the job. Throws if the job is no longer assigned to it. */
   begin(job: DispatchedJob): Promise<void>;
   /** A late result is not an error. `left`: devices whose change has to wait for a restart. */
-  answer(job: DispatchedJob, error: TaskError | null, steps: Step[], left?: readonly string[]): Promise<void>;
+  answer(
+    job: DispatchedJob,
+    error: TaskError | null,
+    steps: Step[],
+    left?: readonly string[],
+    refused?: readonly RefusedDisk[],
+  ): Promise<void>;
   /** Throws unless the list is committed, because the guest must not be asked before that. */
   pendingUnplugs(vmId: string, generation: number, devices: readonly string[]): Promise<void>;
   progress(job: DispatchedJob, steps: Step[], progress: JobProgress | null): Promise<void>;
@@ -42,7 +49,7 @@ export function createStatusReporter(
   return {
     report: (vmId, generation, observed) => unlessLate("a report", { type: "vm.report", vmId, generation, ...by(), observed }),
     begin: async ({ key }) => void (await propose({ type: "task.begin", ...key, ...by() })),
-    answer: ({ key, generation }, error, steps, left = []) =>
+    answer: ({ key, generation }, error, steps, left = [], refused = []) =>
       unlessLate("job result", {
         type: "task.answer",
         ...key,
@@ -51,6 +58,7 @@ export function createStatusReporter(
         outcome: error === null ? { ok: true } : { ok: false, error },
         steps: [...steps],
         ...(left.length === 0 ? {} : { left: [...left] }),
+        ...(refused.length === 0 ? {} : { refusedDisks: [...refused] }),
       }),
     pendingUnplugs: async (vmId, generation, devices) => void (await propose({ type: "vm.unplugs", vmId, generation, devices })),
     progress: ({ key }, steps, progress) => unlessLate("a job's progress", { type: "task.progress", ...key, nodeId, steps, progress }),

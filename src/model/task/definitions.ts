@@ -164,6 +164,7 @@ export const STEPS = {
   plugged: "added",
   unplugged: "removed",
   left: "restart pending",
+  diskRefused: "disk change failed",
   registered: "registered with the keeper",
   begun: "started",
   defined: "domain defined",

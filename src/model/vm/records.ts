@@ -180,3 +180,13 @@ export const diskIoErrorSchema = object({
   /** Disk targets; empty if the hypervisor did not report them. */
   disks: list(text),
 });
+
+/** A disk that a node could not add or grow. */
+export const refusedDiskSchema = object({
+  target: text,
+  /** The size that it has kept. Null: it could not be added. */
+  sizeBytes: nullable(wholeNumber),
+  reason: text,
+});
+
+export type RefusedDisk = Infer<typeof refusedDiskSchema>;

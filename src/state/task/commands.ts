@@ -1,6 +1,7 @@
 /** Tasks and their jobs. */
 import { type FieldSchemas, either, flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { jobProgressSchema, stepSchema, taskErrorSchema, type JobKey } from "../../model/task/task.ts";
+import { refusedDiskSchema } from "../../model/vm/records.ts";
 import { command } from "../define-command.ts";
 import { afterRun } from "../node/commands.ts";
 
@@ -41,5 +42,7 @@ export const TASK_COMMANDS = {
     result: optional(object({})),
     /** For `reconfigure`: the disk targets and NIC MAC addresses whose change is pending a restart. */
     left: optional(list(text)),
+    /** For the jobs that prepare disks. */
+    refusedDisks: optional(list(refusedDiskSchema)),
   }),
 };

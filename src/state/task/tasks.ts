@@ -28,6 +28,8 @@ import { cancelStorageTask } from "../ceph/tasks.ts";
 import { requireOwnNode } from "../node/transitions.ts";
 import { recordAgentRun } from "../node/node.ts";
 import { onStartBegun } from "../vm/disks.ts";
+import { VM_LIMITS } from "../../model/vm/vm.ts";
+import { withdrawDiskChanges } from "../vm/refused-disks.ts";
 import { onHotplugDone, onHotplugStarted } from "../vm/hotplug.ts";
 import { cancelMigration } from "../vm/migration.ts";
 import type { Command } from "../commands.ts";
@@ -133,6 +135,8 @@ export function progress(tx: Transaction, command: Command<"task.progress">): Co
   return {};
 }
 
+const PREPARING_JOBS: ReadonlySet<Job["name"]> = new Set(["configure", "power-on", "reconfigure"]);
+
 export function recordResult(tx: Transaction, command: Command<"task.answer">): CommandResult {
   const { path, attempt } = command;
   const task = requireWorkerTask(tx, command);
@@ -146,8 +150,21 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   }
   if (!outcome.ok && outcome.error.code === POOL_STALLED && canWaitForPools(tx, task, job, attempt))
     return { taskIds: [updateTask(tx, task, { kind: "stalled", path, error: outcome.error }).id] };
+  const steps = truncateSteps(command.steps);
+  const refused = outcome.ok && PREPARING_JOBS.has(job.name) ? (command.refusedDisks ?? []).slice(0, VM_LIMITS.disks) : [];
+  const [withdrawn] = withdrawDiskChanges(
+    tx,
+    task.object.id,
+    refused.map((disk) => truncateText(disk, MAX_TEXT_LENGTH)),
+  );
   if (outcome.ok && job.name === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
-  const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });
+  if (withdrawn !== undefined && job.name === "reconfigure") {
+    // The task fails, but its other changes stay, so nothing is rolled back.
+    const reported = updateTask(tx, task, { kind: "progress", path, attempt, steps, progress: null });
+    const error = { code: "precondition", message: withdrawn, hint: msg("other-changes-kept") };
+    return { taskIds: [updateTask(tx, reported, { kind: "abandoned", error }).id] };
+  }
+  const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps });
   onJobResult(tx, after, path);
   return { taskIds: [task.id] };
 }

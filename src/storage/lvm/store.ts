@@ -1,7 +1,7 @@
 /** The `lvm` pool driver: a volume group on a LUN that all nodes share. See docs/design/block-storage.md. */
 import { hash } from "node:crypto";
 import { systemClock } from "../../base/clock.ts";
-import { asRoostError, assert, unavailable } from "../../base/errors.ts";
+import { asRoostError, assert, exhausted, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { isNvmeWwid, parseWwid } from "../../model/pool/wwid.ts";
 import type { Pool } from "../../model/pool/pool.ts";
@@ -189,12 +189,13 @@ class SharedVolumeGroup implements BlockStore {
   }
 
   /** Takes in what the LUN has grown by, once that is needed. */
-  async #allocate(work: (group: VolumeGroup) => Promise<unknown>): Promise<void> {
+  async #allocate(work: (group: VolumeGroup) => Promise<unknown>, mayResize = true): Promise<void> {
     await work(this.#write()).catch(async (error: unknown) => {
-      if (!/insufficient free/i.test(error instanceof ProgramError ? error.stderr : "") || (await this.#measure()).addedBytes === 0)
-        throw error;
+      if (!/insufficient free/i.test(error instanceof ProgramError ? error.stderr : "")) throw error;
+      if (!mayResize || (await this.#measure()).addedBytes === 0)
+        throw exhausted("pool-full", "the pool does not have enough free space", "grow its LUN, or delete volumes", { cause: error });
       await this.#write().run("pvresize", this.#lun.path);
-      await work(this.#write());
+      await this.#allocate(work, false);
     });
   }
 

@@ -470,3 +470,17 @@ t.test("a restart that the guest ignored a day ago does not start it again", asy
   log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
   t.equal(log.vm("v").state, "stopped");
 });
+
+t.test("a size that a start could not provide is withdrawn", async (t) => {
+  const log = cluster();
+  log.create("v", { disks: [{ ...disk, sizeBytes: 900 * GIB }] });
+  log.place("v", "n1");
+  log.sent("v");
+  const { id: taskId, jobs } = log.head("v");
+  const { path, attempt } = jobs.find(({ state }) => state === "sent")!;
+  const key = { taskId, path, attempt, nodeId: "n1", generation: log.vm("v").generation };
+  const refusedDisks = [{ target: "vda", sizeBytes: GIB, reason: "the pool is full" }];
+  log.ok({ type: "task.answer", ...key, outcome: { ok: true }, steps: [], refusedDisks }, { origin: "n1" });
+  t.equal(log.vm("v").definition.disks[0]?.sizeBytes, GIB);
+  t.equal(log.state.vdcUsage("default").diskBytes, GIB);
+});

@@ -1,6 +1,6 @@
 /** Volume managers for the product's block pools. Each device is a file where a directory pool would be, so the same faults hit it. */
 import { systemClock } from "../../../src/base/clock.ts";
-import { unavailable } from "../../../src/base/errors.ts";
+import { exhausted, unavailable } from "../../../src/base/errors.ts";
 import { MIB } from "../../../src/base/units.ts";
 import { CATALOG_BYTES, CatalogFile } from "../../../src/storage/block/catalog.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../../../src/storage/block/raw-device.ts";
@@ -229,6 +229,7 @@ export class SanStore extends Store {
   protected override extend(file: Inode, sizeBytes: number): void {
     const oldBytes = file.size;
     if (sizeBytes > oldBytes) file.requireSpace();
+    if (sizeBytes > CAPACITY_BYTES) throw exhausted("pool-full", "the volume group has insufficient free space");
     super.extend(file, sizeBytes);
     for (let offset = oldBytes; offset < file.size; offset += PAGE_BYTES) file.write(offset, Buffer.from(OLD_DATA));
   }

@@ -3,7 +3,16 @@
  * deleted (unconfigure). All of this is idempotent and crash-safe. Nothing is touched once a higher generation of the VM has been here.
  */
 import type { Clock } from "../../../base/clock.ts";
-import { conflict, invalid, notFound, precondition, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
+import {
+  conflict,
+  invalid,
+  isRetryable,
+  notFound,
+  precondition,
+  RoostError,
+  throwIfInvalid,
+  type Violation,
+} from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment, DomainRef } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
@@ -17,6 +26,7 @@ import { isWritten } from "../../../model/volume/written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "../../../model/volume/own-disk.ts";
 import type { View } from "../../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
+import type { RefusedDisk } from "../../../model/vm/records.ts";
 import { STEPS } from "../../../model/task/definitions.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { Mark } from "../../../storage/generation-marks.ts";
@@ -46,6 +56,8 @@ export type PrepareOptions = VolumeCall & {
   arriving?: boolean;
   /** The target of the only disk to prepare, for a running VM. By default, all disks are prepared. */
   only?: string;
+  /** Called for a disk that cannot grow, which is then used as it is. Absent: that is an error. */
+  onRefused?: (disk: RefusedDisk) => void;
   /** The exports that supply the missing blocks of disks that are being restored, by target. */
   backings?: ReadonlyMap<string, NbdAddress>;
   hostDisks?: HostDiskOptions;
@@ -442,9 +454,16 @@ async function createVolume(step: DiskPlan, holder: VolumeHolder, options: Volum
   }
 }
 
-async function growVolume({ disk, pool, name }: DiskPlan, options: VolumeCall | undefined): Promise<void> {
-  const { sizeBytes } = await pool.resize(name, disk.sizeBytes ?? 0, options);
-  options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
+async function growVolume({ disk, pool, name }: DiskPlan, options: PrepareOptions | undefined): Promise<void> {
+  try {
+    const { sizeBytes } = await pool.resize(name, disk.sizeBytes ?? 0, options);
+    options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
+  } catch (error) {
+    if (!(error instanceof RoostError) || isRetryable(error.fault) || options?.onRefused === undefined) throw error;
+    const kept = await pool.stat(name);
+    if (kept === null) throw error;
+    options.onRefused({ target: disk.target, sizeBytes: kept.sizeBytes, reason: error.message });
+  }
 }
 
 /** Enlarges a running VM's volume if its hypervisor cannot. */
