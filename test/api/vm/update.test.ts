@@ -140,6 +140,7 @@ t.test("drives that the node would refuse at the next start are refused at once"
     [{ bus: "sata", readonly: true }, "readonly"],
     [{ bus: "ide", readonly: true }, "readonly"],
     [{ bus: "ide", target: "vde" }, "bus"],
+    [{ device: "floppy", serial: "a" }, "serial"],
     [{ target: "vdz" }, "target"],
   ] as const;
   for (const [disk, key] of cases) {
