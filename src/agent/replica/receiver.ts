@@ -78,7 +78,13 @@ export class ReplicaReceiver {
         // This ends the failover too, which would otherwise keep the VM from starting.
         if (!isComplete && failover !== undefined)
           return void (await store.propose({ type: "replica.report", vmId, revision, isLost: true }, options));
-        if (!isComplete) throw unavailable("replica-file-missing", "a file of the replica is missing");
+        if (!isComplete) {
+          const missing = unavailable("replica-file-missing", "a file of the replica is missing");
+          // This makes a sync due. That gives up the other files only once it has opened the VM's own disks.
+          if (replica.failure === undefined)
+            await store.propose({ type: "replica.report", vmId, revision, failure: missing.message }, options);
+          throw missing;
+        }
         if (failover === undefined) return;
         for (const { volume, increments } of await this.#findFiles(point.disks)) await increments.discard(volume.file, point.number + 1);
         await store.propose({ type: "replica.promote", vmId, revision }, options);

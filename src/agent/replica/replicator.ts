@@ -48,6 +48,8 @@ type Report = Omit<Command<"replica.report">, "type" | "vmId" | "revision">;
 
 const TICK_MS = 500;
 const RETRY_MS = { min: 2_000, max: 60_000 } as const;
+/** How often a replica's files are looked for. The next sync may be days away, and a stopped VM has none. */
+const CHECK_INTERVAL_MS = 60_000;
 const PROBE_INTERVAL_MS = 2_000;
 const READ_TIMEOUT_MS = 10_000;
 /** Full copies have a limit of their own, so that they never delay the syncs of other VMs. */
@@ -58,8 +60,8 @@ interface Progress {
   failures: number;
   /** A request or report for this revision, or an earlier one, may still be on its way. */
   usedRevision: number | null;
-  /** The checkpoint of the last sync that this node has merged. */
-  merged: string | null;
+  /** The checkpoint of the last sync that this node has merged, and when it last found the files, in monotonic ms. */
+  merged: { checkpoint: string; atMs: number } | null;
 }
 
 export class Replicator {
@@ -122,12 +124,14 @@ export class Replicator {
 
   /** Resolves to false if there was nothing to do. */
   async #mergeOrSync(vm: Vm, replica: DiskReplica, progress: Progress, signal: AbortSignal): Promise<boolean> {
-    const { nodeId, store, receiver } = this.#deps;
+    const { nodeId, store, receiver, clock } = this.#deps;
     const { point, failover, disks } = replica;
     if (point?.nodeId === nodeId) {
-      if (progress.merged === point.checkpoint && failover === undefined) return false;
+      const { merged } = progress;
+      const isChecked = merged?.checkpoint === point.checkpoint && clock.monotonicMs() - merged.atMs < CHECK_INTERVAL_MS;
+      if (isChecked && failover === undefined) return false;
       await receiver.settle(vm.id);
-      progress.merged = point.checkpoint;
+      progress.merged = { checkpoint: point.checkpoint, atMs: clock.monotonicMs() };
       return true;
     }
     const kind = hasNewFiles(disks, point) ? "full" : "incremental";
@@ -169,7 +173,9 @@ export class Replicator {
   #isDue(view: View, vm: Vm, replica: DiskReplica): boolean {
     const { point, disks } = replica;
     const maxLossMs = getMaxLossMs(vm.definition);
-    if (maxLossMs === null || !needsSync(replica) || !this.#canSync(view, vm, replica)) return false;
+    if (maxLossMs === null || !this.#canSync(view, vm, replica)) return false;
+    if (replica.failure !== undefined) return true;
+    if (!needsSync(replica)) return false;
     // The host may be about to go off. A drain also waits for the last writes of a VM that it has stopped.
     if (vm.claim === null && (vm.desired.power === "off" || view.nodes.get(this.#deps.nodeId)?.drain !== undefined)) return true;
     // A point in the future means that the clock was set back.

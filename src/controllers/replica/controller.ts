@@ -13,7 +13,14 @@ import {
   listReplicaCandidates,
   listReplicaNodeIds,
 } from "../../model/replica/placement.ts";
-import { checkAutomaticFailover, computeLossMs, type DiskReplica, findLostPool, getFailoverTime } from "../../model/replica/replica.ts";
+import {
+  checkAutomaticFailover,
+  computeLossMs,
+  type DiskReplica,
+  findLostPool,
+  getFailoverTime,
+  isAgeUnknown,
+} from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { compareHaOrder } from "../../scheduler/items.ts";
@@ -54,7 +61,8 @@ export function planReplication(view: View, nowMs: number): Command[] {
   for (const vm of vms) {
     const replica = view.diskReplicas.get(vm.id)!;
     const { vmId, point } = replica;
-    const isBehind = (computeLossMs(replica, nowMs) ?? 0) > (getMaxLossMs(vm.definition) ?? Infinity);
+    const maxLossMs = getMaxLossMs(vm.definition) ?? Infinity;
+    const isBehind = (computeLossMs(replica, nowMs) ?? 0) > maxLossMs || isAgeUnknown(replica, nowMs, maxLossMs);
     if (point !== null && isBehind !== (replica.isBehind ?? false))
       commands.push({ type: "replica.behind", vmId, number: point.number, isBehind });
     const nodeId = chooseTarget(view, vm, replica, { nowMs, counts })?.id ?? replica.nodeId;

@@ -58,7 +58,7 @@ export interface DiskReplica {
   stoppedAtMs?: number;
   /** The leader has seen the point become older than `ha.maxLoss`. */
   isBehind?: true;
-  /** Why the last sync failed. */
+  /** Why the last sync failed, or that a file has gone missing since. */
   failure?: { message: string };
   /** The VM's node has found its disks missing or unreadable. Ends when a later generation runs, or the disks are replaced. */
   sourceLost?: { generation: number; atMs: number };
@@ -70,6 +70,11 @@ export interface DiskReplica {
 export function computeLossMs({ point, stoppedAtMs }: DiskReplica, nowMs: number): number | null {
   if (point === null) return null;
   return point.isCurrent === true ? 0 : Math.max(0, Math.round((stoppedAtMs ?? nowMs) - point.atMs));
+}
+
+/** True if the last sync seems to lie in the future, so that the clocks cannot tell whether the replica is within `maxLossMs`. */
+export function isAgeUnknown({ point, stoppedAtMs }: DiskReplica, nowMs: number, maxLossMs: number): boolean {
+  return point !== null && point.isCurrent !== true && point.atMs - (stoppedAtMs ?? nowMs) > maxLossMs;
 }
 
 export function isSameSource(a: Omit<ReplicaDisk, "volumeId">, b: Omit<ReplicaDisk, "volumeId">): boolean {
@@ -123,6 +128,7 @@ export function checkLossAllowed(view: View, { definition, memoryImage }: Vm, re
   const limit = `its max-loss of ${formatDurationExact(maxLossMs)}`;
   if (nowMs === null) return replica.isBehind === true ? `its replica is older than ${limit}` : null;
   if (memoryImage?.isComplete === true) return "it is suspended, and its saved memory is not replicated";
+  if (isAgeUnknown(replica, nowMs, maxLossMs)) return "the age of its replica is unknown, because a node's clock is wrong";
   const lossMs = computeLossMs(replica, nowMs) ?? Infinity;
   return lossMs > maxLossMs ? `its replica lacks ${formatDuration(lossMs)} of writes, which is more than ${limit}` : null;
 }

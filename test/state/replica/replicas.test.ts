@@ -2,6 +2,7 @@
 import t from "tap";
 import { setImmediate } from "node:timers/promises";
 import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
+import { type ReceiverDeps, ReplicaReceiver } from "../../../src/agent/replica/receiver.ts";
 import { Replicator, type ReplicatorDeps } from "../../../src/agent/replica/replicator.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { toFailover, toVm } from "../../../src/api/messages/convert.ts";
@@ -596,4 +597,45 @@ t.test("without a guardian, a VM may have written until the fence", async (t) =>
   log.nowMs += 60 * MINUTE_MS;
   log.ok(fencing("n2"));
   t.match(log.refused(failOver()), { code: "failover-blocked" });
+});
+
+t.test("a leader whose clock is behind does not take an old replica for a current one", async (t) => {
+  const cluster = new Cluster();
+  cluster.log.nowMs += 120 * MINUTE_MS;
+  cluster.sync();
+  cluster.plan(20 * MINUTE_MS);
+  cluster.plan(-60 * MINUTE_MS);
+  t.match(cluster.verdict(), { code: "replica" });
+  cluster.fail("n2", 0);
+  t.same(cluster.plan(3 * MINUTE_MS), []);
+  t.match(cluster.log.refused(failOver()), { reason: /clock is wrong/ });
+  cluster.log.ok(failOver(true));
+});
+
+t.test("a file of the replica that goes missing is noticed although no sync is due", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.stop();
+  cluster.sync();
+  const clock = new ManualClock();
+  let file: object | null = {};
+  const pools = async () => new Map([["local", { stat: async () => file, increments: { merge: async () => {} } }]]);
+  for (const nodeId of ["n2", "n3"]) {
+    const propose = async (command: Command) => log.ok(command, { origin: nodeId });
+    const store = { view: () => log.state, read: async () => log.state, subscribe: () => () => {}, propose };
+    const receiver = new ReplicaReceiver({ nodeId, store, pools } as unknown as ReceiverDeps);
+    const deps = { nodeId, store, receiver, captureVm: async () => ({ isLost: true }), newId: () => "c", clock, log: silentLogger };
+    new Replicator(deps as unknown as ReplicatorDeps).start(createControllers(t, clock));
+  }
+  const pass = async (): Promise<void> => {
+    for (let i = 0; i < 70 && cluster.replica.point !== null; i++) {
+      clock.advance(1_000);
+      await setImmediate();
+    }
+  };
+  await pass();
+  t.ok(cluster.replica.point?.isCurrent);
+  file = null;
+  await pass();
+  t.same(cluster.listCopies(), ["n3 making", "n3 making"]);
 });
