@@ -37,6 +37,23 @@ export function watchEvictions(view: View, fail: Fail): Watcher {
   };
 }
 
+/** What a drain has shut down is not a new VM, so `ha.tolerate` must not keep it down. */
+export function watchRestarts(view: View, fail: Fail): Watcher {
+  const restarted = new Set<string>();
+  return ({ command }) => {
+    if (command.type === "node.evict") restarted.add(command.vmId);
+    return () => {
+      for (const id of restarted) {
+        const vm = view.vms.get(id);
+        const isOwed = [...view.nodes.values()].some(({ drain }) => drain?.restarting.includes(id) === true);
+        if (vm === undefined || (vm.state !== "pending" && !isOwed)) restarted.delete(id);
+        else if (vm.pendingReasons.some(({ code }) => code === "ha-reserve"))
+          fail(`disruption: a drain has shut down ${vm.definition.name}, and the failover reserve keeps it from starting`);
+      }
+    };
+  };
+}
+
 export function watchReplicas(view: View, fail: Fail): Watcher {
   return (envelope) => {
     if (view.diskReplicas.size === 0) return;

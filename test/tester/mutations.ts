@@ -61,6 +61,12 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "drain-restarts-a-service.txt",
     isFast: true,
   },
+  "the failover reserve holds back a VM that a drain has shut down": {
+    edits: [["controllers/placement/admission.ts", "vm.desired.isReturning !== true", "(MUTATED || $&)"]],
+    causes: "disruption",
+    script: "drain-with-a-reserve.txt",
+    isFast: true,
+  },
   "a drain finishes while its node has a VM's only replica": {
     edits: [["model/disruption/assess.ts", "...listReplicaCosts(view, node),", "...(MUTATED ? [] : listReplicaCosts(view, node)),"]],
     causes: "disruption",

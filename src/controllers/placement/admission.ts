@@ -135,7 +135,7 @@ function restrictToFitted(view: View, reserve: readonly Reserve[], fitted: Reado
  * covers.
  */
 function needsAdmission(vm: Vm | undefined): boolean {
-  return vm === undefined || (!hasRunSinceStop(vm) && vm.isCanary !== true);
+  return vm === undefined || (!hasRunSinceStop(vm) && vm.desired.isReturning !== true && vm.isCanary !== true);
 }
 
 /** Finds the VMs in a plan that would make a failure unsurvivable, and the nodes on which they would. */

@@ -311,6 +311,8 @@ export interface MemoryImage {
 /** What the user wants. Appliers also turn `power` off when a VM stops for good, and clear `nodeId` once it runs. */
 export interface DesiredState {
   power: "on" | "off";
+  /** Its last start ended a stop for a drain or a cluster shutdown. */
+  isReturning?: true;
   /** How the VM gets to `off`. */
   how: "graceful" | "force";
   deleted: boolean;

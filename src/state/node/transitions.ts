@@ -109,7 +109,10 @@ export function withoutRestarts({ restarting: earlier = [], drain, ...node }: No
 
 /** A VM that somebody stops stays stopped, even if a drain was about to start it again. */
 export function cancelDrainRestart(tx: Transaction, vmId: string): void {
-  const isListed = ({ restarting, drain }: Node): boolean =>
-    restarting?.includes(vmId) === true || drain?.restarting.includes(vmId) === true;
-  for (const node of tx.rows("nodes", isListed)) tx.putNode(withoutRestarts(node, [vmId]));
+  for (const node of listRestartingNodes(tx, vmId)) tx.putNode(withoutRestarts(node, [vmId]));
+}
+
+/** The nodes whose drains have yet to start the VM again. */
+export function listRestartingNodes(tx: Transaction, vmId: string): Node[] {
+  return tx.rows("nodes", ({ restarting, drain }) => restarting?.includes(vmId) === true || drain?.restarting.includes(vmId) === true);
 }

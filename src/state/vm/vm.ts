@@ -13,7 +13,7 @@ import type { Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { type AddressCursors, allocateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
-import { cancelDrainRestart } from "../node/transitions.ts";
+import { cancelDrainRestart, listRestartingNodes } from "../node/transitions.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
@@ -155,6 +155,12 @@ function initialNodeId(tx: Transaction, { desired, history }: Vm): string | null
   return isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
 }
 
+function isStoppedForMaintenance(tx: Transaction, { id, history }: Vm): boolean {
+  // A cluster shutdown also lists VMs that were still waiting for their first start.
+  const hasRun = history.some(({ state }) => state === "running");
+  return listRestartingNodes(tx, id).length > 0 || (hasRun && tx.cluster()?.shutdown?.vms.includes(id) === true);
+}
+
 /** @returns the task that does it. */
 function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: Command<"vm.desire">): Task {
   const who = tx.envelope.actor;
@@ -164,6 +170,8 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     case "deploy": {
       if (nodeId !== null) requireImportNode(tx, vm, nodeId);
       const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? initialNodeId(tx, vm) };
+      if (isStoppedForMaintenance(tx, vm)) desired.isReturning = true;
+      else delete desired.isReturning;
       const { endedSoon: _, ...before } = vm;
       const row = tx.transitionVm(
         { ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] },

@@ -2,6 +2,7 @@
 import t from "tap";
 import type { Controller } from "../../../src/cluster/controller.ts";
 import { createDrainController } from "../../../src/controllers/node/drain.ts";
+import { planWithReserve } from "../../../src/controllers/placement/admission.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import type { VmObservation } from "../../../src/state/vm/commands.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
@@ -245,4 +246,27 @@ t.test("no VM is evicted while another may still take its capacity, or while not
   });
   const unscheduled = await evictOne((log) => void log.ok({ type: "setting.set", key: "scheduler.enabled", value: "off" }));
   for (const { vm } of [booting, unscheduled]) t.equal(vm("nvme").desired.power, "on");
+});
+
+t.test("the failover reserve does not hold back a VM that roost itself has stopped", async (t) => {
+  const reserve = (log: CommandLog): void => {
+    log.hello("n3", { memoryMib: 32 });
+    log.ok({ type: "setting.set", key: "ha.tolerate", value: 1 });
+  };
+  const { log, leader, say } = await evictOne(reserve);
+  const desire = (action: "start" | "shutdown"): Promise<void> => say("n1", { type: "vm.desire", vmId: "nvme", action, nodeId: null });
+  const isAdmitted = (): boolean =>
+    planWithReserve(log.state, { vms: ["nvme"], mode: "batch", kind: "start", scoring: null }, "seed").plan.placements.length > 0;
+  log.done("nvme", "wait-for-power-off");
+  await reconcileAll(leader(), 1);
+  t.ok(isAdmitted(), "for a drain");
+  await say("n1", { type: "cluster.shutdown", limitMs: 1_000 });
+  await desire("shutdown");
+  await say("n1", { type: "cluster.start" });
+  await desire("start");
+  await say("n1", { type: "cluster.started", vms: ["nvme"] });
+  t.ok(isAdmitted(), "for a cluster shutdown");
+  await desire("shutdown");
+  await desire("start");
+  t.notOk(isAdmitted(), "but it does after its owner has stopped it");
 });
