@@ -11,121 +11,20 @@ import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { replicaFindings } from "../../../src/model/health/replicas.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
 import { checkLossAllowed, computeLossMs, needsSync } from "../../../src/model/replica/replica.ts";
-import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
-import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { POOL_STALLED } from "../../../src/model/task/task.ts";
-import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import { mentions } from "../../support/messages.ts";
 import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
-import { planReplication } from "../../../src/controllers/replica/controller.ts";
-import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
-import { CommandLog, diskIn, expiry, fencing, INFO, pool, tables } from "../log.ts";
-import { createVdc } from "../../support/cluster/commands.ts";
+import { expiry, fencing, tables } from "../log.ts";
 import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
+import { Cluster, disk, GIB, HA, NODE, POOLS } from "./cluster.ts";
 
-const POOLS = ["local", "shared"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
-const NODE: Parameters<CommandLog["hello"]>[1] = {
-  firmwares: ["uefi"],
-  pools: POOLS,
-  actions: ["migrate", "suspend"],
-};
-const GIB = 2 ** 30;
 const MINUTE_MS = 60_000;
-const HA = { enabled: null, priority: 0, onQuorumLoss: "stop", maxLoss: "5m" } as const;
-const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes: GIB });
-const drain = (nodeId: string): Command => ({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
 const failOver = (acceptLoss = false): Command => ({ type: "replica.fail-over", vmId: "v", acceptLoss });
-
-/** The VM `v` is running on n2. Its replica is on n3, and has had one sync. */
-class Cluster {
-  readonly log = CommandLog.withNodes(3, NODE);
-
-  constructor(changes: Partial<VmDefinition> = {}) {
-    const { log } = this;
-    for (const name of ["local", "shared"]) log.ok(pool(name, name === "shared"));
-    log.ok(createVdc("shop", { diskBytes: 3 * GIB }));
-    log.running("v", "n2", { vdc: "shop", disks: [disk("vda"), disk("vdb")], ha: { ...HA, replicaNode: "n3" }, ...changes });
-    this.plan();
-    this.sync();
-  }
-
-  get replica() {
-    return this.log.state.diskReplicas.get("v")!;
-  }
-
-  /** Runs the leader's planner after some time, and returns the types of its commands. */
-  plan(afterMs = 0): string[] {
-    const commands = planReplication(this.log.state, (this.log.nowMs += afterMs));
-    for (const command of commands) this.log.ok(command);
-    return commands.map(({ type }) => type);
-  }
-
-  report(): Command<"replica.report"> {
-    const { claim, generation } = this.log.vm("v");
-    const targets = this.replica.disks.map(({ target }) => target);
-    const synced = { checkpoint: "c", atMs: this.log.nowMs, targets, ...(claim === null && { stoppedGeneration: generation }) };
-    return { type: "replica.report", vmId: "v", revision: this.replica.revision, synced };
-  }
-
-  sync(): void {
-    this.log.ok(this.report(), { origin: this.log.vm("v").homeNodeId! });
-  }
-
-  /** The node's last heartbeat is `afterMs` from now. */
-  fail(nodeId: string, afterMs: number): void {
-    const lastHeartbeatMs = (this.log.nowMs += afterMs);
-    this.log.nowMs += 4_000;
-    this.log.ok({ type: "node.suspect", nodeId, silentMs: 4_000 });
-    this.log.ok({ ...expiry(nodeId, 1), lastHeartbeatMs }, { term: 1 });
-  }
-
-  losePool(nodeId: string): void {
-    this.log.hello(nodeId, { ...NODE, pools: POOLS.map((one) => ({ ...one, available: one.poolId !== "p-local" })) });
-  }
-
-  promotion(): Command {
-    return { type: "replica.promote", vmId: "v", revision: this.replica.revision };
-  }
-
-  change(changes: Partial<VmDefinition>): void {
-    this.log.ok({ type: "vm.set", vmId: "v", definition: { ...this.log.vm("v").definition, ...changes } });
-  }
-
-  stop(): void {
-    this.log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
-    this.log.done("v", "power-off");
-  }
-
-  /** The node cannot prepare the disks, and the start is rolled back. */
-  failStart(errorCode: string): void {
-    const { log } = this;
-    log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
-    log.place("v", "n2");
-    log.sent("v");
-    log.fails("v", errorCode);
-    log.done("v", "configure");
-  }
-
-  listFiles(): string[] {
-    const { definition } = this.log.vm("v");
-    return [...definition.disks, ...listNvramDisks(definition)].map((one) => diskFileName(this.log.state, "v", one));
-  }
-
-  /** Such as `n3 ready`. */
-  listCopies(): string[] {
-    return [...this.log.state.volumes.values()]
-      .flatMap(({ role, nodeId, state }) => (role.kind === "replica" && role.ownerId === "v" ? `${nodeId} ${state}` : []))
-      .sort();
-  }
-
-  verdict() {
-    return createHaEvaluator(this.log.state)(this.log.vm("v"));
-  }
-}
+const drain = (nodeId: string): Command => ({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
 
 t.test("a sync", async (t) => {
   const cluster = new Cluster();
