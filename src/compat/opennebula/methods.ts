@@ -10,6 +10,7 @@ import { readTemplate } from "../../model/opennebula/read.ts";
 import { IMAGE_RULES } from "../../model/opennebula/rules.ts";
 import { Section } from "../../model/opennebula/section.ts";
 import { parseTemplate } from "../../model/opennebula/syntax.ts";
+import type { VmOptions } from "../../model/opennebula/vm.ts";
 import { readManifest } from "../../model/resource-fields.ts";
 import { NETWORK } from "../../model/resources/network.ts";
 import { type DefinitionInput, readDefinition } from "../../model/vm/definition-format.ts";
@@ -95,10 +96,13 @@ function requireValid<T>({ input, violations }: { input: T; violations: Violatio
   return input;
 }
 
-/** @param isTemplate the VM's name may come from elsewhere */
-async function readVm({ call, user, vdc }: Caller, text: string, { isTemplate = false } = {}): Promise<DefinitionInput> {
+async function readVm(
+  { call, user, vdc }: Caller,
+  text: string,
+  options: Pick<VmOptions, "isTemplate" | "isOverride"> = {},
+): Promise<DefinitionInput> {
   const catalog = await fetchCatalog(call, text);
-  const { fields } = readTemplate("template", text, { kind: "vm", catalog, sizesInMib: true, isTemplate, user, vdc });
+  const { fields } = readTemplate("template", text, { kind: "vm", catalog, sizesInMib: true, user, vdc, ...options });
   return requireValid(readDefinition(fields));
 }
 
@@ -267,7 +271,7 @@ export const METHODS: Readonly<Record<string, Method>> = {
     async run(caller, id: number, name: string = "", hold: boolean = false, extra: string = "", isPersistent: boolean = false) {
       if (isPersistent) throw unsupported("a persistent copy of a template");
       const { call } = caller;
-      const overrides = await readVm(caller, extra, { isTemplate: true });
+      const overrides = await readVm(caller, extra, { isTemplate: true, isOverride: true });
       const definition = { ...overrides, noNics: false, ...(name !== "" && { name: toRoostName(name) }) };
       return await createVm(call, definition, { hold, template: (await TEMPLATES.find(call, id)).id });
     },

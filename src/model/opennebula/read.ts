@@ -1,6 +1,6 @@
 /** Converts template text to a document of a manifest. Pure. */
 import { convertNetwork, isNetworkTemplate } from "./network.ts";
-import { NETWORK_RULES, VM_RULES } from "./rules.ts";
+import { NETWORK_RULES, OVERRIDE_RULES, VM_RULES } from "./rules.ts";
 import { Section } from "./section.ts";
 import { parseTemplate, type Position } from "./syntax.ts";
 import { convertVm, type VmOptions } from "./vm.ts";
@@ -20,6 +20,7 @@ export function readTemplate(name: string, text: string, options: VmOptions & { 
   const template = new Section(parseTemplate(name, text));
   const kind = options.kind ?? (isNetworkTemplate(template) ? "network" : "vm");
   const fields = kind === "vm" ? convertVm(template, options) : convertNetwork(template);
-  const warnings = template.finish(name, kind === "vm" ? VM_RULES : NETWORK_RULES);
+  const vmRules = options.isOverride === true ? OVERRIDE_RULES : VM_RULES;
+  const warnings = template.finish(name, kind === "vm" ? vmRules : NETWORK_RULES);
   return { kind, fields, warnings, locate: (field) => template.locate(field) };
 }

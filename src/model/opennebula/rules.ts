@@ -22,6 +22,7 @@ const COMMON: readonly Rule[] = [
 
 /** OpenNebula stores any other attribute at the top level without acting on it. */
 const CUSTOM: Rule = { verdict: "ignored", pattern: /^\w+(?==)/, why: "roost does not keep custom attributes" };
+const CUSTOM_CONTEXT = warn(String.raw`CONTEXT/\w+`, "the guest is configured by cloud-init, and gets no context.sh");
 
 export const VM_RULES: readonly Rule[] = [
   ...COMMON,
@@ -33,7 +34,7 @@ export const VM_RULES: readonly Rule[] = [
   refuse("VMGROUP SCHED_ACTION", "use a placement policy or a schedule instead"),
   refuse("CONTEXT/(?:FILES|FILES_DS|INIT_SCRIPTS)", "the guest would not get these files; put the script into START_SCRIPT or USER_DATA"),
   refuse("CONTEXT/PASSWORD(?:_BASE64)?", "the guest would not get the password; give its hash as CRYPTED_PASSWORD"),
-  warn(String.raw`CONTEXT/\w+`, "the guest is configured by cloud-init, and gets no context.sh"),
+  CUSTOM_CONTEXT,
   warn(String.raw`GRAPHICS/\w+ VIDEO INPUT`, "`roost vm vnc` opens the VM's display"),
   warn(String.raw`(?:DISK/IMAGE|NIC/NETWORK)_(?:UNAME|UID)`, "names are unique in the cluster"),
   warn(
@@ -47,6 +48,16 @@ export const VM_RULES: readonly Rule[] = [
     "roost chooses this part of the virtual hardware",
   ),
   CUSTOM,
+];
+
+export const ALREADY_SUBSTITUTED = "a stored template has no variables left; pass the whole template to one.vm.allocate instead";
+
+/** For what is added to a stored template. A custom attribute may be meant for one of its variables, which would keep its old value. */
+export const OVERRIDE_RULES: readonly Rule[] = [
+  accept("CONTEXT/(?:TOKEN|REPORT_READY|NETWORK)"),
+  ...VM_RULES.map((rule): Rule =>
+    [CUSTOM, CUSTOM_CONTEXT].includes(rule) ? { ...rule, verdict: "refused", why: ALREADY_SUBSTITUTED } : rule,
+  ),
 ];
 
 export const NETWORK_RULES: readonly Rule[] = [

@@ -6,6 +6,7 @@
  */
 import { formatNicPlaceholder, VM_NUMBER_PLACEHOLDER } from "../vm/placeholders.ts";
 import { toBase64 } from "../vm/user-data.ts";
+import { ALREADY_SUBSTITUTED } from "./rules.ts";
 import type { Section } from "./section.ts";
 
 /** What OpenNebula defines for every VM. */
@@ -14,6 +15,8 @@ export interface Predefined {
   user: string | undefined;
   vdc: string;
   userKeys: readonly string[];
+  /** A stored template may have defined further variables. */
+  isOverride: boolean;
 }
 
 /** These bound the work for a whole template, and the size of the result. */
@@ -95,7 +98,10 @@ export class Variables {
       if (found !== undefined) this.#charge(value, site);
       return value;
     });
-    if (left.size > 0) section.warn(keys, `leaving ${formatNames([...left])} unchanged, because the template defines no such variable`);
+    if (left.size > 0 && this.#predefined.isOverride)
+      section.refuse(keys, `cannot substitute ${formatNames([...left])}: ${ALREADY_SUBSTITUTED}`);
+    else if (left.size > 0)
+      section.warn(keys, `leaving ${formatNames([...left])} unchanged, because the template defines no such variable`);
     return result;
   }
 

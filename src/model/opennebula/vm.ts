@@ -17,6 +17,8 @@ export interface VmOptions {
   sizesInMib?: boolean;
   /** The VMs that are created from the result get other names than NAME. */
   isTemplate?: boolean;
+  /** The attributes are added to a stored template. */
+  isOverride?: boolean;
   /** What `$UNAME` stands for. */
   user?: string;
   /** For a template without VDC. */
@@ -46,6 +48,7 @@ export function convertVm(template: Section, options: VmOptions): Manifest {
     user: options.user,
     vdc: vdc || DEFAULT_VDC,
     userKeys: options.userKeys ?? [],
+    isOverride: options.isOverride === true,
   });
   const requirements = convertExpression(template, "requirements", variables, options.catalog);
   const isXen = choosesXen(template, requirements);

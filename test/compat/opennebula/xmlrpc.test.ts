@@ -61,6 +61,15 @@ t.test("Python's xmlrpc.client calls every method", { skip: !existsSync(PYTHON) 
   t.equal((await client).stdout, "done\n");
 });
 
+t.test("instantiating refuses variables, because the template's own are substituted already", async (t) => {
+  const { value } = await call("template.allocate", admin, `NAME = reset ${VM} DB = prod CONTEXT = [START_SCRIPT = "reset $DB"]`);
+  const instantiate = (extra: string) => call("template.instantiate", admin, Number(value), "", true, extra);
+  t.match(await instantiate("DB = test"), { value: /DB: .*one\.vm\.allocate/ });
+  t.match(await instantiate('CONTEXT = [DB = "test"]'), { value: /DB: .*one\.vm\.allocate/ });
+  t.match(await instantiate('CONTEXT = [START_SCRIPT = "rm -r /srv/$DB"]'), { value: /\$DB.*one\.vm\.allocate/ });
+  t.match(await instantiate('LABELS = a CONTEXT = [NETWORK = YES, TOKEN = YES, SET_HOSTNAME = "db-$VMID"]'), { code: 0 });
+});
+
 t.test("calls have the caller's permissions", async (t) => {
   const viewer = await createSession("vic", { role: "viewer" });
   const tenant = await createSession("tom", { vdcs: { web: "operator" } });
