@@ -4,6 +4,7 @@ import { createDefaultNic } from "../../model/vm/validate-nics.ts";
 import { invalid, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import type { SetVmRequest__Output, SetVmResponse } from "../../gen/roost/v1/vm.ts";
 import { validateDefinition } from "../../model/vm/validate.ts";
+import { validateBootDisk } from "../../model/vm/disk-order.ts";
 import { isImageCopy } from "../../model/vm/validate-disks.ts";
 import { createViewValidator } from "../../model/vm/validate-in-cluster.ts";
 import { diffFirstBootFields } from "../../model/vm/cloud-init.ts";
@@ -129,6 +130,7 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
     findVolume: getVolumeFinder(received, view),
   });
   const own = checked.ok ? validateDiskIdentity(received, present, checked.definition) : checked.violations;
+  if (checked.ok && vm.hardware === undefined) own.push(...validateBootDisk(present, checked.definition));
   const userData = checked.ok ? checked.definition.context?.userData : undefined;
   // User data that the VM already has must not block an unrelated change.
   if (userData !== expandUserData(view, present).context?.userData) own.push(...validateCloudConfig(userData, received));

@@ -8,10 +8,11 @@ import { listResources } from "../../cli/resource.ts";
 import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import type { Disk, Disk__Output, VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
-import { adaptDevices, type Domain, readDomain } from "../../model/import/libvirt.ts";
+import { adaptDevices, type Domain, findImpliedBootOrder, readDomain } from "../../model/import/libvirt.ts";
 import { toRoostName } from "../../model/opennebula/names.ts";
 import { describeJudgments } from "../../model/import/verdicts.ts";
 import { findKind } from "../../model/resources.ts";
+import { findBootDisk } from "../../model/vm/disk-order.ts";
 import { isQ35 } from "../../model/vm/machine-layout.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
 
@@ -104,11 +105,20 @@ function formatDiskSource(disk: Disk__Output, volumes: readonly Volume__Output[]
   return `${volume?.pool ?? disk.pool}/${volume?.file ?? (disk.volumeId || disk.target)}`;
 }
 
+/** The targets that need a `<boot>` element, because the XML would otherwise mean another boot disk. */
+function listBootTargets({ boot, bootOrder, disks }: VmDefinition__Output): string[] {
+  const bootDisk = findBootDisk({ disks, bootOrder });
+  if (boot !== null || bootDisk === undefined || (!bootOrder.includes(bootDisk) && findImpliedBootOrder(disks).length === 0)) return [];
+  const named = [...bootOrder, bootDisk].flatMap((name) => disks.filter(({ target, device }) => name === target || name === device));
+  return [...new Set(named)].map(({ target }) => target);
+}
+
 const builder = new XMLBuilder({ ignoreAttributes: false, attributeNamePrefix: "$", format: true, suppressEmptyNode: true });
 
 export async function formatDomainXml(session: Session, uuid: string, definition: VmDefinition__Output): Promise<string> {
   const { name, description, memoryMib, cpus, arch, boot, firmware, clock, disks, nics } = definition;
   const volumes = await listObjects(session, "volume");
+  const bootTargets = listBootTargets(definition);
   const disk = disks.map((one) => {
     const [pool = "", ...file] = formatDiskSource(one, volumes).split("/");
     return {
@@ -117,6 +127,7 @@ export async function formatDomainXml(session: Session, uuid: string, definition
       driver: { $name: "qemu", $type: one.format },
       source: pool === "" ? { $dev: one.source } : { $pool: pool, $volume: file.join("/") },
       target: { $dev: one.target, $bus: one.bus },
+      boot: bootTargets.includes(one.target) ? { $order: bootTargets.indexOf(one.target) + 1 } : undefined,
       readonly: one.readonly ? "" : undefined,
     };
   });

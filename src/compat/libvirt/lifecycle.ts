@@ -4,6 +4,7 @@ import { followTask } from "../../cli/client/follow-task.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { findVm, getVm } from "../../cli/commands/vm/select.ts";
 import { Exit } from "../../cli/exit.ts";
+import { printWarnings } from "../../cli/io.ts";
 import type { Vm__Output, VmDefinition } from "../../gen/roost/v1/vm.ts";
 import { constants } from "../../hypervisor/libvirt/rpc/protocol.gen.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
@@ -80,11 +81,12 @@ async function saveDomain(session: Session, xml: string, { starts }: { starts: b
     if (other !== null) throw precondition("vm-exists", `domain ${other.name} is already defined with UUID ${uuid}`);
     const vdc = findOnlyVdc((await session.call("UserService", "GetCaller", {})).grants);
     const definition = withTransience({ ...(await toDefinition(session, domain, null)), smbiosUuid: uuid, vdc }, starts);
-    const { vms } = await session.call("VmService", "CreateVm", {
+    const { vms, warnings } = await session.call("VmService", "CreateVm", {
       definitions: [definition],
       stopped: true,
       requestId: session.io.newId(),
     });
+    printWarnings(session.io, warnings);
     return vms[0]!;
   }
   const present = existing.nextDefinition ?? existing.definition!;
@@ -110,7 +112,9 @@ function withTransience(definition: VmDefinition, transient: boolean): VmDefinit
 }
 
 async function update({ call, io }: Session, { id, revision }: Vm__Output, definition: VmDefinition): Promise<Vm__Output> {
-  return (await call("VmService", "SetVm", { vm: id, definition, revision, requestId: io.newId() })).vm!;
+  const { vm, warnings } = await call("VmService", "SetVm", { vm: id, definition, revision, requestId: io.newId() });
+  printWarnings(io, warnings);
+  return vm!;
 }
 
 /** Returns what would be lost with the VM although its volumes are kept, unless the flags accept that loss. */

@@ -2,6 +2,7 @@
  * Rebuilds the directory tree that a guest sees from the file systems in its backup or snapshot. A backup lacks some of the VM's disks, such as
  * swap, so a disk's position in it says nothing. An fstab entry is mounted only if it names exactly one file system. Pure.
  */
+import { findBootDisk } from "../vm/disk-order.ts";
 import { type Infer, list, number, object, text } from "../../base/schema.ts";
 import type { VmConfig } from "../snapshot/snapshot.ts";
 import type { DiskDefinition } from "../vm/vm.ts";
@@ -86,8 +87,7 @@ export function planGuestTree(disks: GuestDisks, contents: DiskContents): GuestT
 }
 
 function findBootTarget(config: VmConfig | null): string | undefined {
-  const targets = listHardDisks(config).map(({ target }) => target);
-  return config?.definition.bootOrder?.find((name) => targets.includes(name)) ?? targets[0];
+  return config === null ? undefined : findBootDisk(config.definition);
 }
 
 function planWithoutSystem(guest: Guest): GuestTree {

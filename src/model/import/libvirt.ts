@@ -1,5 +1,6 @@
 /** Reads libvirt's domain XML for `virsh define` and `roost vm import`. libvirt-rules.ts says what may be in it. */
 import { invalid } from "../../base/errors.ts";
+import { findBootDisk, sortByTarget } from "../vm/disk-order.ts";
 import { isQ35, Q35_MACHINE_TYPE } from "../vm/machine-layout.ts";
 import { VM_CHOICES } from "../vm/vm.ts";
 import type { ForeignController, ForeignDisk, ForeignNic, ForeignVm, ImportNote } from "./foreign-vm.ts";
@@ -111,7 +112,7 @@ export function readDomain(text: string): Domain {
       ...(list(devices, "watchdog").some(({ attributes }) => attributes.get("model") === "i6300esb") && { watchdog: true }),
     },
     boot: { kernel, initrd, cmdline },
-    bootOrder: kernel === "" ? readBootOrder(os, drives) : [],
+    bootOrder: kernel === "" ? readBootOrder(os, drives, disks) : [],
     disks,
     nics: list(devices, "interface").map((nic, i) => readNic(nic, isOnQ35, (why) => note("refused", `NIC ${i + 1}`, why))),
     judgments,
@@ -148,13 +149,20 @@ function readFirmware(os: XmlNode | undefined, note: AddJudgment): Domain["firmw
   return "uefi";
 }
 
-function readBootOrder(os: XmlNode | undefined, drives: readonly XmlNode[]): string[] | undefined {
+function readBootOrder(os: XmlNode | undefined, drives: readonly XmlNode[], disks: readonly DomainDisk[]): string[] | undefined {
   const getOrder = (disk: XmlNode): number => Number(read(disk, "boot", "order") ?? 0);
   const ordered = drives.filter((disk) => getOrder(disk) > 0).toSorted((a, b) => getOrder(a) - getOrder(b));
   if (ordered.length > 0) return ordered.map((disk) => read(disk, "target", "dev") ?? "");
   const devices = list(os, "boot").map(({ attributes }) => attributes.get("dev"));
-  if (devices.length === 0) return undefined;
-  return devices.find((device) => device === "hd" || device === "cdrom") === "cdrom" ? ["cdrom"] : [];
+  const implied = findImpliedBootOrder(disks.map(({ settings }) => settings));
+  if (devices.length + implied.length === 0) return undefined;
+  return devices.find((device) => device === "hd" || device === "cdrom") === "cdrom" ? ["cdrom", ...implied] : implied;
+}
+
+/** libvirt boots from the disk with the lowest target, and roost from the first in the list. Empty if these are the same. */
+export function findImpliedBootOrder(disks: readonly Record<"target" | "bus" | "device", string>[]): string[] {
+  const lowest = findBootDisk({ disks: sortByTarget(disks.filter(({ device }) => device === "disk")) });
+  return lowest === undefined || lowest === findBootDisk({ disks }) ? [] : [lowest];
 }
 
 function readDisk(disk: XmlNode, scsiModels: ScsiModels, note: AddJudgment): DomainDisk {
@@ -244,7 +252,9 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
   const all = [...judgments];
   if (arch !== "x86_64") all.push({ verdict: "refused", subject: "os/type/@arch", why: "only x86 VMs can be imported" });
   if (boot.kernel !== "") all.push({ verdict: "refused", subject: "os/kernel", why: "only disks are copied; use `virsh define` instead" });
-  const disks = drives.flatMap(({ path, isBlock, scsiController, settings: given }): ForeignDisk | [] => {
+  // The plan names the disks by their positions.
+  const sorted = sortByTarget(drives.map(({ settings, ...drive }) => ({ ...drive, ...settings })));
+  const disks = sorted.flatMap(({ path, isBlock, scsiController, ...given }): ForeignDisk | [] => {
     const { format, target, bus, device, shareable, ...settings } = given;
     if (shareable) all.push({ verdict: "refused", subject: `disk ${target}`, why: "other VMs could not share its copy" });
     if (device !== "disk") {
@@ -265,6 +275,7 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
       ...(isBlock && { isHostPath: true }),
     };
   });
+  const bootTarget = findBootDisk({ disks: drives.map(({ settings }) => settings), bootOrder });
   const toNotes = (verdict: Verdict): ImportNote[] =>
     groupJudgments(all, verdict).map(({ subjects, why }) => ({ subject: "Settings", detail: `${subjects.join(", ")}: ${why}.` }));
   return {
@@ -274,7 +285,7 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
     disks,
     bootDisk: Math.max(
       0,
-      disks.findIndex(({ address }) => address === bootOrder?.find((one) => disks.some((disk) => disk.address === one))),
+      disks.findIndex(({ address }) => address === bootTarget),
     ),
     changed: toNotes("changed"),
     unsupported: toNotes("ignored"),

@@ -1,5 +1,6 @@
 /** Describes a VM in OVF 1.1, with hardware that VMware and VirtualBox have. `roost:Model` keeps the original models for roost's importer. */
 import { XMLBuilder } from "fast-xml-parser";
+import { findBootDisk, sortByTarget } from "../vm/disk-order.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
 import { RESOURCE } from "./ovf.ts";
 import { convertVmwareUuid } from "./vmware.ts";
@@ -17,10 +18,13 @@ const CIM = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2";
 const OPTIONAL = { "@_ovf:required": "false" };
 const NIC_TYPES = { virtio: "VmxNet3", vmxnet3: "VmxNet3", e1000: "E1000", e1000e: "E1000E" };
 
-export function writeOvf(definition: VmDefinition, smbiosUuid: string, disks: readonly ExportedDisk[]): string {
+export function writeOvf(definition: VmDefinition, smbiosUuid: string, listed: readonly ExportedDisk[]): string {
   const { name, description, nics, os, bootOrder = [] } = definition;
   const networks = [...new Set(nics.map(({ network, bridge }) => network ?? bridge))];
-  const bootDisk = bootOrder.map((target) => disks.findIndex((disk) => disk.target === target)).find((index) => index >= 0) ?? 0;
+  // An OVF has positions instead of targets.
+  const disks = sortByTarget(listed);
+  const bootTarget = findBootDisk({ disks: listed, bootOrder });
+  const bootDisk = disks.findIndex(({ target }) => target === bootTarget);
   const envelope = {
     "@_xmlns": "http://schemas.dmtf.org/ovf/envelope/1",
     "@_xmlns:ovf": "http://schemas.dmtf.org/ovf/envelope/1",
@@ -28,13 +32,13 @@ export function writeOvf(definition: VmDefinition, smbiosUuid: string, disks: re
     "@_xmlns:vssd": `${CIM}/CIM_VirtualSystemSettingData`,
     "@_xmlns:vmw": "http://www.vmware.com/schema/ovf",
     "@_xmlns:roost": "urn:roost:ovf:1",
-    References: { File: disks.map(({ file, fileBytes }, i) => ({ "@_ovf:href": file, "@_ovf:id": `file${i}`, "@_ovf:size": fileBytes })) },
+    References: { File: listed.map(({ file, fileBytes }, i) => ({ "@_ovf:href": file, "@_ovf:id": `file${i}`, "@_ovf:size": fileBytes })) },
     DiskSection: {
       Info: "Virtual disks",
-      Disk: disks.map(({ sizeBytes }, i) => ({
-        "@_ovf:capacity": sizeBytes,
+      Disk: disks.map((disk, i) => ({
+        "@_ovf:capacity": disk.sizeBytes,
         "@_ovf:diskId": `disk${i}`,
-        "@_ovf:fileRef": `file${i}`,
+        "@_ovf:fileRef": `file${listed.indexOf(disk)}`,
         "@_ovf:format": "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized",
       })),
     },
