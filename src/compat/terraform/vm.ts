@@ -1,6 +1,6 @@
 /** roost_vm. Its inputs are the keys of a VM definition. */
 import { isDeepStrictEqual } from "node:util";
-import { invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
+import { invalid, notFound, precondition, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { watchWithRetry } from "../../cli/client/follow-task.ts";
@@ -11,6 +11,7 @@ import type { Values } from "../../model/resource-fields.ts";
 import { parseImageName } from "../../model/image/catalog.ts";
 import { desiredDefinition } from "../../model/vm/definition-diff.ts";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
+import { validateBootDisk } from "../../model/vm/disk-order.ts";
 import { requireValid, type Applied, type ResourceType, type Update, waitForTasks, type Written } from "./resource-type.ts";
 import { amend, type Attributes, declare, deriveInputs, deriveOutputs } from "./schema.ts";
 import { fromDocument, toDocument } from "./values.ts";
@@ -118,8 +119,12 @@ async function update(session: Session, { id, config, applied, isDryRun }: Updat
   const foreign = await listForeignTargets(session, before, config, applied);
   const own = parse(buildDefinition(config, toValues(before), applied ?? { config: {}, remote: toValues(before, foreign) }));
   const isForeign = ({ target }: { target?: unknown }): boolean => foreign.includes(target as string);
-  const taken = listObjects(config, "disks").findIndex(isForeign);
-  if (taken >= 0) throw invalid(`disks[${taken}].target`, "is used by a volume that was attached by other means; name it with `volume_id`");
+  const taken = listObjects(config, "disks").findIndex((disk, i) => isForeign(own.disks?.[i] ?? disk));
+  if (taken >= 0)
+    throw invalid(
+      `disks[${taken}].target`,
+      "is used by a volume that was attached by other means; name it with `volume_id`, or choose another target",
+    );
   const disks = [...(own.disks ?? []).filter((disk) => !isForeign(disk)), ...(desiredDefinition(before).disks ?? []).filter(isForeign)];
   const definition = { ...own, disks };
   const isRemoved = ({ target }: { target?: unknown }): boolean => !definition.disks?.some((disk) => disk.target === target);
@@ -130,6 +135,7 @@ async function update(session: Session, { id, config, applied, isDryRun }: Updat
   const { revision } = kept.length === 0 ? before : await getVm(session, id);
   const { vm: changed, warnings, task } = await call("VmService", "SetVm", { vm: id, definition, revision, requestId: io.newId() });
   const vm = changed ?? before;
+  if (isDryRun && kept.length > 0) requireBootDiskKept(before, vm, kept);
   const wasOn = before.desired === "on";
   const isOn = typeof config["running"] === "boolean" ? config["running"] : wasOn;
   const isChanged = vm.revision !== before.revision;
@@ -137,7 +143,9 @@ async function update(session: Session, { id, config, applied, isDryRun }: Updat
     const when = config["allow_restart"] === true ? "will be restarted to change" : "needs a restart to change";
     warnings.push(`${vm.name} ${when} its ${vm.restartPendingFields.join(", ")}`);
   }
+  const unplugged = isDryRun && wasOn ? volumes.filter(isRemoved) : [];
   warnings.push(
+    ...unplugged.map(({ target }) => `${vm.name} is running, so unmount ${target} first, or the guest loses what it has not written yet`),
     ...kept.map(({ target, id: volume }) => `disk ${target} is detached from ${vm.name}, and its data stays in volume ${volume}`),
   );
   async function finish(): Promise<void> {
@@ -148,6 +156,13 @@ async function update(session: Session, { id, config, applied, isDryRun }: Updat
     if (config["wait_for_address"] === true) await waitForAddresses(session, vm);
   }
   return { remote: { ...toValues(vm, foreign), running: isOn }, warnings, finish };
+}
+
+/** The apply detaches disks before it changes the VM, and must not be refused in between. */
+function requireBootDiskKept(before: Vm__Output, after: Vm__Output, detached: readonly Volume__Output[]): void {
+  const present = before.nextDefinition ?? before.definition!;
+  const disks = present.disks.filter((disk) => !detached.some(({ target }) => target === disk.target));
+  throwIfInvalid(validateBootDisk({ ...present, disks }, after.nextDefinition ?? after.definition!));
 }
 
 /** A volume would stay attached to the VM in the trash, where neither the VM's replacement nor Terraform could use it. */
