@@ -116,14 +116,19 @@ await t.test("nothing grows without a limit", { timeout: 3_600_000 }, async (t) 
     for (const { name, info } of run.view.nodes.values()) certificates.add(`${name} ${info?.certificateEndsMs}`);
   }
 
-  const growing = [...days.at(-1)!.keys()].filter((name) => !(name in DISTANT_LIMITS)).flatMap((name) => {
-    const peaks = days.map((sizes) => sizes.get(name) ?? 0);
-    return peaks.at(-1)! > TOLERANCE * Math.max(...peaks.slice(0, STEADY_DAY)) ? `${name}: ${peaks.join(", ")}` : [];
-  });
+  const growing = [...days.at(-1)!.keys()]
+    .filter((name) => !(name in DISTANT_LIMITS))
+    .flatMap((name) => {
+      const peaks = days.map((sizes) => sizes.get(name) ?? 0);
+      return peaks.at(-1)! > TOLERANCE * Math.max(...peaks.slice(0, STEADY_DAY)) ? `${name}: ${peaks.join(", ")}` : [];
+    });
   t.same(growing, []);
   t.ok(certificates.size >= 4 * run.view.nodes.size, "each node has renewed its certificate several times");
   t.equal(run.view.vmBackups.size, 6);
-  t.ok([...run.view.vmBackups.values()].every(({ atMs }) => simulation.wallMs - atMs < 7 * ROUND_MS), "the schedule still runs");
+  t.ok(
+    [...run.view.vmBackups.values()].every(({ atMs }) => simulation.wallMs - atMs < 7 * ROUND_MS),
+    "the schedule still runs",
+  );
   await endRun(run);
   t.equal(run.violation, null, "the backups restore, and no other promise is broken");
 });

@@ -370,6 +370,8 @@ export class Operations {
   async #hotplug(session: Session): Promise<void> {
     const { ref } = this;
     const changes = await this.#deviceChanges(session);
+    // A disk that could not be added may have been meant to replace these.
+    if (this.#refusedDisks.length > 0) for (const target of changes.removedDisks.splice(0)) this.#skippedDevices.add(target);
     const { removedDisks, removedNics, grownDisks, addedNics, left } = changes;
     const { endangered, blocked, pending } = planUnplugs(this.#requireVm(), await session.devices(ref), changes);
     const reason = `cannot hot-plug right now: the guest would also release ${endangered.join(", ")}, because an earlier unplug request is still pending`;

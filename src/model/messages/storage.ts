@@ -92,8 +92,10 @@ export const STORAGE_MESSAGES = {
   "copy-of-image": (v: { image: string; node: string }) => `copy of image ${v.image} for ${v.node}`,
   "its-node-removed": () => "its node was removed",
   "disk-not-added": (v: { target: string; reason: string }) => `disk ${v.target} was not added: ${v.reason}`,
+  "disk-not-attached": (v: { target: string; reason: string }) =>
+    `disk ${v.target} could not be attached, and may keep the VM from starting until you remove it: ${v.reason}`,
   "disk-not-grown": (v: { target: string; reason: string }) => `disk ${v.target} could not grow, and keeps its size: ${v.reason}`,
-  "other-changes-kept": () => "the VM keeps its other changes; fix the cause, then add the disk again",
+  "other-changes-kept": () => "no disk was removed, and the VM keeps its other changes; fix the cause, then try again",
   "disk-removed": (v: { volume: string }) => `disk ${v.volume} was removed and moved to the trash`,
   "volume-lost": (v: { volume: string }) => `volume ${v.volume} was lost with its node`,
   "volume-detached": (v: { volume: string }) => `volume ${v.volume} was detached`,

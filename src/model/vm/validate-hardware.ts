@@ -99,15 +99,23 @@ export function validateHardware(definition: VmDefinition, errors: Validator): v
 }
 
 /** The node would refuse these only at the VM's next start, which may be a failover. */
-function validateDrives({ disks, context, hypervisor = DEFAULT_HYPERVISOR }: VmDefinition, errors: Validator): void {
-  for (const [i, { bus, device, readonly, target, serial }] of disks.entries()) {
-    if (readonly && device === "disk" && (bus === "sata" || bus === "ide") && hypervisor === DEFAULT_HYPERVISOR)
-      errors.add(`disks[${i}].readonly`, `not supported for a hard disk on the ${bus} bus; use virtio or scsi`);
+function validateDrives(definition: VmDefinition, errors: Validator): void {
+  const { disks, context } = definition;
+  for (const [i, disk] of disks.entries()) {
+    const { bus, device, target, serial } = disk;
+    const notReadonly = checkReadonly(definition, disk);
+    if (notReadonly !== null) errors.add(`disks[${i}].readonly`, notReadonly);
     if (bus === "ide" && /[e-z]$/.test(target))
       errors.add(`disks[${i}].bus`, `ide has only the positions a to d, so ${target} does not fit; use sata`);
     if (device === "floppy" && serial !== undefined) errors.add(`disks[${i}].serial`, "not supported for a floppy");
     if (target === SEED_TARGET && context !== undefined) errors.add(`disks[${i}].target`, `${target} is reserved for the cloud-init seed`);
   }
+}
+
+/** Why a read-only disk cannot be that, or null. */
+export function checkReadonly({ hypervisor = DEFAULT_HYPERVISOR }: VmDefinition, { readonly, device, bus }: DiskDefinition): string | null {
+  const isUnsupported = readonly && device === "disk" && (bus === "sata" || bus === "ide") && hypervisor === DEFAULT_HYPERVISOR;
+  return isUnsupported ? `not supported for a hard disk on the ${bus} bus; use virtio or scsi` : null;
 }
 
 /** Slot numbers belong to PCIe root ports, which only the q35 machine has. */

@@ -152,16 +152,16 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
     return { taskIds: [updateTask(tx, task, { kind: "stalled", path, error: outcome.error }).id] };
   const steps = truncateSteps(command.steps);
   const refused = outcome.ok && PREPARING_JOBS.has(job.name) ? (command.refusedDisks ?? []).slice(0, VM_LIMITS.disks) : [];
-  const [withdrawn] = withdrawDiskChanges(
+  const [failure] = withdrawDiskChanges(
     tx,
     task.object.id,
     refused.map((disk) => truncateText(disk, MAX_TEXT_LENGTH)),
   );
   if (outcome.ok && job.name === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
-  if (withdrawn !== undefined && job.name === "reconfigure") {
+  if (failure !== undefined && job.name === "reconfigure") {
     // The task fails, but its other changes stay, so nothing is rolled back.
     const reported = updateTask(tx, task, { kind: "progress", path, attempt, steps, progress: null });
-    const error = { code: "precondition", message: withdrawn, hint: msg("other-changes-kept") };
+    const error = { code: "precondition", message: failure, hint: msg("other-changes-kept") };
     return { taskIds: [updateTask(tx, reported, { kind: "abandoned", error }).id] };
   }
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps });

@@ -145,8 +145,8 @@ function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
       const arriving = tx.get("nodes", released.migration?.claim.nodeId ?? "")?.name;
       const waits = arriving === undefined ? null : msg("awaiting-incoming-cleanup", { node: arriving });
       const { why = describeClaimEnd(tx, proof), retryAtMs = 0 } = outcome;
-      // If the requested node has failed during the start, the VM must not wait for it.
-      const desired = { ...vm.desired, nodeId: null };
+      // If the requested node has failed during the start, the VM does not wait for it, unless its hypervisor could start it too.
+      const desired = { ...vm.desired, nodeId: vm.definedOn ?? null };
       return tx.transitionVm({ ...released, desired, failover, retryAtMs }, "recovering", why, waits ?? outcome.why ?? null);
     }
     case "restart":

@@ -7,6 +7,7 @@ import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
 import { isInternalVolume, listNodesWithPool, listVolumeUsers, type Volume, volumeName } from "../../model/volume/volume.ts";
 import { findFreeTarget, MAX_DISK_BYTES } from "../../model/vm/validate-disks.ts";
+import { checkReadonly } from "../../model/vm/validate-hardware.ts";
 import { type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { requireVdc } from "../access/quotas.ts";
 import type { Command } from "../commands.ts";
@@ -128,6 +129,8 @@ export function attach(tx: Transaction, { volumeId, vmId, bus, readonly, instead
     readonly,
     cache: "default",
   };
+  const notReadonly = checkReadonly(getWanted(vm), disk);
+  if (notReadonly !== null) throw invalid("readonly", notReadonly);
   return changeVm(tx, vm, volume, { disks: [...disks, disk] });
 }
 

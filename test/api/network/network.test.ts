@@ -189,7 +189,11 @@ t.test("the client tries the next endpoint if a node has been removed", async (t
   const fault = await faultOf(clientOf(out).call("ClusterService", "CreateToken", {}, LIMITS));
   t.match(fault, { kind: "precondition", code: "node-removed", reason: mentions("n9"), elsewhere: true }, "alone it says why");
   const noneLeft = await faultOf(clientOf(out, `localhost:${removed.port}`).call("ClusterService", "CreateToken", {}, LIMITS));
-  t.match(noneLeft, { kind: "precondition", reason: /^127\S+, localhost\S+ node n9 was removed[^;]*$/ }, "nobody waits for nodes that were all removed");
+  t.match(
+    noneLeft,
+    { kind: "precondition", reason: /^127\S+, localhost\S+ node n9 was removed[^;]*$/ },
+    "nobody waits for nodes that were all removed",
+  );
   const someSilent = await faultOf(clientOf(out, "127.0.0.1:1").call("ClusterService", "CreateToken", {}, LIMITS));
   t.match(someSilent, { kind: "unavailable" }, "one that is only silent may come back");
   t.ok((await clientOf(out, address).call("ClusterService", "CreateToken", {}, LIMITS)).token);

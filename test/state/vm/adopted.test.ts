@@ -20,3 +20,14 @@ t.test("an adopted VM must run once on its own node before it can run elsewhere"
   t.equal(log.vm("old").definedOn, undefined, "nobody else can start it any more");
   t.end();
 });
+
+t.test("an adopted VM waits for its own node if that fails during its first start", async (t) => {
+  const log = CommandLog.withNodes(2);
+  const vm = { id: "old", definition: definition("old"), hold: false, nodeId: "n2", power: "off" as const, hardware: "<domain/>" };
+  log.ok({ type: "vm.create", vms: [vm] });
+  log.ok({ type: "vm.desire", vmId: "old", action: "start", nodeId: null });
+  log.place("old", "n2");
+  log.suspect("n2");
+  log.expire("n2");
+  t.match(log.vm("old"), { state: "recovering", desired: { nodeId: "n2" } });
+});
