@@ -1,13 +1,14 @@
 /**
- * A rolling reboot of two hosts that have their own kernel, systemd and a disk of the cluster storage. The voters and the monitors are lab
- * nodes, which spares the emulated hosts that work. A guest on a lab node writes to that storage throughout, and another
- * leaves the first host and returns to it.
+ * A rolling reboot of two hosts with disks of the cluster storage. The first has its own kernel, and reboots through systemd. The second is a
+ * lab node with a monitor, because two emulated hosts with an OSD each overload two cores. A guest on another lab node writes to that storage
+ * throughout, and an idle one leaves the first host and returns to it.
  */
+import { existsSync } from "node:fs";
 import { chmod, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
+import { nodeDirsEnv } from "../../scripts/lab/agent.ts";
 import { formCluster } from "../../scripts/lab/cluster.ts";
 import { getMachineRelease } from "../../scripts/lab/debian-root.ts";
 import { Lab } from "../../scripts/lab/lab.ts";
@@ -16,6 +17,7 @@ import { NO_APPARMOR, say, SLOW_RAFT, STEP_MS, until } from "../support/real/blo
 import { cephMissing } from "../support/real/ceph.ts";
 import { readCephLogs, runCeph } from "../support/real/cluster-storage.ts";
 import { Cluster } from "../support/real/e2e.ts";
+import { guestDisk } from "../support/real/guest.ts";
 import { buildKvmDisk, KvmHost, SLOW_HOST_SETTINGS } from "../support/real/kvm-hosts.ts";
 import { startWriter } from "../support/real/storage-writer.ts";
 import { ignore } from "../../src/base/failures.ts";
@@ -27,14 +29,14 @@ const ROOT = {
   packages: ["ceph-mon", "ceph-mgr", "ceph-osd", "qemu-block-extra"],
 };
 
-async function addUpdateHook(root: string): Promise<void> {
-  await mkdir(join(root, "etc/roost/hooks"), { recursive: true });
-  await writeFile(join(root, "etc/roost/hooks/update"), "#!/bin/sh\necho $ROOST_NODE >>/root/updates\n", { mode: 0o755 });
+async function addHook(etcDir: string, name: string, command: string): Promise<void> {
+  await mkdir(join(etcDir, "hooks"), { recursive: true, mode: 0o755 });
+  await writeFile(join(etcDir, "hooks", name), `#!/bin/sh\n${command}\n`, { mode: 0o755 });
 }
 
 /**
- * A guest on a lab node spins while it waits for its disk, and would leave the emulated hosts too little CPU time for their heartbeats. Linux
- * shares the CPUs between sessions first, and the hosts are in this one.
+ * A guest on a lab node spins while it waits for its disk, and would leave the emulated host too little CPU time for its heartbeats. Linux
+ * shares the CPUs between sessions first, and the host is in this one.
  */
 async function setSessionNice(nice: number): Promise<void> {
   await writeFile("/proc/self/autogroup", String(nice)).catch(ignore("ENOENT"));
@@ -44,7 +46,9 @@ t.setTimeout(3_600_000);
 t.test("hosts reboot through systemd, and the cluster storage keeps serving", { skip: cephMissing }, async (t) => {
   const work = await mkdtemp(join(tmpdir(), "roost-reboot-"));
   await chmod(work, 0o755);
-  const disk = await buildKvmDisk(work, say, NO_APPARMOR, ROOT, addUpdateHook);
+  const disk = await buildKvmDisk(work, say, NO_APPARMOR, ROOT, (root) =>
+    addHook(join(root, "etc/roost"), "update", "echo $ROOST_NODE >>/root/updates"),
+  );
   const lab = await Lab.up({ nodes: 3, base: join(work, "lab"), ground: "namespaces", agentArgs: [SLOW_RAFT] });
   const cluster = new Cluster(lab);
   t.teardown(async () => {
@@ -66,47 +70,50 @@ t.test("hosts reboot through systemd, and the cluster storage keeps serving", { 
     return pattern.test(stdout);
   };
 
-  const hosts = [await KvmHost.create(lab, disk, 1), await KvmHost.create(lab, disk, 2)];
-  await Promise.all([formCluster(lab, say), ...hosts.map((host) => host.powerOn())]);
+  const host = await KvmHost.create(lab, disk, 1);
+  const next = cluster.node(3);
+  const rebootRequest = join(lab.base, "reboot-requested");
+  await Promise.all([formCluster(lab, say), host.powerOn()]);
+  await addHook(nodeDirsEnv(next.place).ROOST_ETC, "reboot", `touch ${rebootRequest}`);
   for (const [name, value] of Object.entries(SLOW_HOST_SETTINGS)) await roost(`settings set ${name} ${value}`);
   await roost(`pool create shared --path ${lab.sharedDir} --shared --nodes n1 n2 n3`);
-  await Promise.all(
-    hosts.map(async ({ machine }) => {
-      const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
-      // Its first run takes an emulated host longer than the agent waits.
-      await machine.must("ceph-osd --version");
-      await machine.must(`echo ${token} | roost join ${SLOW_RAFT} --acceleration emulation`);
-    }),
-  );
-  await until("five nodes", async () => (await cluster.nodes()).filter(({ state }) => state === "ready").length === 5);
+  const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
+  // Its first run takes an emulated host longer than the agent waits.
+  await host.machine.must("ceph-osd --version");
+  await host.machine.must(`echo ${token} | roost join ${SLOW_RAFT} --acceleration emulation`);
+  await until("four nodes", async () => (await cluster.nodes()).filter(({ state }) => state === "ready").length === 4);
   await setSessionNice(-10);
   // For a minute or two after it has joined, a host is too busy to pass the checks.
-  await until("the hosts to settle", () => roost("storage init --file-size 2GiB --dry-run"));
+  await until("the host to settle", () => roost("storage init --file-size 2GiB --dry-run"));
   await roost("storage init --file-size 2GiB");
   // An emulated OSD would be taken for dead whenever its host is busy.
   await runCeph(cluster.node(1), "config", "set", "global", "osd_heartbeat_grace", "60");
   await runCeph(cluster.node(1), "config", "set", "global", "osd_heartbeat_interval", "10");
-  await writeBootSectorDisk(join(lab.sharedDir, "tiny.raw"), "tiny");
+  await writeFile(join(lab.sharedDir, "tiny.raw"), guestDisk());
   await roost(`image import tiny ${lab.sharedDir}/tiny.raw --pool cluster --wait`);
   await roost("vm create web --image tiny --cpus 1 --memory 16MiB --disk 16MiB --node h1 --wait");
   const writer = await startWriter(cluster, "writer", cluster.node(1), { isSlow: true, timeoutMs: STEP_MS });
 
   const plan = await until(
     "the storage to be complete",
-    async () => (await cluster.roost(["cluster", "reboot", "h1", "h2", "--dry-run"])).stdout,
+    async () => (await cluster.roost(["cluster", "reboot", "h1", "n3", "--dry-run"])).stdout,
   );
   t.match(plan, "1. h1: web leaves and returns; runs its update hook");
-  await roost("cluster reboot h1 h2 --yes --no-wait");
-  for (const host of hosts) {
-    await until(`${host.name} to reboot`, async () => (await isRebootAt(/./)) && !host.machine.isOn);
-    t.notMatch(host.machine.output, /softdog/, `${host.name} has shut down by itself`);
-    await writer.waitForWrites();
-    t.match(await runCeph(cluster.node(1), "health", "detail"), /OSD_FLAGS|noout/i, "its data is not copied elsewhere meanwhile");
-    await host.powerOn();
-    t.equal(await host.machine.must("cat /root/updates"), host.name);
-    await until(`the turn of ${host.name} to end`, async () => !(await isRebootAt(new RegExp(`^${host.name} `))));
-  }
-  t.match(await roost("cluster reboot --status"), "2 hosts have rebooted.");
+  await roost("cluster reboot h1 n3 --yes --no-wait");
+  await until("h1 to reboot", async () => (await isRebootAt(/./)) && !host.machine.isOn);
+  t.notMatch(host.machine.output, /softdog/, "h1 has shut down by itself");
+  await writer.waitForWrites();
+  t.match(await runCeph(cluster.node(1), "health", "detail"), /OSD_FLAGS|noout/i, "its data is not copied elsewhere meanwhile");
+  await host.powerOn();
+  t.equal(await host.machine.must("cat /root/updates"), "h1");
+  t.notOk(existsSync(rebootRequest), "the next host waits");
+  await cluster.untilNodes("ready", ["h1"], ({ state }) => state === "ready", STEP_MS);
+
+  await until("n3 to reboot", async () => (await isRebootAt(/./)) && existsSync(rebootRequest));
+  await next.kill("all");
+  await t.resolves(writer.waitForWrites(), "h1 has caught up, so the storage serves without n3");
+  await cluster.powerOn(next);
+  await until("the end", () => isRebootAt(/2 hosts have rebooted/));
   t.match(await runCeph(cluster.node(1), "pg", "stat"), /^(\d+) pgs: \1 active\+clean;/);
   t.match(await roost("vm list"), /web +running +h1/);
   t.notMatch(await roost("vm history web"), /recovering|stopped/, "it has never stopped");
