@@ -55,6 +55,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   xfsprogs: "a file system with reflinks",
   swtpm: "virtual TPMs",
   "swtpm-tools": "initializes virtual TPMs",
+  "tpm2-tools": "seals a host's keys in a software TPM",
   iptables: "tests coexistence with Docker-style rules",
   "wireguard-tools": "encrypts virtual networks",
   "wireguard-go": "encrypts virtual networks on kernels without WireGuard",

@@ -59,6 +59,8 @@ function measure(): Sizes {
   const add = (name: string, amount: number): void => void sizes.set(name, (sizes.get(name) ?? 0) + amount);
   const addFiles = (inode: Inode, path: string): void => {
     for (const [name, child] of inode.children) {
+      // These come from the stand-ins for QEMU and the transport, which never delete them.
+      if (child.kind === "socket") continue;
       // IDs and hashes would give each sample other names.
       const kind = `${path}/${/\d|^[a-f]{2}$/.test(name) ? "*" : name}`;
       add(`entries in ${path}`, 1);

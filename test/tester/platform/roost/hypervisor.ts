@@ -200,7 +200,6 @@ const BACKUPS = {
     const id = qemu.simulation.random.hex(4);
     const socketPath = `/run/backup-${id}`;
     listenUnix((qemu.backup = qemu.spawn(id)), socketPath, ((name) => exports.get(name)) satisfies NbdExports);
-    qemu.backup.onExit(() => qemu.machine.mounts.unlink(socketPath));
     return { id, locations: disks.map(({ target }) => ({ kind: "nbd", socketPath, exportName: target, format: "raw" })) };
   },
   async currentBackup(ref) {
