@@ -39,6 +39,8 @@ export const EXCUSES = {
     "A rollback does not stop a VM that no node could start again. A policy that was created after the VM started may forbid its only node.",
   "undo over the quota":
     "An undo keeps what it replaces in the trash. With two earlier versions there, the quota applies, or a tenant could fill a pool by going back and forth.",
+  "undelete over a lowered quota":
+    "A lowered quota leaves existing VMs alone, but nothing can be added until usage is below it (docs/how-to/quotas.md).",
   "replacement over the quota":
     "A rollback, a restore, or a move back may exceed the disk quota by what it leaves in the trash (docs/how-to/quotas.md).",
   "policy that names a tenant's VM":

@@ -259,3 +259,10 @@ export const INVARIANTS = [
   watchSlots,
   watchInstances,
 ];
+
+/** True if the VM's vdc uses more than its quota of something that a deletion frees at once. */
+export function isOverQuota(view: View, vmId: string): boolean {
+  const vdc = view.vms.get(vmId)?.definition.vdc ?? "";
+  const { quota = {} } = view.vdcs.get(vdc) ?? {};
+  return (["vms", "cpus", "memoryMib"] as const).some((key) => view.vdcUsage(vdc)[key] > (quota[key] ?? Infinity));
+}

@@ -15,7 +15,7 @@ import { isExcused } from "./excuses.ts";
 import { FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
-import { countTrashedVersions, findLeak, INVARIANTS, isTenant, TENANTS } from "./invariants.ts";
+import { countTrashedVersions, findLeak, INVARIANTS, isOverQuota, isTenant, TENANTS } from "./invariants.ts";
 import { LockModel } from "./object-lock.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
 import { checkProtection, stageDisaster } from "./protection.ts";
@@ -343,6 +343,7 @@ export class Run {
     await this.waitUntilIdle(4 * IDLE_MS);
     const isOtherVm = namedVmIds.some((id) => !this.view.vms.has(id));
     const wasHealthy = this.isHealthy;
+    const wasOverQuota = namedVmIds.some((id) => isOverQuota(this.view, id));
     const automaticCommands = this.#automaticCommands;
     if ((await this.#finish(this.#start(change))).code !== EXIT.ok) return;
     await this.waitUntilIdle(wasHealthy ? DRY_RUN_LIMIT_MS : 0);
@@ -352,6 +353,7 @@ export class Run {
     if (!REFUSALS.includes(code) || !this.isHealthy) return;
     const vm = [...this.view.vms.values()].find(({ definition }) => undo.words.includes(definition.name));
     if (isExcused("undo over the quota", err.includes("quota exceeded") && countTrashedVersions(this.view, vm?.id ?? "") >= 2)) return;
+    if (isExcused("undelete over a lowered quota", wasOverQuota && undo.words[1] === "undelete" && err.includes("quota exceeded"))) return;
     if (isExcused("undo against a policy", /no node could start VM .*: policy /.test(err))) return;
     if (isExcused("undo for a replaced VM", isOtherVm)) return;
     this.fail(`needless refusal: roost ${undo.words.join(" ")}: ${err}`);
