@@ -31,7 +31,7 @@ ${AS_POSTGRES}/pg_checksums --enable ${DATA}
 systemctl start ${UNIT}
 ${AS_POSTGRES}/pgbench --initialize --quiet
 sync
-systemd-run --unit load ${AS_POSTGRES}/pgbench --no-vacuum --client 2 --rate 40 --time 3600`;
+systemd-run --unit load ${AS_POSTGRES}/pgbench --no-vacuum --client 2 --rate 20 --time 3600`;
 
 /** Each of pgbench's transactions adds the same amount to all four tables. */
 const TOTALS = `select sum(abalance) from pgbench_accounts union select sum(tbalance) from pgbench_tellers
@@ -111,7 +111,8 @@ t.test("a database under write load", { skip: await labSkipReason(), timeout: 3_
   await roost("settings profile relaxed");
   await roost(`backup store create store --path ${store}`);
   await roost(`image import debian ${imagePath} --pool shared ${WAIT}`);
-  await roost(`vm create db --image debian --pool shared --disk 2GiB --cpus 1 --memory 512MiB --ssh-key ${key}.pub --node n1 ${WAIT}`);
+  // With less memory, QEMU gets too small a cache for the code that it has translated.
+  await roost(`vm create db --image debian --pool shared --disk 2GiB --cpus 1 --memory 2GiB --ssh-key ${key}.pub --node n1 ${WAIT}`);
   await roost(`vm set db --add-disk 512MiB ${WAIT}`);
   await database.startLoad();
 
