@@ -5,7 +5,7 @@ import type { Rates } from "../../../src/model/health/usage.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import type { CheckResult } from "../../../src/model/self-test/self-test.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import { usageService } from "../../../src/api/cluster/usage.ts";
+import { hostService } from "../../../src/api/internal/host.ts";
 import { vmService } from "../../../src/api/vm/vm.ts";
 import { definition, diskIn } from "../../state/log.ts";
 import type { AutoCluster } from "../cluster/live-cluster.ts";
@@ -68,9 +68,10 @@ export async function seedCluster(cluster: AutoCluster, text = "the people of th
   dialer.connect = (nodeId, address) => {
     const client = nobody(nodeId, address);
     const there = { ...cluster.as({ kind: "node", nodeId }), nodeId };
-    const answers: Record<string, (request: never, context: typeof there) => unknown> = { ...usageService };
+    const { GetNodeUsage, GetNodeUsageHistory } = hostService;
+    const answers: Record<string, (request: never, context: typeof there) => unknown> = { GetNodeUsage, GetNodeUsageHistory };
     const call = (service: never, method: never, request: object, limits: never): unknown =>
-      answers[method]?.({ vm: "", node: "", ...request } as never, there) ?? client.call(service, method, request as never, limits);
+      answers[method]?.(request as never, there) ?? client.call(service, method, request as never, limits);
     async function* connect(_service: string, _method: string, { first }: { first: { target: { vm: string } } }) {
       const vm = store.state.vms.get(first.target.vm)!;
       for await (const data of subsystems.consoles.serial(
