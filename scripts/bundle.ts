@@ -18,7 +18,7 @@ import { WORKERS, workerAsset } from "../src/base/process/worker.ts";
 import { VERSION } from "../src/base/version.ts";
 import { LICENSES_PATH, UI_BUNDLE } from "../src/web/ui-assets.ts";
 import { collectLicenses } from "./bundle/licenses.ts";
-import { embeddedAddon, embeddedProtos, lazyFunction } from "./bundle/plugins.ts";
+import { embeddedAddons, embeddedProtos, lazyFunction, lazyObject } from "./bundle/plugins.ts";
 import { buildUi, writeUiBundle } from "./ui.ts";
 
 const ROOT = join(import.meta.dirname, "..");
@@ -108,7 +108,7 @@ async function bundle(entry: string, out: string, { version = VERSION }: BuildOp
       "process.env.WS_NO_BUFFER_UTIL": "true",
       "process.env.WS_NO_UTF_8_VALIDATE": "true",
     },
-    plugins: [embeddedAddon(ROOT), embeddedProtos(ROOT), lazyFunction(ROOT, "string-width")],
+    plugins: [embeddedAddons(ROOT), embeddedProtos(ROOT), lazyFunction(ROOT, "string-width"), lazyObject(ROOT, "sodium-native")],
     // The defines above eliminate these uses of import.meta, but esbuild warns before it removes them.
     logOverride: { "empty-import-meta": "silent" },
     logLevel: "warning",

@@ -1,5 +1,5 @@
 /**
- * Loads a native addon from the single binary, replacing `classic-level/binding.js` (scripts/bundle/plugins.ts). The dynamic linker
+ * Loads a native addon from the single binary, replacing its package's `binding.js` (scripts/bundle/plugins.ts). The dynamic linker
  * needs a file, so the embedded addon is extracted once, named by its content hash.
  */
 import { createHash } from "node:crypto";
@@ -24,7 +24,7 @@ export function lazyAddon(name: string): object {
 }
 
 /** Opens the addon embedded as asset `name`; works on the main thread and in workers. */
-function loadAddon(name: string): object {
+export function loadAddon(name: string): object {
   const folder = (getEnvironmentData(FOLDER_KEY) as string | undefined) ?? addonDir(process.env);
   setEnvironmentData(FOLDER_KEY, folder);
   const path = extractAddon(name, new Uint8Array(getAsset(name)), folder);

@@ -4,14 +4,20 @@ import { join } from "node:path";
 import type { Plugin } from "esbuild";
 import protobuf from "protobufjs";
 
-/** Replaces LevelDB's search for its native addon with the embedded one (an asset in pkg.config.json). */
-export function embeddedAddon(root: string): Plugin {
+/** Replaces the search for the native addons of LevelDB and libsodium with the embedded ones (assets in pkg.config.json). */
+export function embeddedAddons(root: string): Plugin {
   const loader = join(root, "scripts", "bundle", "addon.ts");
   return {
-    name: "embedded-addon",
+    name: "embedded-addons",
     setup(build) {
       build.onLoad({ filter: /[\\/]classic-level[\\/]binding\.js$/ }, () => ({
         contents: `module.exports = require(${JSON.stringify(loader)}).lazyAddon("classic-level.node");`,
+        loader: "js",
+        resolveDir: root,
+      }));
+      // This package reads its addon as it loads, so the whole package must be lazy instead.
+      build.onLoad({ filter: /[\\/]sodium-native[\\/]binding\.js$/ }, () => ({
+        contents: `module.exports = require(${JSON.stringify(loader)}).loadAddon("sodium-native.node");`,
         loader: "js",
         resolveDir: root,
       }));
@@ -21,13 +27,22 @@ export function embeddedAddon(root: string): Plugin {
 
 /** Loads a package whose default export is a function when that is first called. Unlike `await import()`, this suits synchronous callers. */
 export function lazyFunction(root: string, name: string): Plugin {
+  return replaceDefaultExport(root, name, `(...args) => require(${JSON.stringify(name)}).default(...args)`);
+}
+
+/** Loads a CommonJS package when one of its properties is first read. */
+export function lazyObject(root: string, name: string): Plugin {
+  return replaceDefaultExport(root, name, `new Proxy({}, { get: (_, key) => require(${JSON.stringify(name)})[key] })`);
+}
+
+function replaceDefaultExport(root: string, name: string, expression: string): Plugin {
   const namespace = `lazy-${name}`;
   return {
     name: namespace,
     setup(build) {
       build.onResolve({ filter: new RegExp(`^${name}$`), namespace: "file" }, ({ path }) => ({ path, namespace }));
       build.onLoad({ filter: /^/, namespace }, () => ({
-        contents: `export default (...args) => require(${JSON.stringify(name)}).default(...args);`,
+        contents: `export default ${expression};`,
         resolveDir: root,
       }));
     },

@@ -1,7 +1,7 @@
 /** Decrypts the state's secrets while the agent is stopped, with the node's own key or the recovery key. */
 import { readFile } from "node:fs/promises";
 import { asRoostError, invalid, precondition, type RoostError } from "../base/errors.ts";
-import { newKeyPair } from "../base/crypto/hpke.ts";
+import { newKeyPair } from "../base/crypto/sealed-box.ts";
 import { loadNodeKey, loadOrCreateNodeKey } from "../cluster/secrets/node-key.ts";
 import { openRecovery } from "../cluster/secrets/recovery-key.ts";
 import { wrapClusterKey, Vault } from "../cluster/secrets/vault.ts";

@@ -5,7 +5,7 @@ import t, { type Test } from "tap";
 import { startApi } from "../../src/api/server.ts";
 import { newSecret } from "../../src/base/ids.ts";
 import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
-import { newKeyPair } from "../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../src/base/crypto/sealed-box.ts";
 import { createCa } from "../../src/cluster/certificates/ca.ts";
 import { type Identity, loadIdentity, saveIdentity } from "../../src/cluster/joining/identity.ts";
 import { newIdentity } from "../../src/cluster/certificates/signing.ts";

@@ -6,7 +6,7 @@ import { pick } from "../../base/pick.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { invalid } from "../../base/errors.ts";
 import { listenError } from "../../base/rpc/unix-socket.ts";
-import type { KeyPair } from "../../base/crypto/hpke.ts";
+import type { KeyPair } from "../../base/crypto/sealed-box.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { resolveAddresses } from "./addresses.ts";

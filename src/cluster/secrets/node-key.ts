@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { asRoostError, damaged, precondition, unavailable } from "../../base/errors.ts";
 import { resolveEtcPath } from "../../base/etc-path.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/hpke.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/sealed-box.ts";
 import { HOST_TPM, isSealedByTpm, type Tpm } from "./tpm.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;

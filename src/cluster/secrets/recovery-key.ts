@@ -3,7 +3,7 @@
  * down, as 64 hexadecimal digits in groups, because those are hard to confuse.
  */
 import { invalid, precondition } from "../../base/errors.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/hpke.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/sealed-box.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import { unwrapClusterKey } from "./vault.ts";
 

@@ -1,6 +1,6 @@
 /** Encrypts and decrypts the secrets in the replicated state. Any node can encrypt; only voters can decrypt (docs/design/access.md). */
 import { precondition, type RoostError, wrongNode } from "../../base/errors.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/crypto/hpke.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/crypto/sealed-box.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";

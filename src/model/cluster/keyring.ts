@@ -1,6 +1,6 @@
 /**
  * Encryption of secrets in the replicated state (docs/design/access.md). Any node can seal a secret to the cluster's public key
- * (src/base/crypto/hpke.ts), but only voters have the private key.
+ * (src/base/crypto/sealed-box.ts), but only voters have the private key.
  */
 import { type Infer, object, optional, record, text } from "../../base/schema.ts";
 

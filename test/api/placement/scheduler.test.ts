@@ -7,7 +7,7 @@ import type { CallContext } from "../../../src/api/context.ts";
 import { schedulerService } from "../../../src/api/placement/scheduler.ts";
 import { runSchedulerPlan } from "../../../src/offline/planfile/run.ts";
 import { runRecordingReplay } from "../../../src/offline/planfile/replay.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
 import { placementCluster } from "../../support/cluster/placing.ts";
 import { CodeThrottle, LoginThrottle } from "../../../src/api/auth/login-throttle.ts";

@@ -12,7 +12,7 @@ import { newId, newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import { startWorker } from "../../../src/base/process/worker.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
 import { startApi } from "../../../src/api/server.ts";
 import { consensusPort } from "../../../src/cluster/consensus/thread/port.ts";

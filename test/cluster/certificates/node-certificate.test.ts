@@ -5,7 +5,7 @@ import { join } from "node:path";
 import t from "tap";
 import { resolveConfig } from "../../../src/model/node/config.ts";
 import { newSecret } from "../../../src/base/ids.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import {
   type Ca,

@@ -12,7 +12,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { certificateNodeId } from "../../../src/base/rpc/peer-certificate.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import { expiresAtMs } from "../../../src/cluster/certificates/ca.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";

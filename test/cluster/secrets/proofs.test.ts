@@ -1,7 +1,7 @@
 /** Only a node that can read the CA key can prove that the cluster was recovered. */
 import t from "tap";
 import { newSecret } from "../../../src/base/ids.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { createCa } from "../../../src/cluster/certificates/ca.ts";
 import { signGeneration, whenProofAvailable } from "../../../src/cluster/secrets/proofs.ts";
 import { wrapClusterKey, newKeyring, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";

@@ -2,7 +2,7 @@
 import t from "tap";
 import type { Command } from "../../../src/state/commands.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { newRecoveryKey, openRecovery } from "../../../src/cluster/secrets/recovery-key.ts";
 import { secretsFindings, createSecretsController } from "../../../src/controllers/cluster/secrets.ts";
 import { wrapClusterKey, buildResealCommand, sealDevice, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";

@@ -12,7 +12,7 @@ import { asRoostError, type RoostError } from "../../../src/base/errors.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
 import { fingerprint } from "../../../src/cluster/certificates/ca.ts";
 import { formatToken } from "../../../src/cluster/joining/tokens.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { bootstrapCluster, joinByToken } from "../../../src/cluster/joining/bootstrap.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
 import { saveIdentity } from "../../../src/cluster/joining/identity.ts";

@@ -9,7 +9,7 @@ import { scopeStore } from "../../../src/api/auth/vdc-scope.ts";
 import { resolveAddresses, withNewAddress } from "../../../src/cluster/joining/addresses.ts";
 import { buildChain, type Ca, createCa, createKeyAndRequest, issueCertificate } from "../../../src/cluster/certificates/ca.ts";
 import { snapshotTables } from "../../../src/cluster/persistence/digest.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
 import { MemoryStore } from "../cluster/memory-store.ts";
 import { type TlsIdentity, VOTER_NAME } from "../../../src/base/rpc/rpc.ts";

@@ -5,7 +5,7 @@ import type { Propose } from "../../../src/agent/vm/status-reporter.ts";
 import { CodeThrottle, LoginThrottle } from "../../../src/api/auth/login-throttle.ts";
 import type { ServerContext } from "../../../src/api/context.ts";
 import { startApi } from "../../../src/api/server.ts";
-import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
+import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { runInBackground } from "../../../src/base/failures.ts";
 import type { Logger } from "../../../src/base/log.ts";
