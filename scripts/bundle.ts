@@ -9,7 +9,6 @@
  */
 import { execFileSync } from "node:child_process";
 import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
-import { createRequire } from "node:module";
 import { dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { build as esbuild } from "esbuild";
@@ -17,6 +16,7 @@ import { ASSETS } from "../src/base/assets.ts";
 import { WORKERS, workerAsset } from "../src/base/process/worker.ts";
 import { VERSION } from "../src/base/version.ts";
 import { LICENSES_PATH, UI_BUNDLE } from "../src/web/ui-assets.ts";
+import { createExecutable } from "./bundle/executable.ts";
 import { collectLicenses } from "./bundle/licenses.ts";
 import { embeddedAddons, embeddedProtos, lazyFunction, lazyObject } from "./bundle/plugins.ts";
 import { buildUi, writeUiBundle } from "./ui.ts";
@@ -24,19 +24,9 @@ import { buildUi, writeUiBundle } from "./ui.ts";
 const ROOT = join(import.meta.dirname, "..");
 
 interface PkgConfig {
-  bin: string;
-  pkg: {
-    targets: string[];
-    outputPath: string;
-    seaConfig: Record<string, unknown> & { assets: Record<string, string> };
-  };
-}
-
-interface Target {
-  platform: string;
   arch: string;
-  nodeRange: string;
-  output: string;
+  /** Node's configuration of a single executable application. */
+  sea: { assets: Record<string, string> };
 }
 
 interface BuildOptions {
@@ -47,19 +37,17 @@ interface BuildOptions {
   version?: string;
 }
 
-/** pkg's SEA step as a function; its command line drops seaConfig in this mode, and we need execArgvExtension and the code cache. */
-type SeaStep = (entry: string, options: { targets: Target[]; nodePath: string; seaConfig: object }) => Promise<void>;
-
 export async function buildBinary(options: BuildOptions): Promise<void> {
   const config = JSON.parse(readFileSync(join(ROOT, "pkg.config.json"), "utf8")) as PkgConfig;
-  const target = parseTarget(config.pkg.targets[0], options.out);
+  if (config.arch !== process.arch)
+    throw new Error(`the code cache for ${config.arch} can be built only on that architecture, but this machine is ${process.arch}`);
   const work = join(dirname(options.out), "build");
   mkdirSync(work, { recursive: true });
 
   const main = join(work, "main.cjs");
   const inputs = await bundle(options.main, main, options);
   const assets: Record<string, string> = Object.fromEntries(
-    Object.entries(config.pkg.seaConfig.assets).map(([name, path]) => [name, join(ROOT, path)]),
+    Object.entries(config.sea.assets).map(([name, path]) => [name, join(ROOT, path)]),
   );
   for (const path of ASSETS) assets[path] = join(ROOT, "src", path);
   for (const [name, entry] of Object.entries(options.workers)) {
@@ -71,14 +59,10 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
   page.files.set(LICENSES_PATH, Buffer.from(collectLicenses(ROOT, [...inputs, ...page.inputs])));
   assets[UI_BUNDLE] = await writeUiBundle(work, page);
 
-  const node = baseNode(target, work);
-  // pkg's types describe its command line only.
-  const required: unknown = createRequire(import.meta.url)("@yao-pkg/pkg/lib-es5/sea.js");
-  const { default: sea } = required as { default: SeaStep };
   const baked = join(work, "roost");
-  await sea(main, { targets: [{ ...target, output: baked }], nodePath: node, seaConfig: { ...config.pkg.seaConfig, assets } });
+  createExecutable(baked, { node: baseNode(work), main, config: { ...config.sea, assets } });
   // Copy and rename, so that a running roost keeps its file and a failed build leaves the last good one. The copy also saves memory:
-  // pkg writes the file in one huge write, which leaves such large pages in the page cache that every process is charged about
+  // postject writes the file in one huge write, which leaves such large pages in the page cache that every process is charged about
   // 18 MB more resident memory than it touches.
   const fresh = `${options.out}.new`;
   copyFileSync(baked, fresh);
@@ -116,23 +100,11 @@ async function bundle(entry: string, out: string, { version = VERSION }: BuildOp
   return Object.keys(metafile.inputs);
 }
 
-function parseTarget(text: string | undefined, output: string): Target {
-  const match = /^(node\d+)-(linux)-(x64|arm64)$/.exec(text ?? "");
-  const [, , platform, arch] = match ?? [];
-  if (platform === undefined || arch === undefined)
-    throw new Error(`pkg.config.json: target ${text ?? "(none)"} is not nodeNN-linux-(x64|arm64)`);
-  if (arch !== process.arch)
-    throw new Error(
-      `the target is ${arch}, but the code cache can be built only on the same architecture (this machine is ${process.arch})`,
-    );
-  return { platform, arch, nodeRange: `node${process.versions.node}`, output };
-}
-
 /** Strips the symbol tables (a tenth of the size) from the npm package's Node, once per version. */
-function baseNode(target: Target, work: string): string {
-  const source = join(ROOT, "node_modules", `node-linux-${target.arch}`, "bin", "node");
+function baseNode(work: string): string {
+  const source = join(ROOT, "node_modules", `node-linux-${process.arch}`, "bin", "node");
   if (!existsSync(source)) throw new Error(`${relative(ROOT, source)} is missing: run \`npm ci\``);
-  const stripped = join(work, `node-${process.versions.node}-${target.arch}`);
+  const stripped = join(work, `node-${process.versions.node}-${process.arch}`);
   if (existsSync(stripped) && statSync(stripped).mtimeMs >= statSync(source).mtimeMs) return stripped;
   const partial = `${stripped}.new`;
   copyFileSync(source, partial);

@@ -1,24 +1,30 @@
 /**
  * Builds dist/roost_VERSION_ARCH.deb around dist/roost: binary, units, completion, man page, config file.
- * Also writes the SBOM, SHA256SUMS and SHA256SUMS.sig.
+ * Also writes the SBOM, SHA256SUMS and SHA256SUMS.sig, and an APT repository in dist/apt. Two builds of one commit give the same package.
  *
  *   npm run package                 builds the binary first
  *   npm run package -- --binary F   takes this binary, and its version
  *   npm run package -- --key F      signs with this Ed25519 private key (PEM); default: the file that ROOST_RELEASE_KEY names
+ *   npm run package -- --apt-key ID signs the repository with this key of GnuPG's keyring; default: ROOST_APT_KEY
  *   npm run package -- --quick      compresses little: for tests
  */
-import { execFileSync } from "node:child_process";
-import { chmodSync, copyFileSync, cpSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { execFileSync, spawnSync } from "node:child_process";
+import { hash } from "node:crypto";
+import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
+import { gzipSync } from "node:zlib";
 import { configTemplate } from "../src/model/node/config.ts";
 import { AGENT_UNIT, agentUnit, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "../src/daemon/systemd/units.ts";
 import { readDocs } from "./docs/site.ts";
+import { publishPackage } from "./package/apt.ts";
 import { manPage } from "./package/man.ts";
 import { buildSbom, signRelease } from "./package/release.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const PROGRAM = "/usr/bin/roost";
+const CONFIG_FILE = "/etc/roost/config.yaml";
+const MAINTAINER = "roost maintainers <maintainers@roost.invalid>";
 const ARCHITECTURES: Readonly<Record<string, { deb: string; qemu: string }>> = {
   x64: { deb: "amd64", qemu: "qemu-system-x86" },
   arm64: { deb: "arm64", qemu: "qemu-system-arm" },
@@ -26,6 +32,8 @@ const ARCHITECTURES: Readonly<Record<string, { deb: string; qemu: string }>> = {
 
 /** What a host needs to run VMs. libvirt-daemon-system brings virtlogd, without which the logs of serial consoles grow without bound. */
 const DEPENDS = ["libvirt-daemon-system", "libvirt-clients", "qemu-utils", "dnsmasq-base", "nftables", "iproute2", "kmod", "curl"];
+/** What Node and the native addons are linked with. */
+const LIBRARIES = ["libc6 (>= 2.36)", "libgcc-s1", "libstdc++6"];
 const RECOMMENDS = [
   "systemd-container",
   "xz-utils",
@@ -57,6 +65,7 @@ const SUGGESTS = [
   "fence-agents",
   "chrony",
   "lego",
+  "python3",
   "xen-system-amd64",
   "grub-xen-host",
   "qemu-system-xen",
@@ -70,9 +79,9 @@ Version: ${version}
 Architecture: ${deb}
 Section: admin
 Priority: optional
-Maintainer: roost maintainers <maintainers@roost.invalid>
+Maintainer: ${MAINTAINER}
 Installed-Size: ${installedKib}
-Depends: ${[qemu, ...DEPENDS].join(", ")}
+Depends: ${[...LIBRARIES, qemu, ...DEPENDS].join(", ")}
 Recommends: ${RECOMMENDS.join(", ")}
 Suggests: ${SUGGESTS.join(", ")}
 Description: turns Linux hosts into one cluster of virtual machines
@@ -91,51 +100,107 @@ function architecture(): { deb: string; qemu: string } {
   return known;
 }
 
+const COPYRIGHT = `Copyright 2026 The roost authors
+
+roost is licensed under the Apache License 2.0, which you can find in
+/usr/share/common-licenses/Apache-2.0.
+
+The licenses of the software that is built into its binary are in
+/usr/share/doc/roost/third-party-licenses.gz.
+`;
+
+function formatChangelog(version: string, epochSeconds: number): string {
+  return `roost (${version}) stable; urgency=medium
+
+  * See /usr/share/doc/roost/NEWS.gz.
+
+ -- ${MAINTAINER}  ${new Date(epochSeconds * 1_000).toUTCString().replace("GMT", "+0000")}
+`;
+}
+
+/** The time of all files in the package: SOURCE_DATE_EPOCH, or that of the commit, or else that of the changelog in a source archive. */
+function readEpochSeconds(): number {
+  const text = process.env["SOURCE_DATE_EPOCH"] ?? spawnSync("git", ["log", "-1", "--format=%ct"], { cwd: ROOT, encoding: "utf8" }).stdout;
+  return Number(text) || Math.floor(statSync(join(ROOT, "CHANGELOG.md")).mtimeMs / 1_000);
+}
+
+interface PackageFile {
+  path: string;
+  contents: string | Buffer;
+  isExecutable?: boolean;
+}
+
+const readSource = (path: string): Buffer => readFileSync(join(ROOT, path));
+const compress = (contents: string | Buffer): Buffer => gzipSync(contents, { level: 9 });
+
+function listInstalledFiles(binary: string, version: string, epochSeconds: number): PackageFile[] {
+  const ask = (...words: string[]): string => execFileSync(binary, words, { encoding: "utf8" });
+  return [
+    { path: PROGRAM, contents: readFileSync(binary), isExecutable: true },
+    { path: CONFIG_FILE, contents: configTemplate() },
+    { path: `/usr/lib/systemd/system/${AGENT_UNIT}`, contents: agentUnit(PROGRAM) },
+    { path: `/usr/lib/systemd/system/${WATCHDOG_UNIT}`, contents: WATCHDOG_UNIT_TEXT },
+    { path: "/usr/lib/roost/xen.py", contents: readSource("examples/plugins/xen.py"), isExecutable: true },
+    { path: "/usr/share/bash-completion/completions/roost", contents: ask("completion", "bash") },
+    { path: "/usr/share/zsh/vendor-completions/_roost", contents: ask("completion", "zsh") },
+    { path: "/usr/share/fish/vendor_completions.d/roost.fish", contents: ask("completion", "fish") },
+    { path: "/usr/share/man/man1/roost.1.gz", contents: compress(manPage(version, ask)) },
+    { path: "/usr/share/lintian/overrides/roost", contents: readSource("scripts/package/lintian-overrides") },
+    { path: "/usr/share/doc/roost/copyright", contents: COPYRIGHT },
+    { path: "/usr/share/doc/roost/third-party-licenses.gz", contents: compress(ask("licenses")) },
+    { path: "/usr/share/doc/roost/changelog.gz", contents: compress(formatChangelog(version, epochSeconds)) },
+    { path: "/usr/share/doc/roost/NEWS.gz", contents: compress(readSource("CHANGELOG.md")) },
+    ...Array.from(readDocs(), ([path, contents]) => ({ path: `/usr/share/doc/roost/${path}`, contents })),
+  ];
+}
+
+function listControlFiles(version: string, installed: readonly PackageFile[]): PackageFile[] {
+  const kib = installed.reduce((sum, { contents }) => sum + Math.ceil(Buffer.byteLength(contents) / 1024), 0);
+  const checksums = installed
+    .filter(({ path }) => path !== CONFIG_FILE)
+    .map(({ path, contents }) => `${hash("md5", contents)}  ${path.slice(1)}\n`);
+  return [
+    { path: "/DEBIAN/control", contents: control(version, kib) },
+    { path: "/DEBIAN/conffiles", contents: `${CONFIG_FILE}\n` },
+    { path: "/DEBIAN/md5sums", contents: checksums.join("") },
+    ...["postinst", "prerm", "postrm"].map((name) => ({
+      path: `/DEBIAN/${name}`,
+      contents: readSource(`scripts/package/${name}`),
+      isExecutable: true,
+    })),
+  ];
+}
+
 /** Returns the path of the package. */
 export function buildPackage({ binary, folder, quick }: { binary: string; folder: string; quick: boolean }): string {
-  const ask = (...words: string[]): string => execFileSync(binary, words, { encoding: "utf8" });
-  const [, version] = /(\d+\.\d+\.\d+\S*)/.exec(ask("--version")) ?? [];
+  const [, version] = /(\d+\.\d+\.\d+\S*)/.exec(execFileSync(binary, ["--version"], { encoding: "utf8" })) ?? [];
   if (version === undefined) throw new Error(`${binary} did not report its version`);
+  const epochSeconds = readEpochSeconds();
+  const installed = listInstalledFiles(binary, version, epochSeconds);
   const tree = join(folder, "package");
   rmSync(tree, { recursive: true, force: true });
-  const add = (path: string, text: string | Buffer, mode = 0o644): void => {
+  for (const { path, contents, isExecutable = false } of [...installed, ...listControlFiles(version, installed)]) {
     mkdirSync(dirname(join(tree, path)), { recursive: true });
-    writeFileSync(join(tree, path), text, { mode });
-    chmodSync(join(tree, path), mode);
-  };
-  mkdirSync(join(tree, dirname(PROGRAM)), { recursive: true });
-  copyFileSync(binary, join(tree, PROGRAM));
-  chmodSync(join(tree, PROGRAM), 0o755);
-  add(`/lib/systemd/system/${AGENT_UNIT}`, agentUnit(PROGRAM));
-  add(`/lib/systemd/system/${WATCHDOG_UNIT}`, WATCHDOG_UNIT_TEXT);
-  add("/usr/share/bash-completion/completions/roost", ask("completion", "bash"));
-  add("/usr/share/zsh/vendor-completions/_roost", ask("completion", "zsh"));
-  add("/usr/share/fish/vendor_completions.d/roost.fish", ask("completion", "fish"));
-  add("/usr/share/man/man1/roost.1", manPage(version, ask));
-  execFileSync("gzip", ["-9n", join(tree, "/usr/share/man/man1/roost.1")]);
-  add("/etc/roost/config.yaml", configTemplate());
-  add("/usr/lib/roost/xen.py", readFileSync(join(ROOT, "examples", "plugins", "xen.py")), 0o755);
-  add("/usr/share/doc/roost/copyright", `${readFileSync(join(ROOT, "LICENSE"), "utf8")}\n${ask("licenses")}`);
-  const docs = readDocs();
-  for (const [path, contents] of docs) add(`/usr/share/doc/roost/${path}`, contents);
-  const kib = Math.ceil((statSync(binary).size + Buffer.concat([...docs.values()]).length) / 1024) + 200;
-  add("/DEBIAN/control", control(version, kib));
-  add("/DEBIAN/conffiles", "/etc/roost/config.yaml\n");
-  for (const name of ["postinst", "prerm", "postrm"]) {
-    cpSync(join(ROOT, "scripts", "package", name), join(tree, "DEBIAN", name));
-    chmodSync(join(tree, "DEBIAN", name), 0o755);
+    writeFileSync(join(tree, path), contents, { mode: isExecutable ? 0o700 : 0o600 });
   }
+  // The modes must not depend on the builder's umask.
+  execFileSync("chmod", ["-R", "go=rX,g-s", tree]);
   const path = join(folder, `roost_${version}_${architecture().deb}.deb`);
-  // Debian 12 reads zstd. xz would make it a tenth smaller, and take minutes.
-  const words = ["--build", "--root-owner-group", "-Zzstd", quick ? "-z1" : "-z10", tree, `${path}.new`];
-  execFileSync("dpkg-deb", words, { stdio: ["ignore", "ignore", "inherit"] });
+  // dpkg reads zstd, but Debian's policy does not allow it. Higher levels of xz take minutes.
+  const compression = quick ? ["-Zzstd", "-z1"] : ["-Zxz", "-z2"];
+  execFileSync("dpkg-deb", ["--build", "--root-owner-group", ...compression, tree, `${path}.new`], {
+    stdio: ["ignore", "ignore", "inherit"],
+    env: { ...process.env, SOURCE_DATE_EPOCH: String(epochSeconds) },
+  });
   renameSync(`${path}.new`, path);
   rmSync(tree, { recursive: true });
   return path;
 }
 
 if (import.meta.main) {
-  const { values } = parseArgs({ options: { binary: { type: "string" }, key: { type: "string" }, quick: { type: "boolean" } } });
+  const { values } = parseArgs({
+    options: { binary: { type: "string" }, key: { type: "string" }, "apt-key": { type: "string" }, quick: { type: "boolean" } },
+  });
   const keyFile = values.key ?? process.env["ROOST_RELEASE_KEY"];
   const key = keyFile === undefined ? null : readFileSync(keyFile, "utf8");
   if (values.binary === undefined) execFileSync("node", [join(ROOT, "scripts", "bundle.ts")], { stdio: "inherit" });
@@ -148,5 +213,8 @@ if (import.meta.main) {
   signRelease(dist, [basename(path), sbom, ...(binary === join(dist, "roost") ? ["roost"] : [])], key);
   if (key === null)
     process.stderr.write("The release is not signed, so `roost upgrade --all` will reject it. Pass `--key FILE` (see SECURITY.md).\n");
+  const aptKey = values["apt-key"] ?? process.env["ROOST_APT_KEY"];
+  if (aptKey === undefined) process.stderr.write("No APT repository was written, because it must be signed. Pass `--apt-key ID`.\n");
+  else publishPackage(path, join(dist, "apt"), aptKey);
   process.stdout.write(`${relative(process.cwd(), path)}: ${(statSync(path).size / 1e6).toFixed(1)} MB\n`);
 }

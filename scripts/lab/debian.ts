@@ -1,6 +1,6 @@
 /**
  * Full Debian hosts, with systemd as PID 1 and libvirt from packages, for testing installation, boot, upgrade and shutdown. Needs root.
- * They run this machine's release, because it downloads their packages. Each host writes to its own overlay.
+ * Only hosts with this machine's release can `install` packages, because it downloads them. Each host writes to its own overlay.
  */
 import { spawn } from "node:child_process";
 import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
@@ -30,8 +30,8 @@ export class DebianHosts {
   }
 
   /** Creates `h1`, `h2` and so on, powered off. They share /srv/shared. */
-  static async make(base: string, count: number, progress: Progress): Promise<DebianHosts> {
-    const root = await ensureDebianRoot({ release: getMachineRelease() }, progress);
+  static async make(base: string, count: number, progress: Progress, release = getMachineRelease()): Promise<DebianHosts> {
+    const root = await ensureDebianRoot({ release }, progress);
     const names = networkNames(base);
     const subnet = freeSubnet(base);
     await mkdir(join(base, "shared"), { recursive: true });

@@ -17,7 +17,7 @@ export const EXIT = {
   interrupted: 130,
 } as const;
 
-const EXIT_BY_KIND: Record<ErrorInfo["kind"], number> = {
+export const EXIT_BY_KIND: Record<ErrorInfo["kind"], number> = {
   invalid: EXIT.usage,
   "not-found": EXIT.notFound,
   exists: EXIT.precondition,

@@ -9,6 +9,7 @@ import { run, tryRun } from "../../scripts/lab/run.ts";
 import { METHODS } from "../../src/api/methods.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { serveWithVdc } from "../support/api/tls-server.ts";
+import { listReleases, RELEASE_FILES } from "../support/releases/files.ts";
 import { startTestWeb } from "../support/web/server.ts";
 
 // Inside the tools' directory, so that the generated client finds its packages.
@@ -25,6 +26,12 @@ async function writeTempFile(name: string, text: string): Promise<string> {
 t.test("buf lint finds nothing", async (t) => {
   t.match(await tryRun([tool("buf"), "lint", CHECKOUT], options), { code: 0, stdout: /^$/, stderr: /^$/ });
 });
+
+for (const { version, directory: release } of listReleases())
+  t.test(`buf finds no change that breaks the API of ${version}`, async (t) => {
+    const words = ["breaking", CHECKOUT, "--against", join(release, RELEASE_FILES.api)];
+    t.match(await tryRun([tool("buf"), ...words], options), { code: 0, stdout: /^$/, stderr: /^$/ });
+  });
 
 t.test("grpcurl lists, describes and calls by reflection", { skip: grpcurlMissing }, async (t) => {
   const cluster = await testCluster(1);
