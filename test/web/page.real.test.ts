@@ -267,10 +267,20 @@ t.test("the create form sets the user, password, user data, IP address, labels a
   const tab = await web.open();
   const { page } = tab;
   await navigate(tab.page, "/create");
+  await page.waitForSelector("#sshKeys");
+  t.notOk(await page.isVisible("#cpuModel"), "what a first VM does not need is folded away");
+  await page.click("text=More options");
+  t.ok(
+    await page.evaluate("document.querySelector('button.main').getBoundingClientRect().bottom <= innerHeight"),
+    "the button stays in view",
+  );
   const userData = "#cloud-config\npackages: [nginx]\n";
   for (const [id, text] of Object.entries({ name: "full", user: "ada", password: "hunter2", userData, ip: "1.2.3.4" }))
     await page.fill(`#${id}`, text);
   await page.waitForSelector(".field:has(#ip) .st.bad");
+  await page.click("text=More options");
+  await page.fill("#disk", "21");
+  await t.resolves(page.waitForSelector("#ip"), "an error unfolds its field");
   await page.fill("#ip", "10.200.0.99");
   await page.selectOption("#node", "n5");
   await page.click("button:text-is('New label')");

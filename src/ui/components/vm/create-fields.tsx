@@ -49,9 +49,6 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   const networks =
     useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks.filter((one) => canUseNetwork(one, draft.vdc)) ??
     [];
-  const clouds =
-    useQuery<ListCloudsResponse__Output>("/clouds", ["cloud"]).value.value?.clouds.filter((one) => one.vdcs.includes(draft.vdc)) ?? [];
-  const cloudNames = choices(clouds.map(({ name }) => name));
   const names = networks.map(({ name }) => name);
   const fallback = names.length === 0 || names.includes("default") || draft.vdc === "default" ? "default" : names[0]!;
   // The selected network may be another vdc's.
@@ -61,15 +58,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   const isOther = useSignal(false);
   const first = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => first.current?.focus(), []);
-  const labels = useComputed(listVmLabels);
-  const input = (key: TextKey, field: FormField): JSX.Element => (
-    <FormInput id={key} field={field} value={draft[key]} error={errors.get(key)} onChange={(value) => onChange({ [key]: value })} />
-  );
-  const hosts = nodes.value.filter(({ state, witness }) => state === "ready" && !witness);
-  const nodeOptions = {
-    "": "Automatic",
-    ...Object.fromEntries(hosts.map((node) => [node.name, `${node.name} (${formatFree(freeMemoryMib(node))} free)`])),
-  };
+  const input = bindInputs({ draft, onChange, errors });
   const poolOptions = {
     "": draft.pool === "" && plannedPool !== "" ? `Automatic (${plannedPool})` : "Automatic",
     ...Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`])),
@@ -153,38 +142,14 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
           error={errors.get("disk")}
         />
         {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
-        {draft.template === "" && input("cpuModel", CPU_MODEL_FIELD)}
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
-        {(clouds.length > 0 || draft.target !== "") && input("target", { label: "Target", options: { "": "The hosts", ...cloudNames } })}
-        {hosts.length > 0 && draft.target === "" && input("node", { label: "Node", options: nodeOptions })}
-        {(clouds.length > 0 || draft.cloud !== "") &&
-          draft.target === "" &&
-          input("cloud", { label: "Cloud", options: { "": "None", any: "Any", ...cloudNames }, help: "Used if no host fits" })}
-        {hosts.length > 1 &&
-          input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
-      </div>
-      <div class="even gapped">
         {input("network", { label: "Network", options: networkOptions })}
-        {input("ip", { label: "IP address", placeholder: "Automatic" })}
       </div>
-      {draft.template === "" && <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />}
-      {hasCloudInit(draft) && (
-        <section class="stack">
-          <h2>Login (cloud-init)</h2>
-          <div class="even gapped">
-            {input("user", { label: "User", placeholder: "The image's default user" })}
-            {input("password", { label: "Password", placeholder: "None", isSecret: true })}
-          </div>
-          {input("sshKeys", { label: "SSH public keys (one per line)", placeholder: "ssh-ed25519 AAAA… ada@laptop", lines: 2 })}
-          {input("userData", {
-            label: "User data",
-            placeholder: "#cloud-config\npackages: [nginx]",
-            lines: 2,
-            help: "Up to 256 KiB in any format, such as cloud-config, Ignition or Talos",
-          })}
-        </section>
+      {hasCloudInit(draft) ? (
+        input("sshKeys", { label: "SSH public keys (one per line)", placeholder: "ssh-ed25519 AAAA… ada@laptop", lines: 2 })
+      ) : (
+        <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />
       )}
-      {input("labels", { label: "Labels", list: { of: "pairs", noun: "label", options: labels.value } })}
       <div class="field">
         <label class="check">
           <input
@@ -201,8 +166,69 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
           </p>
         )}
       </div>
+      <MoreOptions draft={draft} onChange={onChange} errors={errors} />
       <FieldError text={errors.get("other")} />
     </>
+  );
+}
+
+type DraftProps = Pick<FieldsProps, "draft" | "onChange" | "errors">;
+
+function bindInputs({ draft, onChange, errors }: DraftProps): (key: TextKey, field: FormField) => JSX.Element {
+  return (key, field) => (
+    <FormInput id={key} field={field} value={draft[key]} error={errors.get(key)} onChange={(value) => onChange({ [key]: value })} />
+  );
+}
+
+/** What a first VM does not need. It opens by itself to show an error. */
+function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
+  const details = useRef<HTMLDetailsElement>(null);
+  useLayoutEffect(() => {
+    if (details.current?.querySelector(".bad")) details.current.open = true;
+  }, [errors]);
+  const input = bindInputs({ draft, onChange, errors });
+  const labels = useComputed(listVmLabels);
+  const clouds =
+    useQuery<ListCloudsResponse__Output>("/clouds", ["cloud"]).value.value?.clouds.filter((one) => one.vdcs.includes(draft.vdc)) ?? [];
+  const cloudNames = choices(clouds.map(({ name }) => name));
+  const hosts = nodes.value.filter(({ state, witness }) => state === "ready" && !witness);
+  const nodeOptions = {
+    "": "Automatic",
+    ...Object.fromEntries(hosts.map((node) => [node.name, `${node.name} (${formatFree(freeMemoryMib(node))} free)`])),
+  };
+  return (
+    <details ref={details}>
+      <summary>More options</summary>
+      <div class="stack gap">
+        <div class="even gapped">
+          {input("ip", { label: "IP address", placeholder: "Automatic" })}
+          {(clouds.length > 0 || draft.target !== "") && input("target", { label: "Target", options: { "": "The hosts", ...cloudNames } })}
+          {hosts.length > 0 && draft.target === "" && input("node", { label: "Node", options: nodeOptions })}
+          {(clouds.length > 0 || draft.cloud !== "") &&
+            draft.target === "" &&
+            input("cloud", { label: "Cloud", options: { "": "None", any: "Any", ...cloudNames }, help: "Used if no host fits" })}
+          {hosts.length > 1 &&
+            input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
+          {draft.template === "" && input("cpuModel", CPU_MODEL_FIELD)}
+        </div>
+        {draft.template === "" && hasCloudInit(draft) && <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />}
+        {hasCloudInit(draft) && (
+          <>
+            <div class="even gapped">
+              {input("user", { label: "User", placeholder: "The image's default user" })}
+              {input("password", { label: "Password", placeholder: "None", isSecret: true })}
+            </div>
+            {input("userData", {
+              label: "User data",
+              placeholder: "#cloud-config\npackages: [nginx]",
+              lines: 2,
+              help: "Up to 256 KiB in any format, such as cloud-config, Ignition or Talos",
+            })}
+          </>
+        )}
+        {input("labels", { label: "Labels", list: { of: "pairs", noun: "label", options: labels.value } })}
+      </div>
+    </details>
   );
 }
 

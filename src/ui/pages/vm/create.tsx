@@ -118,7 +118,7 @@ export function CreateVm(): JSX.Element {
           />
           <DryRun name={name} result={answer.value} />
           <ErrorMessage what={`Could not create ${name}.`} error={failed.value} />
-          <div class="acts">
+          <div class="acts pinned">
             <Action kind="main" vdc={draft.value.vdc} blocked={blocked} onClick={() => void submit()}>
               Create {name || "VM"}
             </Action>
