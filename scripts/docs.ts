@@ -6,6 +6,7 @@
 import { writeFileSync } from "node:fs";
 import { deletionsPage } from "./docs/deletions.ts";
 import { errorCodesPage } from "./docs/error-codes.ts";
+import { featuresPage, GUIDE_PAGES } from "./docs/features.ts";
 import { lifecyclePage } from "./docs/lifecycle.ts";
 import { storagePage } from "./docs/pool-drivers.ts";
 import { programsPage } from "./docs/programs.ts";
@@ -13,11 +14,13 @@ import { cliPage, metricsPage, settingsPage, vmDefinitionPage } from "./docs/ref
 
 /** By path under docs/. */
 export const GENERATED_PAGES: Readonly<Record<string, () => string>> = {
+  ...GUIDE_PAGES,
   "explanation/lifecycle.md": lifecyclePage,
   "explanation/storage.md": storagePage,
   "reference/automatic-deletions.md": deletionsPage,
   "reference/cli.md": cliPage,
   "reference/error-codes.md": errorCodesPage,
+  "reference/features.md": featuresPage,
   "reference/metrics.md": metricsPage,
   "reference/programs.md": programsPage,
   "reference/settings.md": settingsPage,

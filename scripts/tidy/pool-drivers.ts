@@ -10,6 +10,7 @@ const EXCEPTIONS: readonly { why: string; uses: RegExp; paths: RegExp }[] = [
   { why: "a protocol of QEMU", uses: /^"(?:rbd|iscsi)"/, paths: /hypervisor\/libvirt\/|model\/volume\/(?:disk|qemu-image)\.ts/ },
   { why: "a word of lsblk or Ceph", uses: /^"(?:rbd|iscsi)"/, paths: /agent\/ceph\/disks\.ts|storage\/ceph\/plan\.ts/ },
   { why: "the command for a discovered target", uses: /^"iscsi-san"/, paths: /api\/node\/discovery\.ts/ },
+  { why: "the table of features, whose test requires every driver", uses: /^"/, paths: /model\/features\.ts/ },
   { why: "the name of a program", uses: /^"(?:lvm|zfs)"/, paths: /base\/process\/privileges\.ts/ },
   {
     why: "the target is a part of the daemon, and other nodes call it",

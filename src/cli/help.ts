@@ -62,14 +62,14 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
     features: [avx2]           # run only on nodes with these CPU features
   boot-order: [cdrom, vda]     # default: disks, then CDs
   firmware: uefi-secure        # bios, uefi, or uefi-secure for Secure Boot (roost docs firmware); default: bios
-  machine-type: pc-q35-7.2     # or q35, or latest; default: the type that the VM last ran with (roost docs updating-vms)
+  machine-type: pc-q35-7.2     # or q35, or latest; default: the type that the VM last ran with
   cpu-share: 0.5               # limit all vCPUs to half a CPU; \`cpus: 0.5\` is short for 1 vCPU with this share
   host-devices: [gpu]          # PCI or USB devices to pass through (roost docs host-devices)
   tpm: true                    # add a TPM 2.0, which Windows 11 requires
   restart: on-failure          # never, on-failure or always
 ${FIELD_EXAMPLES.join("\n")}
   ha:
-    enabled: true              # default: true if all the VM's pools are shared
+    enabled: true              # default: true if all the VM's pools are shared, or its disks are replicated
     priority: 10               # restart priority; higher numbers restart first
     on-quorum-loss: freeze     # freeze, kill or keep the VM when its node loses quorum (roost docs ha)
     max-loss: 5m               # replicate local disks, and lose at most this much (roost docs replicas)

@@ -3,6 +3,7 @@ import { type Command, CommanderError, Help, Option } from "commander";
 import { invalid } from "../base/errors.ts";
 import { didYouMean } from "../base/text/suggest.ts";
 import { COMMIT, VERSION, versionLine } from "../base/version.ts";
+import { listCommandNotes } from "../model/features.ts";
 import { WAIT } from "./client/follow-task.ts";
 import { YES } from "./input/confirm.ts";
 import { RoostCommand } from "./command.ts";
@@ -107,6 +108,7 @@ export async function buildProgram(
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
     applySummaries(command.helpCommand(false));
+    command.addHelpText("after", () => formatMaturity(command));
   }
   for (const command of allCommands(program)) {
     if (command.commands.length > 0) continue;
@@ -114,6 +116,11 @@ export async function buildProgram(
     addCommonOptions(command);
   }
   return program;
+}
+
+function formatMaturity(command: Command): string {
+  const notes = listCommandNotes(commandPath(command).join(" "));
+  return notes.length === 0 ? "" : ["\nMaturity (see `roost docs features`):", ...notes].join("\n  ");
 }
 
 const GLOBAL_OPTIONS_NOTE =

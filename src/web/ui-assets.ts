@@ -66,7 +66,9 @@ export function resolveAssetPath(files: ReadonlyMap<string, unknown>, path: stri
   if (files.has(path)) return path;
   if (!/^\/docs(\/|$)/.test(path)) return "/index.html";
   // Hints name a page without its directory, as `roost docs` does.
-  const pages = ["", "how-to/", "explanation/", "reference/"].map((directory) => `${path.replace("/docs/", `/docs/${directory}`)}.html`);
+  const pages = ["", "first-week/", "how-to/", "explanation/", "reference/"].map(
+    (directory) => `${path.replace("/docs/", `/docs/${directory}`)}.html`,
+  );
   return pages.find((page) => files.has(page)) ?? "/docs/README.html";
 }
 

@@ -45,7 +45,7 @@ export const COPY_OPTIONS = [
   ["--datacenter <name>", "Datacenter to copy it to (default: this one)"],
   ["--from-datacenter <name>", "Datacenter to copy it from (default: this one)"],
   ["--name <name>", "Name of the copy (default: the same)"],
-  ["--pool <pool>", 'Pool to store the copy in (default: the pool named "default", or the only pool)'],
+  ["--pool <pool>", "Pool to store the copy in (default: the shared pool if there is one, otherwise `default`)"],
 ] as const;
 
 /** Opens both ends of a copy. */

@@ -124,7 +124,7 @@ export const CONFIG_RULES = {
     expected: "auto, file, watchdog, softdog or none",
     about:
       "Mechanism that resets the host if both the agent and the keeper fail. softdog uses the kernel's softdog module. watchdog also uses a hardware watchdog in addition, if there is a suitable one. file relies on an init or service manager that locks <data>/run/guardian and reads it every 50ms. " +
-      "auto means watchdog if softdog is loaded. Without a guardian, an unreachable node's VMs fail over only after `roost node fence`.",
+      "auto means watchdog if softdog is loaded. Without a guardian, an unreachable node's VMs fail over only after it is fenced.",
     valid: (text) => /^(?:auto|file|none|watchdog|softdog)$/.test(text),
   },
   memory: {
@@ -132,7 +132,7 @@ export const CONFIG_RULES = {
     initial: "",
     expected: "a size such as 16GiB, or a number of MiB",
     about:
-      "Memory available to VMs on this node, such as 16GiB. Defaults to all of the host's memory. A number without a unit is interpreted as MiB.",
+      "Memory available to VMs on this node, such as 16GiB. Defaults to the host's memory, less what is reserved for the host. A number without a unit is interpreted as MiB.",
     valid: (text) => text === "" || parseMemoryOption(text) !== null,
   },
   poolDirs: {

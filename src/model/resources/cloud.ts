@@ -18,6 +18,7 @@ import {
   listTransferTasks,
   sumCostPerHour,
 } from "../cloud/cloud.ts";
+import { appendMaturity } from "../features.ts";
 import { formatRate, fromMicros, isValidAmount, parseAmount, toMicros } from "../pricing/money.ts";
 import { type ResourceKind, sortedRows } from "../resource.ts";
 import { type Answer, isUnset } from "../resource-fields.ts";
@@ -33,7 +34,7 @@ const DRIVER_FIELDS = {
   ec2: { label: "Amazon EC2, or compatible", needs: ["region", "accessKeyId", "instanceTypes"], allows: ["endpoint", "devices"] },
   roost: { label: "Another roost cluster", needs: ["endpoint", "caFingerprint"], allows: [] },
   vsphere: {
-    label: "VMware ESXi or vCenter (experimental)",
+    label: "VMware ESXi or vCenter",
     needs: ["endpoint", "username"],
     allows: ["fingerprint", "options", "networks"],
   },
@@ -123,7 +124,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   questions: {
     Type: Object.fromEntries(
       Object.entries(DRIVER_FIELDS).map(([driver, { label, needs, allows }]) => [
-        label,
+        appendMaturity(label, driver),
         { sets: { driver }, needs, allows: [...allows, "instanceTypes"] },
       ]),
     ),

@@ -80,7 +80,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       help: "maximum total size of its disks, including those in the trash",
       example: "2TiB",
     },
-    maxIps: { type: "integer", label: "IP address limit", help: "maximum number of addresses in virtual networks" },
+    maxIps: { type: "integer", label: "IP address limit", help: "maximum number of IP addresses" },
     maxDefinitionBytes: {
       type: "bytes",
       label: "Definition size limit",

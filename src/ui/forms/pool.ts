@@ -6,6 +6,7 @@ import type { ListPoolSourcesResponse__Output as FoundSources } from "../../gen/
 import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { POOL } from "../../model/resources/pool.ts";
+import { appendMaturity, listPageNotes } from "../../model/features.ts";
 import { getPoolDriver, POOL_DRIVERS } from "../../model/pool/drivers.ts";
 import type { PoolDriver, PoolSetting, PoolSourceKind } from "../../model/pool/driver.ts";
 import { read } from "../client/api.ts";
@@ -48,9 +49,14 @@ export async function createPool(): Promise<Form> {
     about: POOL.description,
     fields: {
       name: { label: "Name", isNeeded: true },
-      driver: { label: "Type", options: Object.fromEntries(drivers.map(([kind, { label }]) => [kind, label])) },
+      driver: { label: "Type", options: Object.fromEntries(drivers.map(([kind, { label }]) => [kind, appendMaturity(label, kind)])) },
       path: { label: "Directory", placeholder: "/srv/vms", help: "the same path on every node", isShown: isDir },
-      nfs: { label: "NFS export (optional)", placeholder: "nas:/export/vms", help: "roost mounts it on every node", isShown: isDir },
+      nfs: {
+        label: "NFS export (optional)",
+        placeholder: "nas:/export/vms",
+        help: ["roost mounts it on every node.", ...listPageNotes("how-to/nfs")].join(" "),
+        isShown: isDir,
+      },
       shared: {
         label: "Shared: all nodes see the same files in this directory",
         value: "false",

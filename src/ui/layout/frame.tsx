@@ -1,6 +1,7 @@
 /** The layout around every page: sidebar, top bar, cluster-wide banners and the tabs of the current sidebar entry. */
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
+import { listPageNotes } from "../../model/features.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
@@ -71,6 +72,11 @@ export function AppLayout(): JSX.Element {
         ) : (
           <ErrorMessage what="Could not load the VMs." error={problem.value} />
         )}
+        {listPageNotes(found?.page.docs ?? "").map((note) => (
+          <p key={note} class="soft">
+            {note} <DocsLink page="reference/features">About maturity</DocsLink>
+          </p>
+        ))}
       </main>
       <Search />
       <KeyboardShortcuts />

@@ -80,7 +80,7 @@ const IMPORT_OPTIONS = [
   ["--from-volume <volume>", "Create the image from a volume"],
   ["--for-all", "With --from-vm or --from-volume, share the image with all vdcs"],
   ["--checksum <hex>", "Expected SHA-256 or SHA-512 checksum"],
-  ["--pool <pool>", 'Pool to store the image in (default: the pool named "default", or the only pool)'],
+  ["--pool <pool>", "Pool to store the image in (default: the shared pool if there is one, otherwise `default`)"],
   ["--node <node>", "Node that downloads the image or has the file (default: upload the file from this machine)"],
   WAIT,
 ] as const;

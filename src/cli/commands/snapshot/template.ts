@@ -100,7 +100,7 @@ Examples:
     .command("upload <name> <file>")
     .summary("Create a template from a tar archive")
     .description("Create a template from an archive that `roost template download` wrote. Use - to read standard input.")
-    .option("--pool <pool>", 'Pool to store the disks in (default: the pool named "default", or the only pool)')
+    .option("--pool <pool>", "Pool to store the disks in (default: the shared pool if there is one, otherwise `default`)")
     .option("--vdc <vdc>", "Virtual datacenter (tenant) that owns the template")
     .option(...WAIT)
     .sessionAction(async (session, name: string, path: string, options: { pool?: string; vdc?: string; wait?: boolean }) => {

@@ -152,7 +152,7 @@ function formatMigration(vm: Vm__Output, target: string): string {
 function addMoveDisks(vm: RoostCommand): void {
   addBatchCommand(vm, "move-disks")
     .description("Move the disks of running or stopped VMs to another pool. The old copies go to the trash.")
-    .requiredOption("--pool <pool>", "Target pool; HA requires a shared pool")
+    .requiredOption("--pool <pool>", "Target pool; HA requires a shared pool or a replica")
     .repeatableOption(
       "--disk <disk>",
       "Move only this disk, such as vdb; can be repeated. A file that is used in place is copied, and kept",
