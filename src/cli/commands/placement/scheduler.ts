@@ -52,7 +52,9 @@ function addExplain(program: RoostCommand, io: Io): void {
       const whyNot = options.whyNot ?? "";
       const request = { vm, revision, whyNot, consistency: session.consistency };
       const answer = await session.call("SchedulerService", "ExplainVm", request).catch(async (thrown: unknown) => {
-        if (isForVm || !isNotFound(thrown)) throw thrown;
+        // A tenant may have a service explained, but not a VM.
+        const isDenied = thrown instanceof RoostError && thrown.fault.kind === "denied";
+        if (isForVm || !(isNotFound(thrown) || isDenied)) throw thrown;
         await explainService(session, vm).catch((other: unknown) => Promise.reject(isNotFound(other) ? thrown : other));
       });
       if (answer === undefined) return;
