@@ -26,7 +26,7 @@ import { forgetPoolVolumes } from "./pool/pools.ts";
 import { requireSealedText } from "./cluster/secrets.ts";
 import { revokePoolGrants, revokeVdcGrants } from "./access/grants.ts";
 import { requireVdc } from "./access/quotas.ts";
-import { revokeVdcRoles } from "./access/vdcs.ts";
+import { recordVdcDeletion, revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
 import type { Transaction } from "./transaction.ts";
@@ -40,6 +40,7 @@ const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRow
   },
   receivers: forgetReceiver,
   vdcs(tx, vdc) {
+    recordVdcDeletion(tx, vdc);
     revokeVdcRoles(tx, vdc);
     revokeVdcGrants(tx, vdc);
   },

@@ -6,6 +6,7 @@ import { parseCommonName } from "../../cluster/certificates/ca.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
 import { type Grants, limitToVdcs } from "../../model/access/rbac.ts";
 import { isActive, isRoot, rootUserName, tokenGrants, type User, findUserByName } from "../../model/access/user.ts";
+import { findDeletedVdc } from "../../model/cluster/cluster.ts";
 import type { View } from "../../model/view.ts";
 import { sessionStartMs, identifySession, isSessionToken, decodeSession, type Session, sessionKey } from "./session.ts";
 
@@ -100,7 +101,13 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
     const hint = `ask an admin to run \`roost context create --user ${user.name}\``;
     throw denied("certificate-revoked", `the certificate for ${user.name} has been revoked`, hint);
   }
-  return { ...toIdentity(user, made.limitedTo), endsMs };
+  return { ...toIdentity(user, dropDeletedVdcs(view, made)), endsMs };
+}
+
+/** What the admin of a deleted vdc issued must not work in a new vdc with the same name. */
+function dropDeletedVdcs(view: View, { limitedTo, revision }: Pick<Session, "limitedTo" | "revision">): string[] | undefined {
+  // An empty limit is parsed as one empty name.
+  return limitedTo?.filter((vdc) => vdc !== "" && (findDeletedVdc(view, vdc)?.revision ?? 0) < revision);
 }
 
 function toIdentity({ name, grants }: User, limitedTo: readonly string[] | undefined): Omit<UserIdentity, "endsMs"> {
@@ -183,5 +190,9 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   if (session.revision < (user.sessionsSince ?? 0) && sessionId !== user.keptSession) throw over();
   // Link sessions do not count, because brief access to the user's certificate is enough to get one.
   const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;
-  return { ...toIdentity(user, hasPassword ? user.passwordVdcs : session.limitedTo), ...shown, ...(hasPassword ? { hasPassword } : {}) };
+  return {
+    ...toIdentity(user, hasPassword ? user.passwordVdcs : dropDeletedVdcs(view, session)),
+    ...shown,
+    ...(hasPassword ? { hasPassword } : {}),
+  };
 }

@@ -107,9 +107,10 @@ function permissionError(identity: Identity, view: View, { right, scope, what }:
     );
   }
   if (limitedTo !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
+    const limit = limitedTo.length === 0 ? "a vdc that has been deleted" : `vdc ${formatList(limitedTo)}`;
     return denied(
       "delegated-role-required",
-      `${what} requires the ${right} role in ${place}; this credential of ${name} was issued by a vdc admin, and is limited to vdc ${formatList(limitedTo)}`,
+      `${what} requires the ${right} role in ${place}; this credential of ${name} was issued by a vdc admin, and is limited to ${limit}`,
       `ask an admin of the cluster to run \`roost user password ${name}\` or \`roost context create --user ${name}\``,
     );
   }

@@ -118,6 +118,7 @@ export const EXPORTED_ROWS = {
     ...keep("id", "name"),
     ...drop("caCertificate", "caKey", "nextCa", "formerCa", "tunnelSeed", "keyring", "confirmedRecoveryKey", "limits", "deletionHold"),
     settings: SETTINGS,
+    deletedVdcs: DROP,
     vdcSettings: { eachKey: KEEP, eachValue: SETTINGS },
     shutdown: { ...keep("phase", "actor", "vms"), runs: NAMES },
     reboot: {

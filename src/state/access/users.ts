@@ -44,7 +44,12 @@ export function create(tx: Transaction, command: Command<"user.create">): Comman
   for (const { id: old } of forgotten) tx.put("users", old, null);
   if (tx.get("users", id) !== undefined) throw alreadyExists("user", id);
   const former = tx.get("users", tx.state.users.idByName.get(name) ?? "");
-  if (former !== undefined && isActive(former)) throw alreadyExists("user", name, `change their roles with \`roost user set ${name}\``);
+  if (former !== undefined && isActive(former))
+    throw alreadyExists(
+      "user",
+      name,
+      `choose another name, or if this is the same person, change their roles with \`roost user set ${name}\``,
+    );
   if (tx.state.users.size - forgotten.length >= USER_LIMITS.users)
     throw exhausted("too-many-users", `user limit reached (${USER_LIMITS.users}, including deleted users)`);
   if (tx.rows("users", isActive).length === 0 && !hasRole(grants, "admin", null)) {

@@ -18,6 +18,7 @@ import {
   type VmBackup,
 } from "../../model/backup/backup.ts";
 import { type BackupStoreRow, getLockMs } from "../../model/backup/store.ts";
+import { findDeletedVdc } from "../../model/cluster/cluster.ts";
 import { type JobParams } from "../../model/task/worker-jobs.ts";
 import { listNames, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
@@ -75,8 +76,9 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
     throw exhausted("too-many-backups", `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups`, hint);
   }
   for (const entry of entries.filter(isValidIndexEntry)) {
-    const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description } = entry;
+    const { id, vmId, vmName, atMs, consistency, sizeBytes, addedBytes, schedule, description } = entry;
     if (isKnownBackup(tx, id)) continue;
+    const vdc = resolveVdc(tx, entry);
     const options = {
       ...(schedule && { schedule }),
       ...(description && { description }),
@@ -91,6 +93,14 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
     if (entry.wasDeleted === true) row.damaged = [];
     tx.put("vmBackups", id, { ...row, ...limitLock(tx, store, entry.lockedUntilMs) });
   }
+}
+
+/** The backups of a deleted vdc get a name that no vdc can have, because its own may pass to another tenant. */
+function resolveVdc(tx: Transaction, { vdc, atMs, foreign }: IndexEntry): string {
+  const deleted = findDeletedVdc(tx.state, vdc);
+  if (deleted === undefined || foreign === true) return vdc;
+  const current = tx.get("vdcs", vdc);
+  return current !== undefined && atMs > Math.max(deleted.atMs, current.createdAtMs) ? vdc : `${vdc} (deleted)`;
 }
 
 /** After a date in the future, a VM's backups rank later than their dates say. One that is newer than all of them must too. */

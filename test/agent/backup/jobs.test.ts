@@ -220,6 +220,27 @@ t.test("a store's task moves to another node when its own cannot reach the store
   );
 });
 
+t.test("a scan does not give the backups of a deleted vdc to a new one with its name", async (t) => {
+  const { cluster, store, state, faults, scan, backUp } = await setUp(t);
+  await backUp("one");
+  faults.gate = () => NEVER;
+  const task = await scan();
+  const { storeId: _, ...entry } = state.vmBackups.get("one")!;
+  const find = async (id: string, atMs: number) => {
+    const added = [{ ...entry, id, vdc: "shop", atMs }];
+    await store.propose({ type: "backup.index", taskId: task().id, attempt: 1, nodeId: cluster.nodeIds[0]!, added }, { actor: "test" });
+    return state.vmBackups.get(id)?.vdc;
+  };
+  const spec = { name: "shop", quota: {} };
+  const createVdc = () => store.propose({ type: "resource.create", kind: "vdc", spec }, { actor: "test" });
+  await createVdc();
+  await store.propose({ type: "resource.delete", kind: "vdc", key: "shop" }, { actor: "test" });
+  t.equal(await find("unowned", store.nowMs + DAY_MS), "shop (deleted)");
+  await createVdc();
+  t.equal(await find("older", entry.atMs), "shop (deleted)");
+  t.equal(await find("newer", store.nowMs + 1_000), "shop");
+});
+
 t.test("a scan cannot grow the index without bound", async (t) => {
   const { cluster, store, state, faults, scan, backUp } = await setUp(t);
   await backUp("one");

@@ -179,3 +179,34 @@ await t.test("a credential from a vdc admin does not get its user's later roles"
   await root.call("UserService", "SetPassword", { user: "bob", password }, LIMITS);
   t.match(await readGrants(await logIn(password)), { role: "admin" }, "an admin of the cluster lifts the limit");
 });
+
+await t.test("a credential from the admin of a deleted vdc does not work in a new one with its name", async (t) => {
+  const password = "correct horse battery";
+  const grants = { vdcs: { shop: "operator" } };
+  const createTenant = async (admin: string) => {
+    const { warnings } = await root.call("ResourceService", "CreateVdc", { name: "shop" }, LIMITS);
+    await root.call("UserService", "CreateUser", { name: admin, grants: { vdcs: { shop: "admin" } } }, LIMITS);
+    return { admin: await certified(admin), warnings };
+  };
+  const first = await createTenant("carl");
+  await first.admin.call("UserService", "CreateUser", { name: "ci", grants, password }, LIMITS);
+  const certificate = await certified("ci", first.admin);
+  const token = await withToken({ user: "ci" }, first.admin);
+  const code = (await certificate.call("UserService", "CreateLoginLink", {}, LIMITS)).url.split("/").at(-1)!;
+  await root.call("ResourceService", "DeleteVdc", { name: "shop" }, LIMITS);
+  const second = await createTenant("nina");
+  t.same([first.warnings.length, second.warnings.length], [0, 1]);
+  await second.admin.call("UserService", "SetUser", { user: "ci", grants }, LIMITS);
+
+  const credentials = {
+    certificate,
+    token,
+    password: client({ token: (await client({}).call("UserService", "Login", { user: "ci", password }, LIMITS)).session }),
+    link: client({ token: (await client({}).call("UserService", "UseLoginLink", { code }, LIMITS)).session }),
+    "renewed certificate": await certified("", certificate),
+    "new token": await withToken({ user: "", role: "" }, certificate),
+  };
+  const listVms = (by: RpcClient) => catchError(by.call("VmService", "ListVms", {}, LIMITS));
+  for (const [name, by] of Object.entries(credentials)) t.match(await listVms(by), { kind: "denied" }, name);
+  t.equal(await listVms(await certified("ci", second.admin)), null);
+});
