@@ -222,6 +222,8 @@ export interface VolumeHolder {
 export interface AttachRequest {
   format: VolumeFormat | null;
   exclusive: boolean;
+  /** Refuses a volume whose latest data is in an external snapshot. `exclusive` implies it. */
+  mustBeLatest?: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
   /** The caller only checks that the volume can be attached, and will not open it. */

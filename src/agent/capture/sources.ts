@@ -7,7 +7,7 @@ import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import type { StoragePool } from "../../storage/pool.ts";
+import type { AttachRequest, StoragePool } from "../../storage/pool.ts";
 import { diskLostError, type Pools, requirePool, vmOwner } from "../vm/disks/disks.ts";
 
 /** A disk and the volume that holds its content. */
@@ -43,7 +43,8 @@ export async function findSources(
   for (const disk of disks) {
     const pool = requirePool(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`);
     const name = diskFileName(view, vm.id, disk);
-    const source = await openSource(disk, pool, name, disk.format);
+    // A running VM is read through QEMU, which follows an external snapshot.
+    const source = await openSource(disk, pool, name, { format: disk.format, mustBeLatest: vm.claim === null });
     if (source !== null) sources.push(source);
     else if (await wasCreated(view, vm, { disk, pool, name })) throw diskLostError(vm, { disk, pool, name });
     else if (!isNvram(disk)) planned.push({ disk, image: await openImage(vm, disk, pools) });
@@ -55,11 +56,11 @@ async function openSource(
   disk: DiskDefinition,
   pool: StoragePool,
   name: string,
-  format: DiskDefinition["format"] | null,
+  want: Pick<AttachRequest, "format" | "mustBeLatest">,
 ): Promise<Source | null> {
   const info = await pool.stat(name);
   if (info === null) return null;
-  return { disk, pool, name, sizeBytes: info.sizeBytes, location: await pool.attach(name, { format, exclusive: false }) };
+  return { disk, pool, name, sizeBytes: info.sizeBytes, location: await pool.attach(name, { ...want, exclusive: false }) };
 }
 
 /** Follows `prepareDisks`, which recreates lost UEFI variables but no other volume. */
@@ -74,7 +75,7 @@ async function openImage({ definition }: Vm, disk: DiskDefinition, pools: Pools)
   if (disk.source === null && disk.sizeBytes !== null) return null;
   const reference = disk.source === null ? null : parseVolumeReference(disk.source);
   const pool = pools.get(reference?.pool ?? "");
-  const image = reference === null || pool === undefined ? null : await openSource(disk, pool, reference.file, null);
+  const image = reference === null || pool === undefined ? null : await openSource(disk, pool, reference.file, { format: null });
   if (image !== null) return image;
   const hint = `start the VM once with \`roost vm start ${definition.name}\``;
   throw precondition("disk-not-created", `disk ${disk.target} of VM ${definition.name} has not been created yet`, hint);

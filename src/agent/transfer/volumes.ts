@@ -135,7 +135,9 @@ export class VolumeTransfers {
 
   async #locate(volume: Volume, signal: AbortSignal): Promise<ReadableDisk> {
     const pool = await this.#requirePool(volume);
-    const location = await pool.attach(volume.file, { format: volume.format, exclusive: false }, { signal });
+    // Disks that roost does not manage may be based on an imported file.
+    const mustBeLatest = volume.role.kind !== "imported";
+    const location = await pool.attach(volume.file, { format: volume.format, exclusive: false, mustBeLatest }, { signal });
     const info = await pool.stat(volume.file);
     if (info === null) throw notFound("volume", volumeReference(volume));
     return { location, sizeBytes: info.sizeBytes };

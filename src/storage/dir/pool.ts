@@ -515,11 +515,11 @@ export class DirPool implements StoragePool {
     const found = await this.#withPool(work, () => this.#find(name));
     const { format, hasBitmaps } = requireUsableImage(name, found.header, want.format, want.hasBacking);
     const location = { kind: "file" as const, path: found.path, format };
-    if (!want.exclusive) return location;
-    await this.#requireUnused(found.path, "anyone", work, options);
-    await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.#dir.path, this.#rawFiles()), work));
+    if (want.exclusive) await this.#requireUnused(found.path, "anyone", work, options);
+    if (want.exclusive || want.mustBeLatest === true)
+      await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.#dir.path, this.#rawFiles()), work));
     // A broken bitmap prevents resizing, but must not prevent a start.
-    if (hasBitmaps === true) await removeBitmaps(found.path, "broken").catch(ignore(ANY_OPERATIONAL));
+    if (want.exclusive && hasBitmaps === true) await removeBitmaps(found.path, "broken").catch(ignore(ANY_OPERATIONAL));
     return location;
   }
 

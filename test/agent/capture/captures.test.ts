@@ -1,5 +1,6 @@
 /** Captures with real files and qemu-nbd, on a simulated hypervisor. */
 // @slow
+import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
@@ -251,4 +252,13 @@ t.test("a guest is quiesced for a capture, and thawed before the disks are read"
   t.match(await run(), /^addresses freeze: crash: .* did not respond in time/);
   t.match(vm.row().claim?.guest?.quiesced, { owner: "node:n1" }, "the row makes the node thaw a guest that answers late");
   t.match(await run(), /^: crash: .* already quiesced/, "somebody else's freeze is left alone");
+});
+
+t.test("a stopped VM whose latest data is in an external snapshot", async (t) => {
+  const vm = await runningVm();
+  const path = vm.path("vdb");
+  execFileSync("qemu-img", ["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b", path, `${path}.external`]);
+  await vm.act("force-shutdown");
+  for (const request of [{}, { checkpoint }]) await t.rejects(vm.capture(request, readNothing), /outside of roost/);
+  await t.rejects(node.pool.attach(basename(path), { format: null, exclusive: true }), /outside of roost/, "a start still notices it");
 });

@@ -122,3 +122,15 @@ t.test("an image arrives byte for byte, and resumes", async (t) => {
   await writeFile(join(dir, "a", "disk.qcow2"), Buffer.alloc(1_000), { flag: "r+" });
   t.ok((await readFile(await receive())).equals(file));
 });
+
+t.test("a volume is not read while its latest data is in an external snapshot", async (t) => {
+  const { dir, volume, a, b } = await setUp(t, READS);
+  execFileSync("qemu-img", ["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b", "disk.qcow2", join(dir, "a", "disk.external")]);
+  for (const { transfers } of [a, b])
+    await t.rejects(
+      transfers.open(volume, signal).then((disk) => disk.close()),
+      /outside of roost/,
+    );
+  volume.role = { kind: "imported" };
+  await t.resolves(a.transfers.open(volume, signal), "other disks may be based on an image");
+});

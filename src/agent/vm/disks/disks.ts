@@ -22,6 +22,7 @@ import { NETWORK_TPM_BYTES, listPossibleNvramDisks, isNvram, isTpmState, listNvr
 import { getPoolDriver } from "../../../model/pool/drivers.ts";
 import { getCacheMode, getSpaceLevel, formatVolumeLocation, hasFiles } from "../../../model/pool/pool.ts";
 import { diskFileName, findAttachedVolume, mayHoldData, type Volume, mustExist } from "../../../model/volume/volume.ts";
+import { isGeneratedFileName } from "../../../model/volume/names.ts";
 import { isWritten } from "../../../model/volume/written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "../../../model/volume/own-disk.ts";
 import type { View } from "../../../model/view.ts";
@@ -366,10 +367,11 @@ async function planDisk(
   }
   const pool = requirePool(pools, disk.pool, "the disk's pool");
   const name = nameFile(disk);
+  const want = { format: null, exclusive: false, isLookup: options?.isLookup === true, mustBeLatest: isGeneratedFileName(reference.file) };
   // When the copy exists, its source is no longer needed, and may have been deleted.
   const source =
     (await pool.stat(name)) === null && options?.isIrreplaceable?.(disk) !== true
-      ? await sourcePool.attach(reference.file, { format: null, exclusive: false, isLookup: options?.isLookup === true }, options)
+      ? await sourcePool.attach(reference.file, want, options)
       : null;
   return { disk, field, pool, name, own: true, source };
 }
