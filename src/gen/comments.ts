@@ -2391,6 +2391,7 @@ export const comments: Readonly<Record<string, string>> = {
   "TemplateService.DeleteTemplate": "VMs that were created from the template are not affected, even if they have not started yet.",
   "TemplateService.ImportTemplate": "Starts the tasks that create a template from disks that were sent with UploadImage.",
   "TemplateUpload.checksum": "The expected SHA-256 or SHA-512 checksum, in hex.",
+  "TemplateUpload.raw": "The file is a raw disk. Otherwise its format is detected from its content, which a guest may have written.",
   "TemplateUpload.source": "`upload:NAME/BYTES`.",
   "TemplateUpload.target": "As in SnapshotDisk.",
   "TerminateStraysRequest.instances": "Required.",

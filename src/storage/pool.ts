@@ -447,6 +447,8 @@ export interface CreateVolumeOptions extends ProgressOptions {
   confirm: ((stamp: string) => Promise<void>) | null;
   /** For a copy with the source's format and size: read it back, and publish it only if every byte matches. */
   compare?: boolean;
+  /** Only in a pool of files: the copy keeps the dirty bitmaps of its source, and so its checksum. */
+  keepBitmaps?: boolean;
   /** Only in a pool of files: the new volume atomically replaces the one with its name. */
   replace?: boolean;
   /** Only in a pool of files: a user chose the name, which may be in a subdirectory. No link is followed to get there. */

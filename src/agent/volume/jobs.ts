@@ -123,7 +123,9 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
   const what = `${formatText(describeSource(volume.source))} to ${volumeReference(volume)}`;
   if (from.kind === "foreign") return await readMetadata(volume, pool, await convertImage(writer, volume, pool, from, what), call, false);
   const format = chooseFormat(pool.pool, formatFromName(volume.file) ?? from.format);
-  return await readMetadata(volume, pool, await copyIntoFile(writer, pool, { ...volume, format }, from, { what }), call, true);
+  const keepBitmaps = volume.image !== undefined && volume.checksum !== undefined;
+  const made = await copyIntoFile(writer, pool, { ...volume, format }, from, { what, keepBitmaps });
+  return await readMetadata(volume, pool, made, call, true);
 }
 
 async function convertImage(
@@ -160,7 +162,9 @@ async function fetchSource(volume: Volume, pool: StoragePool, call: Call): Promi
   const upload = parseUploadSource(source);
   if (upload === null) return await call.openHostImage(source);
   if (pool.uploads === undefined) throw unsupportedError(pool.pool, "uploading");
-  return await pool.uploads.get(upload.name, { bytes: upload.bytes, checksum }, call);
+  const isRaw = volume.isSourceRaw === true;
+  const file = await pool.uploads.get(upload.name, { bytes: upload.bytes, checksum, isForeign: isRaw }, call);
+  return isRaw && file.kind === "foreign" ? { kind: "file", path: file.path, format: "raw" } : file;
 }
 
 /** Throws `conflict` if the volume is open, because the copy would be inconsistent. */

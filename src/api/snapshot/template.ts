@@ -140,11 +140,11 @@ export const templateService: ApiHandlers<"TemplateService"> = {
     const missing = definition.disks.find(({ target }) => !request.uploads.some((upload) => upload.target === target));
     if (missing !== undefined) throw invalid("uploads", `disk ${missing.target} was not uploaded`);
     const remaining = new Set(targets);
-    const uploads = request.uploads.map(({ target, source, checksum }, i) => {
+    const uploads = request.uploads.map(({ target, source, checksum, raw }, i) => {
       if (!remaining.delete(target)) throw invalid(`uploads[${i}].target`, `expected one each of ${targets.join(", ")}`);
       if (parseUploadSource(source) === null) throw invalid(`uploads[${i}].source`, "expected upload:NAME/BYTES");
       const { vdc: _, ...parsed } = parseVolumeSource(context, { path: source, checksum });
-      return { target, ...parsed };
+      return { target, ...parsed, isSourceRaw: raw };
     });
     const template = { id: context.newId(), name, description, vdc: request.vdc || DEFAULT_VDC, definition };
     const result = await propose(context, { type: "template.import", ...template, uploads, ...place }, requestId);

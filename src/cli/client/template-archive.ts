@@ -101,7 +101,7 @@ async function uploadEntries(
       const place = { image: "", label: `${wanted.name}/${target}`, pool: request.pool ?? "", node: request.node ?? "" };
       const { source, checksum, pool, node } = await uploadStream(session, entry, place, entry.header.size);
       request = { ...request, pool, node };
-      uploads.set(file, { target, source, checksum });
+      uploads.set(file, { target, source, checksum, raw: file.endsWith(".raw") });
     } else throw archiveError(`it has an unexpected file, ${JSON.stringify(file)}`);
   }
   if (request === undefined) throw archiveError("it is empty");

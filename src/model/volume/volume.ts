@@ -85,6 +85,8 @@ export interface Volume extends CanaryMark {
    * (`parseCaptureSource`). Empty for a blank volume. A message if an applier planned the copy.
    */
   source: Text;
+  /** The uploaded source is a raw disk, even if it looks like another format. */
+  isSourceRaw?: boolean;
   /** For a disk that was copied from a file of a local pool: the node that has that file. Set once the disk's VM has left that node. */
   sourceNodeId?: string;
   /**

@@ -69,7 +69,7 @@ export const SNAPSHOT_COMMANDS = {
     description: text,
     vdc: text,
     definition: vmDefinitionSchema,
-    uploads: list(object({ target: text, source: text, checksum: optional(text) })),
+    uploads: list(object({ target: text, source: text, checksum: optional(text), isSourceRaw: optional(flag) })),
     pool: text,
     nodeId: text,
   }),

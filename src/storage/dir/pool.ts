@@ -362,7 +362,7 @@ export class DirPool implements StoragePool {
       const format = (actual: VolumeFormat): VolumeFormat => (source.format === want.format ? "raw" : actual);
       if (options.compare === true)
         await requireEqual({ ...source, format: format(source.format) }, { kind: "file", path: temp, format: format(want.format) }, limit);
-      if (usable.hasBitmaps === true && want.format === "qcow2") await removeBitmaps(temp, "all");
+      if (usable.hasBitmaps === true && want.format === "qcow2" && options.keepBitmaps !== true) await removeBitmaps(temp, "all");
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       if (want.format === "raw") await this.#requireRawHeader(temp, name, source.path, work);
     });

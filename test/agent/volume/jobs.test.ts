@@ -1,4 +1,5 @@
 /** Imports of images from an address into a real folder. Needs curl. */
+import { execFileSync } from "node:child_process";
 import { createHash, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { tmpdir } from "node:os";
@@ -153,3 +154,18 @@ t.test("an image is created from another volume", async (t) => {
   t.match((await work("sent", { over })).facts, { format: "raw", sizeBytes: OLD.length });
   t.ok((await readFile(join(folder, "image-web"))).equals(OLD));
 });
+
+for (const [what, fields] of [
+  ["a template's raw disk that looks like qcow2", { file: "disk.raw", isSourceRaw: true }],
+  ["an image with a backup's dirty bitmap", { file: "image-os" }],
+] as const)
+  t.test(`${what} is stored byte for byte`, async (t) => {
+    const { folder, work } = await setUp(t);
+    const { uploads } = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
+    execFileSync("sh", ["-ec", "qemu-img create -q -f qcow2 source 1M; qemu-img bitmap --add source roost.1"], { cwd: folder });
+    const data = await readFile(join(folder, "source"));
+    await uploads?.add("one", { offset: 0, data });
+    const checksum = createHash("sha256").update(data).digest("hex");
+    await work("sent", { over: { ...fields, source: `upload:one/${data.length}`, image: "os", checksum } });
+    t.ok((await readFile(join(folder, fields.file))).equals(data));
+  });

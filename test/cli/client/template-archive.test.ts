@@ -75,3 +75,14 @@ t.test("the archive becomes a template again", async (t) => {
   t.match(await upload("web.tar"), { code: 4, err: /already exists/ });
   t.same(staged.offsets, [], "a name conflict is reported before the upload");
 });
+
+t.test("the format of a raw disk is not detected from its content", async (t) => {
+  sh("mv vda.qcow2 vda.raw; sha256sum vda.raw > SHA256SUMS; tar -cf raw.tar template.json vda.raw SHA256SUMS");
+  t.match(await roost(`template upload raw ${join(dir, "raw.tar")} --wait`), { code: 0 });
+  const { snapshots, volumes } = host.cluster.store.state;
+  const raw = [...snapshots.values()].filter(({ disks }) => volumes.get(disks[0]!.volumeId)?.isSourceRaw === true);
+  t.same(
+    raw.map(({ name }) => name),
+    ["raw"],
+  );
+});

@@ -283,6 +283,8 @@ export interface TemplateUpload__Output {
   source: string;
   /** The expected SHA-256 or SHA-512 checksum, in hex. */
   checksum: string;
+  /** The file is a raw disk. Otherwise its format is detected from its content, which a guest may have written. */
+  raw: boolean;
 }
 export type TemplateUpload = Sent<TemplateUpload__Output>;
 
