@@ -222,6 +222,8 @@ export interface VolumeHolder {
 export interface AttachRequest {
   format: VolumeFormat | null;
   exclusive: boolean;
+  /** Refuses a volume whose latest data is in an external snapshot. `exclusive` implies it. */
+  mustBeLatest?: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
   /** The caller only checks that the volume can be attached, and will not open it. */
@@ -445,6 +447,8 @@ export interface CreateVolumeOptions extends ProgressOptions {
   confirm: ((stamp: string) => Promise<void>) | null;
   /** For a copy with the source's format and size: read it back, and publish it only if every byte matches. */
   compare?: boolean;
+  /** Only in a pool of files: the copy keeps the dirty bitmaps of its source, and so its checksum. */
+  keepBitmaps?: boolean;
   /** Only in a pool of files: the new volume atomically replaces the one with its name. */
   replace?: boolean;
   /** Only in a pool of files: a user chose the name, which may be in a subdirectory. No link is followed to get there. */
