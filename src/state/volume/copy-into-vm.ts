@@ -1,6 +1,9 @@
 /** Plans a copy (copy.ts) into a new VM, or into the place of an existing VM's disks and configuration. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
+import { isStoreReadable } from "../../model/backup/store.ts";
+import { backgroundQueue } from "../../model/task/conflicts.ts";
+import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { toMachine } from "../../model/snapshot/snapshot.ts";
@@ -12,6 +15,7 @@ import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import { relinkLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
+import { tryUpdateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { create as createVms } from "../vm/vm.ts";
@@ -83,9 +87,24 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   };
   const nodeId = requireHomeKept(tx, vm, disks, copies, request.nodeId);
   if (before !== null) requireRestartable(tx, vm, definition, nodeId ?? null);
+  if (before !== null) cancelDelayedBackups(tx, vmId);
   const subject = source.origin.kind === "vm" ? null : { vm };
   const cause = subject === null ? msg("to-vm", { vm: vm.definition.name }) : msg("from-source", { source: source.label });
   return { ids: [vmId], taskIds: [startCopy(tx, action, source, destination, copies, { subject, cause, nodeId, near: vm.homeNodeId })] };
+}
+
+/**
+ * The copy waits for the VM's earlier backups, and each of those for all others in its store's queue, which can take hours. One that is running
+ * or that a user has requested still goes first, unless its store is down.
+ */
+function cancelDelayedBackups(tx: Transaction, vmId: string): void {
+  for (const task of tx.listOpenTasks(backgroundQueue(vmId))) {
+    const backup = getBackupParams(task);
+    if (backup === undefined) continue;
+    const isQueuedBySchedule = backup.schedule !== undefined && task.jobs[0]?.state !== "sent";
+    if (isQueuedBySchedule || !isStoreReadable(tx.state, backup.storeId))
+      tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
+  }
 }
 
 /** Returns the definition that the VM has after the copy, and plans a volume for each disk that the source provides. */

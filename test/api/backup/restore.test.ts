@@ -465,6 +465,33 @@ t.test("a backup that waits for a dead pool is cancelled by the restore", async 
   t.not(tasks("backup")[0]!.cancel, null);
 });
 
+t.test("a restore does not wait in a store's queue behind its VM's backup", async (t) => {
+  const cases = [
+    { name: "a scheduled backup", isScheduled: true, isStoreDown: false, restore: "done" },
+    { name: "a backup to a store that is down", isScheduled: false, isStoreDown: true, restore: "done" },
+    { name: "unless a user wants that backup first", isScheduled: false, isStoreDown: false, restore: "waiting" },
+  ];
+  for (const { name, isScheduled, isStoreDown, restore } of cases) {
+    const { root, state, lead, outcomes, tasks, original } = await setUp(t);
+    const busy = { ...[...state.backupStores.values()][0]!, id: "busy", name: "busy" };
+    state.write({ table: "backupStores", key: busy.id, row: busy });
+    await root("CreateVm", { definitions: [{ name: "big", cpus: 1, memoryMib: 64, disks: [{ sizeBytes: GIB }] }] }, "VmService");
+    outcomes.backup = null;
+    for (const vm of ["spy", "big"]) await root("CreateBackup", { vm, store: "busy" });
+    if (isScheduled) {
+      await root("CreateBackupSchedule", { name: "nightly", cron: "@daily", store: "busy", vms: ["app"] }, "ResourceService");
+      const [scheduleId = ""] = state.backupSchedules.keys();
+      await lead({ type: "backup-schedule.trigger", scheduleId });
+      await lead({ type: "backup-schedule.queue", scheduleId, cursor: "", backups: [{ vmId: original.id, backupId: "b2" }], isLast: true });
+    } else await root("CreateBackup", { vm: "app", store: "busy" });
+    const backupStores = [{ storeId: busy.id, problem: isStoreDown ? "it does not respond" : "" }];
+    for (const node of state.nodes.values())
+      state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, backupStores } } });
+    await root("RestoreBackup", { backup: "b1", replace: true });
+    t.equal(tasks("restore")[0]!.state, restore, name);
+  }
+});
+
 t.test("a manifest cannot name roost's files that have no row", async (t) => {
   const { root, vm, original, backUp } = await setUp(t);
   const [disk] = original.definition.disks;
