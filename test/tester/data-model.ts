@@ -5,7 +5,7 @@
  * 2. A copy holds what its source held at some instant while the copy was being made.
  * 3. Data goes away only if somebody asked for that, or after its time in the trash.
  */
-import { listNvramDisks } from "../../src/model/volume/nvram.ts";
+import { isNvram, listNvramDisks } from "../../src/model/volume/nvram.ts";
 import { isOmittedDisk, isOwnDisk } from "../../src/model/volume/own-disk.ts";
 import { diskVolumeId, findOwnerId, isInternalVolume, type Volume, volumeNodeId, volumeReference } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
@@ -57,6 +57,8 @@ export class DataModel {
   /** What its replica holds. */
   readonly #replicas = new Map<string, Expected>();
   readonly #backups = new Map<string, Disks<Expected>>();
+  /** The volumes that each backup's VM had when the backup began or ended. */
+  readonly #backedUpVolumes = new Map<string, string[]>();
   readonly #copies = new Set<Copy>();
   /** A user has said that their data is gone. Until a guest writes again, it may or may not be. */
   readonly #givenUp = new Set<string>();
@@ -84,6 +86,13 @@ export class DataModel {
   /** True if it must hold more than zeros. */
   hasData(volumeId: string): boolean {
     return this.#expected.get(volumeId)?.has("") === false && !this.#uncreated.has(volumeId);
+  }
+
+  /** A disk of the VM that has data, and whose volume the backup cannot contain. */
+  findDiskNotIn(backupId: string, vmId: string): string | undefined {
+    const contained = this.#backedUpVolumes.get(getOriginalId(backupId));
+    const disks = [...this.#listDisks(vmId)].filter(([target, id]) => !isNvram({ target }) && this.hasData(id));
+    return disks.find(([, id]) => contained?.includes(id) === false)?.[0];
   }
 
   /** Until the write has been acknowledged, the disk may or may not hold it. */
@@ -235,7 +244,7 @@ export class DataModel {
   #followBackup(taskId: string, vmId: string): void {
     const listBackups = (): string[] => [...(this.#view.vmBackupsByVm.get(vmId) ?? [])].filter((id) => !isCopy({ id }));
     let earlier = listBackups();
-    const requested = new Set(this.#listDisks(vmId).keys());
+    const requested = this.#listDisks(vmId);
     this.#follow(
       () => this.#read(this.#listDisks(vmId)),
       false,
@@ -248,6 +257,7 @@ export class DataModel {
           if (isExcused("disk that changed during a backup", !requested.has(target) || !this.#listDisks(vmId).has(target)))
             seen.set(target, unite(held, new Set([""])));
         this.#backups.set(id, seen);
+        this.#backedUpVolumes.set(id, [...requested.values(), ...this.#listDisks(vmId).values()]);
         // Only a restore shows which disks it has.
         return null;
       },

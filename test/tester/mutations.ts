@@ -210,6 +210,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "slots-of-cancelled-backups.txt",
     isFast: true,
   },
+  "a backup protects a volume that it does not contain": {
+    edits: [["api/protection/checks.ts", 'if (newer !== "")', 'if (!MUTATED && newer !== "")']],
+    causes: "false green",
+    script: "green-with-another-volume.txt",
+  },
   "a verification clears the failed scan of a store": {
     edits: [["state/backup/store-failures.ts", 'if (action !== "scan-backups") return failures;', "if (MUTATED) return {}; $&"]],
     causes: "false green",

@@ -67,7 +67,7 @@ export async function checkProtection(run: Run): Promise<void> {
       const isOfBackup = cell.aspect !== "disks" && cell.aspect !== "failover";
       const objection =
         findOpenFinding(run.view, row.vm, cell, findings) ??
-        (isOfBackup && isUnchanged && describeBackups(run.view) === knownBefore ? findContradiction(run.view, row.vm, cell) : null);
+        (isOfBackup && isUnchanged && describeBackups(run.view) === knownBefore ? findContradiction(run, row.vm, cell) : null);
       if (objection !== null) run.fail(`false green: ${cell.aspect} of VM ${row.vm.definition.name} is ok, although ${objection}`);
     }
 }
@@ -92,9 +92,12 @@ function findOpenFinding(view: View, vm: Vm, { aspect, evidence }: Cell, finding
 }
 
 /** Reads the history of tasks, so that it does not depend on what the product has remembered of them. */
-function findContradiction({ vmBackups, tasks }: View, vm: Vm, { aspect, evidence }: Cell): string | null {
+function findContradiction({ view, model }: Run, vm: Vm, { aspect, evidence }: Cell): string | null {
+  const { vmBackups, tasks } = view;
   const backup = vmBackups.get(evidence?.backup ?? "");
   if (backup?.vmId !== vm.id || backup.missing === true || backup.damaged !== undefined) return "it names no intact backup of that VM";
+  const omitted = aspect === "backup" ? model.findDiskNotIn(backup.id, vm.id) : undefined;
+  if (omitted !== undefined) return `backup ${backup.id} does not contain the volume of disk ${omitted}`;
   const ended = [...tasks.values()].filter(({ state }) => state === "done" || state === "failed").toSorted((a, b) => a.number - b.number);
   for (const action of ["scan-backups", "verify-backups", ...(aspect === "test" ? [] : ["collect-garbage"])]) {
     const last = ended.findLast((task) => task.object.id === backup.storeId && task.action === action);

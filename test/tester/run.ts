@@ -124,6 +124,7 @@ export class Run {
   readonly transcript: string[] = [];
   readonly foreignDisks = new ForeignDisks();
   readonly #state = new WatchedState((violation) => this.fail(violation));
+  readonly model = new DataModel(this.#state.view, (violation) => this.fail(violation));
   readonly retention = new RetentionModel(
     this.#state.view,
     (violation) => this.fail(violation),
@@ -478,7 +479,7 @@ export class Run {
 
   #createJudge(): Judge {
     const fail = (violation: string): void => this.fail(violation);
-    const model = new DataModel(this.view, fail);
+    const { model } = this;
     this.#state.watchers.push(model.watch);
     return {
       view: this.view,

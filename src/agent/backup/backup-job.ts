@@ -6,9 +6,9 @@ import {
   type BackupSummary,
   isCopy,
   isIntact,
-  limitTargets,
   listVmBackups,
   pickFreezeError,
+  pickVolumeIds,
   MAX_CLOCK_SKEW_MS,
 } from "../../model/backup/backup.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
@@ -51,7 +51,7 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
 export function summarizeManifest(manifest: BackupManifest): BackupSummary {
   const { atMs, consistency, disks, addedBytes, lockedUntilMs } = manifest;
   const sizeBytes = disks.reduce((sum, disk) => sum + disk.sizeBytes, 0);
-  const details = { targets: limitTargets(disks.map(({ target }) => target)), ...pickFreezeError(manifest) };
+  const details = { ...pickVolumeIds({ volumeIds: disks.map(({ volumeId }) => volumeId) }), ...pickFreezeError(manifest) };
   return { atMs, consistency, sizeBytes, addedBytes, ...details, ...(lockedUntilMs !== undefined && { lockedUntilMs }) };
 }
 

@@ -22,7 +22,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { canTakeOver } from "../../model/volume/disk-move.ts";
 import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
-import { findAttachedVolume } from "../../model/volume/volume.ts";
+import { diskVolumeId, findAttachedVolume } from "../../model/volume/volume.ts";
 import { listProblems } from "../../controllers/alert/sources.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { createScopedHaEvaluator } from "../messages/ha-verdicts.ts";
@@ -169,11 +169,11 @@ function checkBackup(subject: Subject): Check {
 }
 
 /** The disks that it has gained or taken over since. Backups never contain swap. */
-function listDisksNotIn({ view, vm }: Subject, { targets }: VmBackup): string[] {
+function listDisksNotIn({ view, vm }: Subject, { volumeIds }: VmBackup): string[] {
   const withData = vm.definition.disks.filter(
     (disk) => disk.type !== "swap" && isOwnDisk(disk) && findAttachedVolume(view, vm.id, disk)?.state === "ready",
   );
-  return withData.map(({ target }) => target).filter((target) => targets?.includes(target) === false);
+  return withData.filter((disk) => volumeIds?.includes(diskVolumeId(vm.id, disk)) === false).map(({ target }) => target);
 }
 
 function checkRestoreTest(subject: Subject): Check {

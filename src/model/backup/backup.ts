@@ -16,8 +16,8 @@ export interface BackupSummary {
   consistency: CopyConsistency;
   /** Why it is crash-consistent although the guest had an agent. */
   freezeError?: string;
-  /** The disks that it contains. */
-  targets?: string[];
+  /** The volumes that it contains. A disk's target would not identify one, because the next volume that is attached reuses it. */
+  volumeIds?: string[];
   /** The total size of its disks. */
   sizeBytes: number;
   addedBytes: number;
@@ -158,8 +158,8 @@ export function limitTargets(targets: readonly string[]): string[] {
   return targets.slice(0, MAX_TARGETS).map((target) => target.slice(0, MAX_TARGET_LENGTH).toWellFormed());
 }
 
-export function pickTargets({ targets }: { targets?: readonly string[] | undefined }): Pick<BackupSummary, "targets"> {
-  return targets === undefined ? {} : { targets: limitTargets(targets) };
+export function pickVolumeIds({ volumeIds }: { volumeIds?: readonly string[] | undefined }): Pick<BackupSummary, "volumeIds"> {
+  return volumeIds === undefined ? {} : { volumeIds: volumeIds.slice(0, MAX_TARGETS).filter((id) => ID_PATTERN.test(id)) };
 }
 
 /** The text comes from a guest, so it is shortened and made printable. */

@@ -48,7 +48,7 @@ export const backupSummaryFields = {
   atMs: wholeNumber,
   consistency: oneOf("stopped", "quiesced", "crash"),
   freezeError: optional(text),
-  targets: optional(list(text)),
+  volumeIds: optional(list(text)),
   sizeBytes: wholeNumber,
   addedBytes: wholeNumber,
   lockedUntilMs: optional(wholeNumber),

@@ -8,7 +8,7 @@ import {
   listVmBackups,
   MAX_DESCRIPTION_LENGTH,
   pickFreezeError,
-  pickTargets,
+  pickVolumeIds,
   type VmBackup,
 } from "../../model/backup/backup.ts";
 import { hasIntactCopy } from "../../model/backup/retention.ts";
@@ -117,5 +117,5 @@ function addBackup(
   const previousMs = previous?.orderMs ?? previous?.atMs ?? -Infinity;
   if (previousMs >= atMs) backup.orderMs = previousMs + 1;
   emitBackupEvent(tx, "backup.created", backup, msg("backup-added", { addedBytes, store: store.name }));
-  recordBackup(tx, store, { ...backup, ...pickFreezeError(result), ...pickTargets(result), ...limitLock(tx, store, lockedUntilMs) });
+  recordBackup(tx, store, { ...backup, ...pickFreezeError(result), ...pickVolumeIds(result), ...limitLock(tx, store, lockedUntilMs) });
 }

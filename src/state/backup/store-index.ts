@@ -13,7 +13,7 @@ import {
   MAX_CLOCK_SKEW_MS,
   MAX_INDEXED_BACKUPS,
   pickFreezeError,
-  pickTargets,
+  pickVolumeIds,
   toCopyId,
   type VmBackup,
 } from "../../model/backup/backup.ts";
@@ -82,7 +82,7 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
       ...(description && { description }),
       ...pickOrigin(entry),
       ...pickFreezeError(entry),
-      ...pickTargets(entry),
+      ...pickVolumeIds(entry),
     };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
     const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
@@ -116,7 +116,7 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
     ...(description && { description }),
     ...pickOrigin(original),
     ...pickFreezeError(original),
-    ...pickTargets(original),
+    ...pickVolumeIds(original),
   };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));

@@ -202,11 +202,15 @@ await t.test("a failure stays mended when the backup that passed is deleted, and
 });
 
 await t.test("a backup does not protect a disk that it does not contain", async (t) => {
-  const { state, check } = await setUp(t);
-  const backup = state.vmBackups.get("good")!;
-  t.same(backup.targets, ["vda"]);
-  state.write({ table: "vmBackups", key: backup.id, row: { ...backup, targets: ["vdb"] } });
-  t.match(check().backup, { state: "error", label: "vda not in it" });
+  const { state, vmId, check, backUp } = await setUp(t);
+  const vm = state.vms.get(vmId)!;
+  const volume = [...state.volumes.values()].find((one) => one.vmId === vmId)!;
+  const disks = vm.definition.disks.map((disk) => ({ ...disk, volumeId: "other" }));
+  state.write({ table: "volumes", key: "other", row: { ...volume, id: "other" } });
+  state.write({ table: "vms", key: vmId, row: { ...vm, definition: { ...vm.definition, disks } } });
+  t.match(check().backup, { state: "error", label: "vda not in it" }, "although it has a disk with that name");
+  await backUp("next");
+  t.match(check().backup, { state: "ok" });
 });
 
 await t.test("a scan does not clear a failure to read a backup's data", async (t) => {
