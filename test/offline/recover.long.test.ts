@@ -87,7 +87,7 @@ t.test(
     );
 
     const recoveryKey = join(hosts.root, "recovery-key");
-    await writeFile(recoveryKey, await n3.must("cluster", "recovery-key", "create"), { mode: 0o600 });
+    await writeFile(recoveryKey, await n3.must("cluster", "recovery-key", "create", "--yes"), { mode: 0o600 });
     const backup = join(hosts.root, "backup");
     await n3.must("state", "backup", backup);
     t.equal((await stat(backup)).mode & 0o777, 0o600, "it holds the CA's key");

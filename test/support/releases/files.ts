@@ -21,5 +21,6 @@ export function listReleases(): { version: string; directory: string }[] {
 
 /** Returns the lines of a recorded file that this version no longer has. */
 export function findMissingLines(path: string, lines: readonly string[]): string[] {
-  return [...new Set(readFileSync(path, "utf8").trim().split("\n")).difference(new Set(lines))];
+  const recorded = readFileSync(path, "utf8").trim().split("\n");
+  return recorded.filter((line) => !lines.includes(line));
 }

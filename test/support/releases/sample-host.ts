@@ -40,7 +40,7 @@ export async function createSampleCluster(host: DebianHost): Promise<void> {
   await writeBootSectorDisk(host.path("/root/guest.raw"), GUEST_NAME);
   await host.type(`set -e; mkdir -p /srv/saved/store; cd /srv/saved
     roost up ${LISTEN}
-    roost cluster recovery-key create >recovery-key
+    roost cluster recovery-key create --yes >recovery-key
     roost cluster recovery-key confirm <recovery-key
     roost user create alice --role admin
     echo correct-horse-battery | roost user password alice
