@@ -23,6 +23,7 @@ import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
 import type { Command } from "../../state/commands.ts";
+import { requireImportNode } from "../../state/volume/volumes.ts";
 import type { PublishedImage } from "../../storage/images/cloud-images.ts";
 import { serveActions } from "../actions.ts";
 import { requireRole } from "../auth/authorize.ts";
@@ -258,10 +259,13 @@ export const imageService: ApiHandlers<"ImageService"> = {
     if (parseUploadSource(`upload:${upload}/0`) === null)
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
     if (image !== "") validateImageName("image", image);
-    const view = context.store.view();
+    const view = offset === 0 ? (await readState(context, "CONSISTENCY_LINEARIZABLE")).view : context.store.view();
     requireImageNameFree(view, image);
     const { pool, nodeId } = chooseImportTarget(view, requested, context.nodeId);
     const node = findNode(view, nodeId);
+    const row = findPoolByName(view, pool);
+    // The import would refuse it only after the whole upload.
+    if (offset === 0 && row !== undefined) requireImportNode(node, row);
     if (nodeId === context.nodeId)
       return {
         receivedBytes: await context.subsystems.volumes.upload({ pool, name: upload, offset, data, isForeign: forVmImport }),

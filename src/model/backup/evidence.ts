@@ -45,3 +45,12 @@ export function getBackupTimes(view: View, vmId: string): { backupAtMs: number |
   const { restorable, test } = getBackupEvidence(view, vmId);
   return { backupAtMs: restorable[0]?.atMs ?? null, provenAtMs: test?.passed === true ? test.atMs : null };
 }
+
+/** For a hint. With several stores the command needs one, preferably that of the VM's newest backup. */
+export function formatBackupCommand(view: View, vm: { id: string; name: string }): string {
+  const command = `roost backup create ${vm.name}`;
+  if (view.backupStores.size < 2) return command;
+  const used = view.backupStores.get(listVmBackups(view, vm.id)[0]?.storeId ?? "");
+  const [first] = Array.from(view.backupStores.values(), ({ name }) => name).toSorted();
+  return `${command} --store ${used?.name ?? first}`;
+}

@@ -1,7 +1,7 @@
 /** Findings about live restores that cannot finish, and backups that did not boot. */
 import { formatList } from "../../base/text/words.ts";
 import { type Finding, findingSubject, toScope } from "./finding.ts";
-import { getBackupEvidence } from "../backup/evidence.ts";
+import { formatBackupCommand, getBackupEvidence } from "../backup/evidence.ts";
 import { findFailedPull, listRestoringDisks } from "../backup/dependencies.ts";
 import type { View } from "../view.ts";
 import { formatText } from "../messages/format.ts";
@@ -34,6 +34,6 @@ function testFindings(view: View): Finding[] {
   const [first] = failures.sort((a, b) => (a.name < b.name ? -1 : 1));
   if (first === undefined) return [];
   const what = `a restore test of ${formatList(failures.map(({ name }) => name))} failed${failures.length > 1 ? `; for ${first.name}` : ""}: ${formatText(first.message)}`;
-  const todo = `fix the cause, then run \`roost backup create ${first.name} --wait\` and \`roost backup test ${first.name} --wait\`; see \`roost docs restore\``;
+  const todo = `fix the cause, then run \`${formatBackupCommand(view, first)} --wait\` and \`roost backup test ${first.name} --wait\`; see \`roost docs restore\``;
   return [{ code: "backup-test", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(failures) }];
 }

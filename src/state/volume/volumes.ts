@@ -28,7 +28,7 @@ import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, startDeletion } from "../task/volumes.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
 import { isStranded } from "../replica/lost-source.ts";
-import { isResponsive } from "../../model/node/node.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { requireWritersStopped } from "./copy-sources.ts";
 
@@ -37,10 +37,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   const reference = volumeReference(volume);
   const pool = getVolumePool(tx, volume);
   const node = tx.requireNode(nodeId);
-  if (!listNodesWithPool(tx.rows("nodes"), pool).includes(nodeId)) {
-    const hint = "check `roost pool list` and `roost node list` for the cause";
-    throw precondition("pool-unreachable", `node ${node.name} cannot reach pool ${pool.name}`, hint);
-  }
+  requireImportNode(node, pool);
   if (volume.image !== undefined) requireImageNameFree(tx.state, volume.image);
   const from = parseCaptureSource(volume.source);
   const { sizeBytes = null, uses = [] } = from === null ? {} : prepareCapture(tx, from.reference, nodeId);
@@ -56,6 +53,13 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
     msg("copy-of-source", { source: describeSource(volume.source), node: node.name }),
     { uses, ...(mayConvert(volume.source) && { connection: conversionQueue(pool, nodeId) }) },
   );
+}
+
+/** @throws RoostError `precondition` unless the node is ready and reaches the pool */
+export function requireImportNode(node: Node, pool: Pool): void {
+  if (listNodesWithPool([node], pool).length > 0) return;
+  const hint = "check `roost pool list` and `roost node list` for the cause";
+  throw precondition("pool-unreachable", `node ${node.name} cannot reach pool ${pool.name}`, hint);
 }
 
 /** A long download of an ordinary image must not hold up the pool's conversions. */

@@ -41,7 +41,7 @@ export async function createSampleCluster(host: DebianHost): Promise<void> {
   await host.type(`set -e; mkdir -p /srv/saved/store; cd /srv/saved
     roost up ${LISTEN}
     roost cluster recovery-key create --yes >recovery-key
-    roost cluster recovery-key confirm <recovery-key
+    roost cluster recovery-key confirm --file recovery-key
     roost user create alice --role admin
     echo correct-horse-battery | roost user password alice
     roost image import guest /root/guest.raw --wait
@@ -49,7 +49,7 @@ export async function createSampleCluster(host: DebianHost): Promise<void> {
     roost snapshot create web1 first --wait
     roost backup store create nas --path /srv/saved/store --encrypt
     roost backup store show-key nas >store-key
-    roost backup store confirm-key nas <store-key
+    roost backup store confirm-key nas --file store-key
     roost backup create web1 --wait
     roost vm stop web1 --force --yes --wait
     roost state backup state`);
