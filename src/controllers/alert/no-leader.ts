@@ -29,7 +29,9 @@ export function createNoLeaderController(deps: NoLeaderDeps): Controller {
   const sinceMs = clock.monotonicMs();
   let alert: Alert | null = null;
   /** Receivers that have been notified of `alert`. */
-  let notified = new Set<string>();
+  const notified = new Set<string>();
+  /** By receiver, the resolution that is still to be delivered. */
+  const owed = new Map<string, Alert>();
   const reconcile = async (): Promise<void> => {
     const view = store.view();
     const { term, silentMs } = store.leadership();
@@ -41,11 +43,14 @@ export function createNoLeaderController(deps: NoLeaderDeps): Controller {
       const began = { began: [alert], lasting: [], ended: [] };
       for (const receiver of view.receivers.values())
         if (!notified.has(receiver.name) && (await notify(deps, view, receiver, began))) notified.add(receiver.name);
-    } else if (alert !== null && silentMs < CHECK_INTERVAL_MS) {
-      const ended = { began: [], lasting: [], ended: [{ ...alert, endedAtMs: clock.wallMs() }] };
-      const knowing = notified;
-      [alert, notified] = [null, new Set()];
-      for (const receiver of view.receivers.values()) if (knowing.has(receiver.name)) await notify(deps, view, receiver, ended);
+    } else if (silentMs < CHECK_INTERVAL_MS) {
+      if (alert !== null) for (const name of notified) owed.set(name, { ...alert, endedAtMs: clock.wallMs() });
+      alert = null;
+      notified.clear();
+      for (const [name, ended] of owed) {
+        const receiver = view.receivers.get(name);
+        if (receiver === undefined || (await notify(deps, view, receiver, { began: [], lasting: [], ended: [ended] }))) owed.delete(name);
+      }
     }
   };
   return { name: "no-leader-notifier", resyncMs: CHECK_INTERVAL_MS, reconcile };

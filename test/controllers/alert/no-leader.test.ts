@@ -45,5 +45,8 @@ t.test("the loss of quorum is notified once, and so is its return", async (t) =>
   t.match(only, /^began \[roost lab\] Error: The cluster has lost quorum/);
   t.strictSame(more, [], "once, and not by the node that does not vote");
   store.leads = { leading: true, leaderNodeId: voter, term: 4, silentMs: 0, ageMs: 0 };
+  fails = true;
+  await pass(2);
+  fails = false;
   t.match(await pass(3), [/^ended \[roost lab\] Resolved: The cluster has lost quorum/]);
 });
