@@ -11,7 +11,7 @@ import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram
 import { formatPoolSpace, getSpaceLevel, hasInheritedVolumes, type Pool } from "../pool/pool.ts";
 import { isCopySinceRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
-import { findAttachedVolume, locateDisk, mustExist, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
+import { findAttachedVolume, locateDisk, mustExist, volumeName, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
 import { taskFindings } from "./tasks.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
@@ -424,6 +424,10 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     for (const { poolId, name } of volumes)
       there.add(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`);
   }
+  const isMissing = (poolId: string, nodeId: string | null, name: string): boolean => {
+    const place = view.pools.get(poolId)?.shared === true ? poolId : `${nodeId ?? ""} ${poolId}`;
+    return listed.has(place) && !there.has(`${place} ${name}`);
+  };
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
   for (const vm of view.vms.values()) {
     // These have findings of their own, which say how to keep the data.
@@ -433,10 +437,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       const poolId = view.poolIdByName.get(disk.pool);
       const name = findExpectedFile(view, vm, disk);
       if (name === undefined || poolId === undefined) continue;
-      const shared = view.pools.get(poolId)?.shared === true;
       const nodeId = vm.claim?.nodeId ?? vm.homeNodeId;
-      const place = shared ? poolId : `${nodeId ?? ""} ${poolId}`;
-      if (!listed.has(place) || there.has(`${place} ${name}`)) continue;
+      if (!isMissing(poolId, nodeId, name)) continue;
       const { where, storedIn } = locateFile(view, poolId, nodeId);
       found.push({
         code: "lost-volume",
@@ -449,7 +451,26 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       });
     }
   }
+  for (const volume of [...view.volumes.values()].filter(isDetachedVolume)) {
+    const poolId = view.poolIdByName.get(volume.pool) ?? "";
+    if (!isMissing(poolId, volume.nodeId, volume.file)) continue;
+    const { where, storedIn } = locateFile(view, poolId, volume.nodeId);
+    found.push({
+      code: "lost-detached-volume",
+      severity: "error",
+      where,
+      storedIn,
+      subject: `volume ${volumeName(volume)}`,
+      about: { kind: "pool", name: volume.pool },
+      what: `its file ${volume.file} no longer exists in ${where}`,
+      do: `put the file back; if the data is permanently lost, run \`roost volume delete ${volume.id}\``,
+    });
+  }
   return found;
+}
+
+function isDetachedVolume({ role, vmId, state, removed, file }: Volume): boolean {
+  return role.kind === "standalone" && vmId === null && state === "ready" && removed === undefined && isGeneratedFileName(file);
 }
 
 /** Returns the nodes that should have each `POOL/FILE`; null: any node. */

@@ -2,7 +2,7 @@
 import { capitalize } from "../../base/text/words.ts";
 import { formatCheckTitle } from "./ceph-checks.ts";
 
-/** Problems that only the alert service reports. */
+/** Problems that do not come from an inspection of the nodes. */
 type AlertCode = "alarm" | "backup" | "no-leader" | "node" | "quorum" | "recovery" | "room" | "unasked";
 
 export type ProblemCode = keyof typeof TITLES;
@@ -62,6 +62,7 @@ const TITLES = {
   "job-waits": ({ subject }) => `Blocked ${subject}`,
   keeper: ({ where }) => `The keeper on ${where} is not responding`,
   "key-unconfirmed": ({ subject }) => `The ${subject} has not been confirmed`,
+  "lost-detached-volume": ({ subject }) => `${capitalize(subject)} is missing`,
   "lost-domain": ({ name, where }) => `VM ${name} is missing on ${where}`,
   "lost-volume": ({ name }) => `A disk of VM ${name} is missing`,
   network: ({ name, where }) => `Network ${name} is not working on ${where}`,

@@ -71,6 +71,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "job-waits": HAS_OTHER_FINDING,
   keeper: IN_HA_VERDICT,
   "key-unconfirmed": backups("key not saved"),
+  "lost-detached-volume": "The volume belongs to no VM.",
   "lost-domain": NOT_DATA,
   "lost-volume": disks("missing"),
   network: NOT_DATA,

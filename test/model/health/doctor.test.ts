@@ -199,3 +199,12 @@ t.test("full pools are reported, a shared one once, and so are guests that a dis
   ]);
   t.end();
 });
+
+t.test("a lost volume is found although no VM has it attached", async (t) => {
+  const [disk] = buildVmVolumes(withDisk("local"), 0, 0);
+  const row = { ...disk!, role: { kind: "standalone" }, name: "data", vmId: null, nodeId: "n1", state: "ready" } as const;
+  t.same(codes([], [inspection("n1")], [row]), ["lost-detached-volume: pool local on n1: volume data"]);
+  t.same(codes([], [inspection("n1", { volumes: [volume("p-local")] })], [row]), []);
+  t.same(codes([], [inspection("n2")], [row]), [], "its node was not inspected");
+  t.same(codes([], [inspection("n1")], [{ ...row, state: "making" }]), []);
+});
