@@ -2,7 +2,7 @@
 import { asRoostError } from "../../base/errors.ts";
 import { pick } from "../../base/pick.ts";
 import type { Finding as FindingMessage } from "../../gen/roost/v1/doctor.ts";
-import { formatProblemTitle, type Problem, problemKey } from "../../model/health/alert.ts";
+import { formatProblemTitle, listOpenAlerts, type Problem, problemKey } from "../../model/health/alert.ts";
 import type { Leftover } from "../../model/health/doctor.ts";
 import { listRemedies } from "../../model/health/remedy.ts";
 import { listRepairs, reflinkHints, type Repair } from "../../model/health/repairs.ts";
@@ -16,6 +16,8 @@ import { type Finding, findingKey } from "../../model/health/finding.ts";
 import { performanceHints } from "../../model/health/guest-performance.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import { inspectCluster, diagnoseCluster, type Inspector } from "../../controllers/health/inspection.ts";
+import { listCheckedAlerts } from "../../controllers/alert/changes.ts";
+import { listClusterProblems } from "../../controllers/alert/sources.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { nodeName } from "../../model/node/name.ts";
 
@@ -40,8 +42,9 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
     const { look, findings, unreachableNodes } = await diagnoseCluster(toInspector(context));
     const confirmed = new Set(findings.map(findingKey));
     const checkedNodes = look.inspections.map(({ nodeId }) => nodeName(look.view, nodeId));
+    const problems: Problem[] = [...findings, ...listClusterProblems(look.view, context.nowMs(), null)];
     return {
-      findings: findings.map((finding) => toFinding(look.view, finding)),
+      findings: problems.map((finding) => toFinding(look.view, finding)),
       hints: [...backupHints(look.view, findings), ...reflinkHints(look.view), ...keyHints(look.view), ...performanceHints(look.view)].map(
         (hint) => ({
           ...toFinding(look.view, hint),
@@ -90,13 +93,13 @@ async function removeLeftover(context: CallContext, nodeId: string, { kind, id }
   await client.call("InternalHostService", "RemoveLeftover", { kind, id }, { timeoutMs: timeLeftMs(context), signal: context.signal });
 }
 
-/** Alerts with these codes come from src/controllers/alert/sources.ts, so the doctor cannot tell whether they last. */
+/** Alerts with these codes come from src/controllers/alert/sources.ts, and only the leader decides whether they last. */
 const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup"]);
 
 function findResolvedAlerts(view: View, findings: readonly Finding[], checkedNodes: readonly string[]): string[] {
   const present = new Set(findings.map(findingKey));
-  return [...view.alerts.values()]
-    .filter((alert) => alert.endedAtMs === undefined && !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
+  return listCheckedAlerts(listOpenAlerts(view), findings)
+    .filter((alert) => !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
     .filter(({ where }) => !view.nodeIdByName.has(where) || checkedNodes.includes(where))
     .map(({ id }) => id);
 }

@@ -11,11 +11,18 @@ const MAX_TEXT_LENGTH = 2_000;
 /** Not a problem of its own. It says that an inspection has left out a node that was down. */
 export const NOT_INSPECTED = "not-inspected";
 
-/** What only a node can see, and so goes unreported while one of `BLIND_NODE` applies to it. */
+const SILENT_NODE = new Set(["node", "unasked", NOT_INSPECTED]);
+/** These follow from the state. Any other alert about a node stays open while that node is silent. */
+const KNOWN_WITHOUT_NODE = new Set([...SILENT_NODE, "node-down", "job-waits", "retry-fails", "undo-fails", "disk-trouble", "vm-sigstop"]);
+
+/** What also goes unreported if a node responds, but one of its checks or pools fails. */
 const SEEN_BY_NODE = new Set([
   "detached-disk",
   "unreadable-disk",
   "lost-volume",
+  "lost-detached-volume",
+  "lost-domain",
+  "orphan-domain",
   "orphan-volume",
   "newer-data",
   "guest-quiesced",
@@ -23,7 +30,7 @@ const SEEN_BY_NODE = new Set([
   "pool-room",
   "pool-degraded",
 ]);
-const BLIND_NODE = new Set(["node", "unasked", "unchecked", "hypervisor", NOT_INSPECTED]);
+const BLIND_NODE = new Set([...SILENT_NODE, "unchecked", "hypervisor"]);
 const BLIND_STORAGE = new Set(["storage-stale", "storage-unavailable"]);
 
 export interface AlertChanges {
@@ -44,13 +51,12 @@ export class AlertTracker {
     const all = found.map(limitTexts);
     const problems = new Map(all.filter(({ code }) => code !== NOT_INSPECTED).map((problem) => [problemKey(problem), problem]));
     const open = new Map(alerts.map((alert) => [problemKey(alert), alert]));
-    const obstacles = all.filter(({ code }) => BLIND_NODE.has(code) || BLIND_STORAGE.has(code) || code === "pool");
+    const checked = new Set(listCheckedAlerts(alerts, all));
 
     const before = this.#streaks;
     this.#streaks = new Map([...problems.keys()].map((key) => [key, Math.max(0, before.get(key) ?? 0) + 1]));
     for (const [key, alert] of open) {
-      if (!problems.has(key) && !obstacles.some((obstacle) => hides(obstacle, alert)))
-        this.#streaks.set(key, Math.min(0, before.get(key) ?? 0) - 1);
+      if (!problems.has(key) && checked.has(alert)) this.#streaks.set(key, Math.min(0, before.get(key) ?? 0) - 1);
     }
     const getStreak = (key: string): number => this.#streaks.get(key) ?? 0;
     const lasting = [...problems].filter(([key]) => !open.has(key) && getStreak(key) >= DEBOUNCE_CHECKS).map(([, problem]) => problem);
@@ -78,13 +84,20 @@ export class AlertTracker {
   }
 }
 
+/** The alerts whose problem would be among `found` if it still existed. */
+export function listCheckedAlerts(alerts: readonly Alert[], found: readonly Problem[]): Alert[] {
+  const obstacles = found.filter(({ code }) => BLIND_NODE.has(code) || BLIND_STORAGE.has(code) || code === "pool");
+  return alerts.filter((alert) => !obstacles.some((obstacle) => hides(obstacle, alert)));
+}
+
 /** True if nobody could tell, because of `obstacle`, whether the alert's problem still exists. */
 function hides(obstacle: Problem, alert: Alert): boolean {
   if (BLIND_STORAGE.has(obstacle.code))
     return obstacle.severity === "error" && alert.code.startsWith("storage-") && !BLIND_STORAGE.has(alert.code);
-  if (!SEEN_BY_NODE.has(alert.code)) return false;
   const { storedIn, about, where } = alert;
   const isOnNode = (storedIn?.node ?? where) === obstacle.where;
+  if (SILENT_NODE.has(obstacle.code)) return isOnNode && !KNOWN_WITHOUT_NODE.has(alert.code);
+  if (!SEEN_BY_NODE.has(alert.code)) return false;
   if (obstacle.code !== "pool") return isOnNode;
   const pool = storedIn?.pool ?? (about?.kind === "pool" ? about.name : null);
   const isShared = storedIn === undefined ? where === "cluster" : storedIn.node === undefined;

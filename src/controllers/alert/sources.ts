@@ -42,9 +42,8 @@ export function* listProblemsInSteps(view: View, nowMs: number, leftOut: number 
   const diagnosed = yield* diagnose(view, []);
   return dedupeFindings([
     ...quorumProblems(view),
-    ...listAlarms(view, leftOut),
     ...unreachableProblems(view, nowMs),
-    ...recoveryProblems(view, nowMs),
+    ...listClusterProblems(view, nowMs, leftOut),
     ...diagnosed,
     ...ofResources,
     ...guardianFindings(view),
@@ -53,10 +52,14 @@ export function* listProblemsInSteps(view: View, nowMs: number, leftOut: number 
     ...secretsFindings(view),
     ...recoveryKeyFindings(view),
     ...rebootFindings(view),
-    ...stateBackupProblems(view, nowMs),
     ...replicaFindings(view),
     ...agentFindings(view),
   ]);
+}
+
+/** What can be wrong although every node passes its inspection. */
+export function listClusterProblems(view: View, nowMs: number, leftOut: number | null): Problem[] {
+  return [...listAlarms(view, leftOut), ...recoveryProblems(view, nowMs), ...stateBackupProblems(view, nowMs)];
 }
 
 /** What `listProblems` cannot see. Takes seconds. */

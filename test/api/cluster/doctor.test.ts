@@ -89,3 +89,22 @@ t.test("an unexpected error while asking a node is a finding, and does not end t
     { subject: "the clock", message: "could not be checked: unexpected" },
   );
 });
+
+t.test("the doctor reports the problems of the cluster itself", async (t) => {
+  const cluster = await testCluster();
+  const info = { ...nodeInfo(), watchdogMs: 600_000 };
+  await cluster.store.propose({ type: "node.info", nodeId: cluster.nodeIds[0]!, info }, { actor: "test" });
+  t.match((await doctorService.Diagnose({}, cluster.as())).findings, [{ title: "A watchdog timeout is too long for HA" }]);
+});
+
+t.test("the doctor does not call an alert resolved that it could not check", async (t) => {
+  const cluster = await testCluster();
+  const { store, nodeIds } = cluster;
+  const where = store.view().nodes.get(nodeIds[0]!)!.name;
+  const problem = { code: "detached-disk", severity: "error", where, subject: "vm db", what: "", do: "" } as const;
+  await store.propose({ type: "alert.change", begin: [{ id: "a", problem }], end: [] }, { actor: "test" });
+  t.same((await doctorService.Diagnose({}, cluster.as())).resolvedAlerts, ["a"]);
+  const inspection = await cluster.server.subsystems.vms.inspect();
+  cluster.inspections.set(nodeIds[0]!, { ...inspection, hypervisorProblem: "timed out" });
+  t.same((await doctorService.Diagnose({}, cluster.as())).resolvedAlerts, []);
+});

@@ -1,4 +1,4 @@
-/** An alert about a file ends only if a node has really looked where that file is stored. */
+/** An alert ends only if a node has really looked for its problem. */
 import t from "tap";
 import { AlertTracker, NOT_INSPECTED } from "../../../src/controllers/alert/changes.ts";
 import type { Alert, Problem } from "../../../src/model/health/alert.ts";
@@ -25,4 +25,21 @@ for (const [name, storedIn, obstacle, isResolved] of [
     const alert: Alert = { ...tracker.check([lost], []).begin[0]!.problem, id: "a", beganAtMs: 0, told: {}, revision: 1 };
     tracker.check([obstacle], [alert]);
     t.same(tracker.check([obstacle], [alert]).ended, isResolved ? ["a"] : []);
+  });
+
+for (const [code, obstacle, isResolved] of [
+  ["hypervisor", "node", false],
+  ["clock", "unasked", false],
+  ["network", NOT_INSPECTED, false],
+  ["orphan-domain", "hypervisor", false],
+  ["clock", "hypervisor", true],
+  ["node", NOT_INSPECTED, true],
+  ["node-down", "node", true],
+] as const)
+  t.test(`a node has the problem ${obstacle} instead of ${code}`, async (t) => {
+    const alert: Alert = { ...PROBLEM, code, where: "n1", id: "a", beganAtMs: 0, told: {}, revision: 1 };
+    const found = [{ ...PROBLEM, code: obstacle, where: "n1" }];
+    const tracker = new AlertTracker();
+    tracker.check(found, [alert]);
+    t.same(tracker.check(found, [alert]).ended, isResolved ? ["a"] : []);
   });
