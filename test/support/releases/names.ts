@@ -14,7 +14,7 @@ export async function listPublicNames(): Promise<string[]> {
   const errors = [...errorCodesPage().matchAll(/^\| `([a-z0-9-]+)` \| ([A-Z_, ]+) \|/gm)];
   return [
     ...listCommands(program, "roost"),
-    ...methods.flatMap(([name, { rest }]) => (rest === undefined ? [] : `route ${rest} ${name}`)),
+    ...methods.flatMap(([name, { rest }]) => (rest ? `route ${rest} ${name}` : [])),
     ...errors.flatMap(([, code, reasons = ""]) => reasons.split(", ").map((reason) => `error ${code} ${reason}`)),
     ...Object.entries(EXIT).map(([meaning, code]) => `exit ${code} for ${meaning}`),
     ...Object.entries(EXIT_BY_KIND).map(([kind, code]) => `exit ${code} for an error of kind ${kind}`),
