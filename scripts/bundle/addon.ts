@@ -78,7 +78,7 @@ export function addonError(path: string, error: unknown): RoostError {
     "addon-missing",
     `cannot load native code from ${path}: ${text}`,
     noexec
-      ? "its file system appears to be mounted noexec; remount it with exec, or choose another data directory with `--data` or ROOST_DATA"
+      ? "its file system appears to be mounted noexec; remount it with exec, or choose another directory with `--data` for an agent, or with TMPDIR for other commands"
       : undefined,
     { cause: error },
   );

@@ -16,7 +16,13 @@ export async function unlockVault(state: State, nodeId: string, recoveryKeyFile:
   const own = keep ? await loadOrCreateNodeKey(nodeId, process.env) : ((await loadNodeKey(nodeId, process.env)) ?? newKeyPair());
   const vault = new Vault(nodeId, own);
   const { cluster } = state;
-  if (cluster?.keyring === undefined || recoveryKeyFile === null) return vault;
+  if (cluster?.keyring === undefined) return vault;
+  if (recoveryKeyFile === null) {
+    // The operator may have replaced this state's recovery key since, and have only the newer one.
+    const { confirmedRecoveryKey: _, ...row } = cluster;
+    state.write({ table: "cluster", key: "self", row });
+    return vault;
+  }
   const key = openRecovery(cluster, await readKeyFile(recoveryKeyFile));
   const copies = { ...cluster.keyring.copies, [nodeId]: wrapClusterKey(own.publicKey, key, cluster.id) };
   const confirmedRecoveryKey = cluster.keyring.recovery!.publicKey;

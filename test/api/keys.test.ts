@@ -2,6 +2,9 @@
 import t from "tap";
 import { listProblems } from "../../src/controllers/alert/sources.ts";
 import { buildResealCommand } from "../../src/cluster/secrets/vault.ts";
+import { openRecovery } from "../../src/cluster/secrets/recovery-key.ts";
+import { isStateBackupDue, stateBackupProblems } from "../../src/model/cluster/state-backup.ts";
+import { errorWith } from "../support/messages.ts";
 import { keyHints } from "../../src/model/health/keys.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import { catchError, create, LIMITS, openTestApi } from "../support/api/users.ts";
@@ -27,8 +30,9 @@ t.test("every kind that shows a secret once is tested here", async (t) => {
   t.same(kinds.toSorted(), ["backup-store", "vpn-peer"]);
 });
 
+const replace = async (): Promise<string> => (await root.call("ClusterService", "CreateRecoveryKey", {}, LIMITS)).recoveryKey;
+
 await t.test("the recovery key", async (t) => {
-  const replace = async (): Promise<string> => (await root.call("ClusterService", "CreateRecoveryKey", {}, LIMITS)).recoveryKey;
   const confirm = (recoveryKey: string): Promise<unknown> => alice.call("ClusterService", "ConfirmRecoveryKey", { recoveryKey }, LIMITS);
   t.match(keyHints(store.state), [{ code: "no-recovery-key" }]);
   const first = await replace();
@@ -40,6 +44,35 @@ await t.test("the recovery key", async (t) => {
   t.match(await catchError(confirm(first)), { kind: "invalid" });
   t.same(listUnconfirmed(), ["recovery key"]);
   await confirm(second);
+});
+
+await t.test("a replaced recovery key and an old backup do not open later secrets", async (t) => {
+  const old = await replace();
+  const stolen = openRecovery(store.state.cluster!, old);
+  const current = await replace();
+  t.notSame(server.vault.requireKey(store.state), stolen);
+  t.same(openRecovery(store.state.cluster!, current), server.vault.requireKey(store.state));
+});
+
+await t.test("a rotation that was under way does not bring the old recovery key back", async (t) => {
+  const late = buildResealCommand(store.state, (secret) => server.vault.open(store.state, secret), holders, "test");
+  await replace();
+  await t.rejects(store.propose(late, { actor: "leader", term: 1 }), errorWith("secrets-changed"));
+});
+
+await t.test("a state backup counts only if the current recovery key opens it", async (t) => {
+  const { state } = store;
+  const nodeId = cluster.nodeIds[0]!;
+  state.write({ table: "nodes", key: nodeId, row: { ...state.nodes.get(nodeId)!, role: "voter" } });
+  const report = (index: number): Promise<unknown> =>
+    store.propose({ type: "state-backup.report", nodeId, place: "/mnt/nas", made: { bytes: 7, index }, problem: null }, { actor: "test" });
+  const before = state.index;
+  await root.call("ClusterService", "ConfirmRecoveryKey", { recoveryKey: await replace() }, LIMITS);
+  await report(before);
+  t.ok(isStateBackupDue(state, { nodeId, leading: true }, store.nowMs));
+  t.match(stateBackupProblems(state, store.nowMs), [{ code: "backup" }]);
+  await report(state.index);
+  t.same(stateBackupProblems(state, store.nowMs), []);
 });
 
 await t.test("the key of a backup store", async (t) => {

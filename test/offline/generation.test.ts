@@ -14,6 +14,7 @@ import { signGeneration } from "../../src/cluster/secrets/proofs.ts";
 import { loadOrCreateNodeKey } from "../../src/cluster/secrets/node-key.ts";
 import { newRecoveryKey } from "../../src/cluster/secrets/recovery-key.ts";
 import { newKeyring, sealSecret, Vault } from "../../src/cluster/secrets/vault.ts";
+import { isRecoveryKeyConfirmed } from "../../src/model/cluster/cluster.ts";
 import { CA_KEY } from "../../src/model/cluster/keyring.ts";
 import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { errorWith } from "../support/messages.ts";
@@ -45,7 +46,7 @@ async function workerAlone(t: Test): Promise<{ dataDir: string; caPem: string; r
   const recovery = newRecoveryKey();
   const { keyring } = newKeyring("c", new Map([["n1", newKeyPair().publicKey]]), recovery.publicKey);
   const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
-  state.write({ table: "cluster", key: "self", row: { ...inClear, caKey, keyring } });
+  state.write({ table: "cluster", key: "self", row: { ...inClear, caKey, keyring, confirmedRecoveryKey: recovery.publicKey } });
   const db = await StateDb.open(join(dataDir, "state"));
   const position = { index: state.index, term: state.term, membership: EMPTY_MEMBERSHIP };
   db.write([...state.rows()], position);
@@ -65,6 +66,7 @@ t.test("a worker continues with the recovery key, and can then prove it", async 
   await db.close();
   const proof = signGeneration(state, new Vault("n2", await loadOrCreateNodeKey("n2", process.env)));
   t.ok(verifyGenerationProof(generation, proof ?? "", caPem));
+  t.ok(isRecoveryKeyConfirmed(state.cluster!));
 });
 
 t.test("a worker continues without the recovery key only if somebody accepts the loss", async (t) => {
@@ -72,6 +74,9 @@ t.test("a worker continues without the recovery key only if somebody accepts the
   const how = { dataDir, off: [], yes: true, recoveryKeyFile: null };
   await t.rejects(recover({ ...how, acceptLoss: false }), errorWith("secrets-locked"));
   t.match(await recover({ ...how, acceptLoss: true }), { done: true, hasSecrets: false });
+  await using db = await StateDb.open(join(dataDir, "state"));
+  const { state } = await db.load();
+  t.notOk(isRecoveryKeyConfirmed(state.cluster!), "the key may have been replaced since this state");
 });
 
 t.test("a node that was excluded by a false report returns if its own generation has a leader", async (t) => {

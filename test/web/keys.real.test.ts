@@ -1,7 +1,7 @@
 /** Generated keys in a real browser: closing a dialog does not lose one, and the findings lead to showing and confirming it. */
 import "../support/real/private-network.ts";
 import t from "tap";
-import { buildResealCommand, wrapClusterKey } from "../../src/cluster/secrets/vault.ts";
+import { buildRecoveryKeyCommand, buildResealCommand } from "../../src/cluster/secrets/vault.ts";
 import { newRecoveryKey } from "../../src/cluster/secrets/recovery-key.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { fillForm, serveSite } from "../support/web/browser.ts";
@@ -59,8 +59,7 @@ await t.test("the key of a backup store", async (t) => {
 
 await t.test("the recovery key", async (t) => {
   const recovery = newRecoveryKey();
-  const copy = wrapClusterKey(recovery.publicKey, server.vault.requireKey(state), state.cluster!.id);
-  await store.propose({ type: "secrets.recovery", publicKey: state.cluster!.keyring!.publicKey, copy }, { actor: "test" });
+  await store.propose(buildRecoveryKeyCommand(state, server.vault, recovery.publicKey), { actor: "test" });
   await page.goto(web.origin);
   await press("Confirm recovery key");
   await fillForm(page, { recoveryKey: recovery.text });

@@ -3,7 +3,7 @@ import { conflict, denied, precondition, unavailable } from "../../base/errors.t
 import { createCa } from "../../cluster/certificates/ca.ts";
 import { getCaRotation, buildCaIssueCommand } from "../../controllers/cluster/ca-rotation.ts";
 import { newRecoveryKey, openRecovery } from "../../cluster/secrets/recovery-key.ts";
-import { wrapClusterKey, sealSecret } from "../../cluster/secrets/vault.ts";
+import { buildRecoveryKeyCommand, wrapClusterKey, sealSecret } from "../../cluster/secrets/vault.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import { type Keyring, NEXT_CA_KEY } from "../../model/cluster/keyring.ts";
 import type { View } from "../../model/view.ts";
@@ -49,12 +49,11 @@ export const secretsMethods: ApiHandlers<"ClusterService", "RotateCa" | "CreateR
       const hint = "create another with `roost cluster recovery-key create`";
       throw conflict("secret-already-shown", "this request already replaced the recovery key, which is shown only once", hint);
     }
-    const { cluster, keyring } = requireKeyring(view);
-    const key = context.vault.requireKey(view);
+    const { cluster } = requireKeyring(view);
+    context.vault.requireKey(view);
     authorizeReplacement(context, cluster, currentKey);
     const recovery = newRecoveryKey();
-    const copy = wrapClusterKey(recovery.publicKey, key, cluster.id);
-    await propose(context, { type: "secrets.recovery", publicKey: keyring.publicKey, copy }, requestId);
+    await propose(context, buildRecoveryKeyCommand(view, context.vault, recovery.publicKey), requestId);
     return { recoveryKey: recovery.text };
   },
 

@@ -148,9 +148,26 @@ export function buildResealCommand(
   holders: ReadonlyMap<string, string>,
   why: string,
 ): Command<"secrets.seal"> {
+  return { type: "secrets.seal", ...resealSecrets(view, open, holders, view.cluster?.keyring?.recovery?.publicKey), why };
+}
+
+/** @param recovery the public half of the new recovery key */
+export function buildRecoveryKeyCommand(view: View, vault: Vault, recovery: string): Command<"secrets.recovery"> {
+  const copies = Object.entries(view.cluster?.keyring?.copies ?? {});
+  const kept = copies.filter(([id]) => id === vault.nodeId || view.nodes.get(id)?.role === "voter");
+  const holders = new Map(kept.map(([id, { publicKey }]) => [id, publicKey] as const));
+  return { type: "secrets.recovery", ...resealSecrets(view, (secret) => vault.open(view, secret), holders, recovery) };
+}
+
+function resealSecrets(
+  view: View,
+  open: (secret: Secret) => string,
+  holders: ReadonlyMap<string, string>,
+  recovery: string | undefined,
+): Omit<Command<"secrets.recovery">, "type"> {
   const { cluster } = view;
   if (cluster === null) throw precondition("state-not-loaded", "this node has not loaded the cluster state yet");
-  const { keyring } = newKeyring(cluster.id, holders, cluster.keyring?.recovery?.publicKey);
+  const { keyring } = newKeyring(cluster.id, holders, recovery);
   const secrets: Record<string, string> = {};
   const seal = (secret: Secret): string => {
     const text = sealSecret({ keyring }, { place: secret.place, text: open(secret) });
@@ -163,5 +180,5 @@ export function buildResealCommand(
   for (const provider of view.provider.values()) mapProviderSecrets(provider, seal);
   for (const ceph of view.ceph.values()) mapCephSecrets(ceph, seal);
   for (const { mapSecrets } of listResourcesWithSecrets(view)) mapSecrets(seal);
-  return { type: "secrets.seal", before: cluster.keyring?.publicKey ?? null, keyring, secrets, revision: view.index, why };
+  return { before: cluster.keyring?.publicKey ?? null, keyring, secrets, revision: view.index };
 }

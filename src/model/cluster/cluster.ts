@@ -28,6 +28,8 @@ export interface Cluster {
   keyring?: Keyring;
   /** The public half of the last recovery key that someone has proved to have. */
   confirmedRecoveryKey?: string;
+  /** When the recovery key was last set. It does not open older state backups. */
+  recoveryKeyRevision?: number;
   /** Some settings are present only once they are set. Read them through `resolveSettings`. */
   settings: Settings;
   /** Per-vdc overrides of `settings`, by vdc name. */

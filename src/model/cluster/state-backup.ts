@@ -21,9 +21,13 @@ const STAGGER_MS = 120_000;
 /** Tolerates one missed backup, for example while its node was down. */
 const OVERDUE_INTERVALS = 2;
 
-/** One that is dated in the future does not count. It would hold off all others, and their alert, until that date. */
-export function latestStateBackup(view: Pick<View, "backups">, nowMs: number): StateBackupStatus | undefined {
-  const made = [...view.backups.values()].filter(({ last }) => last !== undefined && last.atMs <= nowMs + HOUR_MS);
+/**
+ * One that is dated in the future does not count. It would hold off all others, and their alert, until that date. Nor does one from before the
+ * recovery key, because the previous key may be lost.
+ */
+export function latestStateBackup(view: Pick<View, "backups" | "cluster">, nowMs: number): StateBackupStatus | undefined {
+  const since = view.cluster?.recoveryKeyRevision ?? 0;
+  const made = [...view.backups.values()].filter(({ last }) => last !== undefined && last.index >= since && last.atMs <= nowMs + HOUR_MS);
   return made.toSorted((a, b) => b.last!.atMs - a.last!.atMs)[0];
 }
 
@@ -48,7 +52,8 @@ export function stateBackupProblems(view: View, nowMs: number): Problem[] {
   if (rows.length === 0 || everyMs === 0) return [];
   const lastMs = latestStateBackup(view, nowMs)?.last?.atMs;
   if (lastMs !== undefined && nowMs - lastMs < OVERDUE_INTERVALS * everyMs) return [];
-  const age = lastMs === undefined ? "no backup has been made yet" : `the latest backup is ${formatDuration(nowMs - lastMs)} old`;
+  const none = `no backup has been made ${view.cluster?.recoveryKeyRevision === undefined ? "yet" : "with the current recovery key"}`;
+  const age = lastMs === undefined ? none : `the latest backup is ${formatDuration(nowMs - lastMs)} old`;
   const why = rows.flatMap(({ nodeId, problem }) =>
     problem === undefined ? [] : [`${view.nodes.get(nodeId)?.name ?? nodeId}: ${problem}`],
   );

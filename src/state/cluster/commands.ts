@@ -127,16 +127,20 @@ export const CLUSTER_COMMANDS = {
 
 // The key that decrypts the state's secrets, and which nodes have it (docs/design/access.md).
 
+const resealFields = {
+  /** The previous public key; null if the secrets are in plain text. */
+  before: nullable(text),
+  keyring: keyringSchema,
+  /** Every secret by its place, sealed with the new key. */
+  secrets: record(text),
+  /** Revision of the state that they were read from. */
+  revision: wholeNumber,
+};
+
 export const SECRETS_COMMANDS = {
   /** Seals all secrets with another key: the first one after an upgrade, or a new one after a node has stopped voting. */
   "secrets.seal": command({
-    /** The previous public key; null if the secrets are in plain text. */
-    before: nullable(text),
-    keyring: keyringSchema,
-    /** Every secret by its place, sealed with the new key. */
-    secrets: record(text),
-    /** Revision of the state that they were read from. */
-    revision: wholeNumber,
+    ...resealFields,
     /** For display. */
     why: text,
   }),
@@ -152,8 +156,8 @@ export const SECRETS_COMMANDS = {
   "ca.end": command({ certificate: text, without: list(text) }),
   /** A node that missed a CA rotation presents a join token to get a new certificate. */
   "node.recertify": command({ nodeId: text, tokenId: text, secretHash: text }),
-  /** Replaces the recovery key. */
-  "secrets.recovery": command({ publicKey: text, copy: keyCopySchema }),
+  /** Replaces the recovery key, and with it the secrets' key, which the old one opens in any older copy of the state. */
+  "secrets.recovery": command(resealFields),
   /** Someone has presented the recovery key with this public half. */
   "secrets.confirm-recovery": command({ recoveryKey: text }),
 };

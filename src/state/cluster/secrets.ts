@@ -14,6 +14,12 @@ import type { Transaction } from "../transaction.ts";
 
 export function seal(tx: Transaction, command: Command<"secrets.seal">): CommandResult {
   const cluster = tx.requireCluster();
+  replaceKeyring(tx, cluster, command);
+  tx.emit("cluster.secrets", cluster.id, cluster.name, msg("secrets-reencrypted", { why: command.why }));
+  return { ids: [cluster.id] };
+}
+
+function replaceKeyring(tx: Transaction, cluster: Cluster, command: Command<"secrets.seal"> | Command<"secrets.recovery">): void {
   if ((cluster.keyring?.publicKey ?? null) !== command.before) throw keyChangedError();
   // The sealing node must keep a copy of the key, or the secrets might become unreadable.
   if (command.keyring.copies[tx.envelope.origin] === undefined) throw keyChangedError();
@@ -45,8 +51,6 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
   }
   const row = mapClusterSecrets(cluster, sealed);
   tx.put("cluster", "self", { ...row, keyring: command.keyring });
-  tx.emit("cluster.secrets", cluster.id, cluster.name, msg("secrets-reencrypted", { why: command.why }));
-  return { ids: [cluster.id] };
 }
 
 export function share(tx: Transaction, command: Command<"secrets.share">): CommandResult {
@@ -58,13 +62,13 @@ export function share(tx: Transaction, command: Command<"secrets.share">): Comma
 }
 
 export function setRecovery(tx: Transaction, command: Command<"secrets.recovery">): CommandResult {
-  const { cluster, keyring } = requireKeyring(tx, command.publicKey);
-  tx.put("cluster", "self", { ...cluster, keyring: { ...keyring, recovery: command.copy } });
+  const cluster = tx.requireCluster();
+  replaceKeyring(tx, { ...cluster, recoveryKeyRevision: tx.index }, command);
   tx.emit(
     "cluster.secrets",
     cluster.id,
     cluster.name,
-    keyring.recovery === undefined ? msg("recovery-key-created") : msg("recovery-key-replaced"),
+    cluster.keyring?.recovery === undefined ? msg("recovery-key-created") : msg("recovery-key-replaced"),
   );
   return { ids: [cluster.id] };
 }

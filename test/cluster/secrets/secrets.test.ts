@@ -5,7 +5,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { newKeyPair } from "../../../src/base/crypto/sealed-box.ts";
 import { newRecoveryKey, openRecovery } from "../../../src/cluster/secrets/recovery-key.ts";
 import { secretsFindings, createSecretsController } from "../../../src/controllers/cluster/secrets.ts";
-import { wrapClusterKey, buildResealCommand, sealDevice, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
+import { buildRecoveryKeyCommand, buildResealCommand, sealDevice, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
 import { passwordSecretPath, totpSecretPath, PROVIDER_SECRET, receiverSecretPath } from "../../../src/model/cluster/keyring.ts";
 import type { FenceDevice } from "../../../src/model/ha/fencing.ts";
 import { errorWith } from "../../support/messages.ts";
@@ -133,8 +133,7 @@ t.test("the recovery key opens secrets that no voter can, until it is replaced",
   const recovery = newRecoveryKey();
   t.match(recovery.text, /^(?:[0-9a-f]{8}-){7}[0-9a-f]{8}$/);
   const set = (publicKey: string): void => {
-    const { keyring, id } = state.cluster!;
-    log.ok({ type: "secrets.recovery", publicKey: keyring!.publicKey, copy: wrapClusterKey(publicKey, vault("n1").requireKey(state), id) });
+    log.ok(buildRecoveryKeyCommand(state, vault("n1"), publicKey));
   };
   set(recovery.publicKey);
   t.same(openRecovery(state.cluster!, ` ${recovery.text.toUpperCase().replaceAll("-", " ")}\n`), vault("n1").requireKey(state));

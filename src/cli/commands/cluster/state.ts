@@ -271,6 +271,7 @@ function formatRestore(answer: RestoreReport): string {
     "VMs created after the backup are not in it and will be stopped if they are still running. Their disks remain, and `roost doctor --fix` registers them as volumes.\n",
     "Users, roles, passwords and tokens are as they were at the backup. Delete or revoke again whatever you have since.\n",
     "So are the nodes and the CA. If a node was stolen since, block ports 7710 to 7712 until you have followed `roost docs stolen-credentials` again.\n",
+    "So is the recovery key. If you have replaced it since, run `roost cluster recovery-key create` again.\n",
     "Nodes that joined after the backup are not in it and may still be running VMs. Power them off first.\n",
   );
   return lines.join("");
