@@ -80,7 +80,10 @@ export const CREDENTIAL_PROCEDURES = {
 /** Returns the path of its file. */
 export async function createRecoveryKey(run: Run): Promise<string> {
   const path = `${HOME}/recovery-key-${run.view.index}`;
+  const before = run.view.cluster?.keyring?.publicKey;
   await run.require(`cluster recovery-key create --yes > ${path}`);
+  const isRotated = await run.waitUntil(() => run.view.cluster?.keyring?.publicKey !== before, RETURN_LIMIT_MS);
+  if (!isRotated) run.fail("no effect: the previous recovery key still leads to the key of the secrets");
   return path;
 }
 
