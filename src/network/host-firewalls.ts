@@ -3,7 +3,8 @@
  * firewalld, ufw and iptables all store their rules in nftables, so only that is queried.
  */
 import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/port-forward.ts";
-import { DEFAULT_API_PORT, iscsiPort } from "../base/host-port.ts";
+import { DAEMON_PORTS } from "../model/ceph/ceph.ts";
+import { iscsiPort, MONITOR_PORT } from "../base/host-port.ts";
 import { RESOLVER_PORTS } from "./fabric.ts";
 
 export interface BlockingFirewall {
@@ -11,13 +12,16 @@ export interface BlockingFirewall {
   do: string;
 }
 
-/** From the API port to the iSCSI portal. */
-const TCP_PORTS = [DEFAULT_API_PORT, iscsiPort(DEFAULT_API_PORT)];
 const RESOLVERS = [RESOLVER_PORTS.first, RESOLVER_PORTS.first + RESOLVER_PORTS.count - 1];
 const UDP_PORTS = [VXLAN_PORT, WIREGUARD_PORT];
 
+/** Includes the ports of features that are not in use yet, because the warning does not return once the commands have run. */
+function listTcpRanges(apiPort: number): string[] {
+  return [`${apiPort}-${iscsiPort(apiPort)}`, `${MONITOR_PORT}`, `${DAEMON_PORTS.first}-${DAEMON_PORTS.last}`];
+}
+
 /** @param nft runs nft with these arguments, and returns its output */
-export async function findBlockingFirewalls(nft: (...words: string[]) => Promise<string>): Promise<BlockingFirewall[]> {
+export async function findBlockingFirewalls(nft: (...words: string[]) => Promise<string>, apiPort: number): Promise<BlockingFirewall[]> {
   const found: BlockingFirewall[] = [];
   for (const [, table = "", chains = ""] of (await nft("list", "chains")).matchAll(/^table ((?:ip|inet) \S+) \{\n(.*?)^\}/gms)) {
     const dropping = [...chains.matchAll(/chain (\S+) \{\s*type filter hook (input|forward) .*policy drop;/g)]
@@ -28,7 +32,7 @@ export async function findBlockingFirewalls(nft: (...words: string[]) => Promise
     const rules = await nft("--terse", "list", "table", ...table.split(" "));
     // What arbitrary rules allow cannot be determined. If they mention roost's interfaces, assume that the operator has handled it.
     if (rules.replaceAll(/chain (?:FORWARD|DOCKER-USER) \{.*?^\t\}/gms, "").includes('"roost')) continue;
-    const [name, commands] = openPortsHint(table, dropping, rules);
+    const [name, commands] = openPortsHint(table, dropping, rules, listTcpRanges(apiPort));
     found.push({
       what: `${name} has no rules for roost, so it may block traffic from other nodes as well as DHCP and DNS requests from VMs`,
       do: commands,
@@ -41,14 +45,17 @@ function openPortsHint(
   table: string,
   dropping: readonly { chain: string; hook: string }[],
   rules: string,
+  tcpRanges: readonly string[],
 ): [name: string, commands: string] {
   if (table === "inet firewalld") {
-    const ports = [`${TCP_PORTS.join("-")}/tcp`, ...UDP_PORTS.map((port) => `${port}/udp`)].map((port) => `--add-port=${port}`).join(" ");
+    const ports = [...tcpRanges.map((range) => `${range}/tcp`), ...UDP_PORTS.map((port) => `${port}/udp`)]
+      .map((port) => `--add-port=${port}`)
+      .join(" ");
     // The libvirt package provides this zone. It forwards VM traffic and allows DHCP, DNS and SSH to the host.
     const zone = "--zone=libvirt --add-interface=roost+";
     return ["firewalld", `firewall-cmd --permanent ${ports}; firewall-cmd --permanent ${zone}; firewall-cmd --reload`];
   }
-  const tcp = TCP_PORTS.join(":");
+  const tcp = tcpRanges.join(",").replaceAll("-", ":");
   const udp = UDP_PORTS.join(",");
   if (rules.includes("chain ufw-user-input"))
     return [
@@ -57,7 +64,7 @@ function openPortsHint(
     ];
   if (table === "ip filter" && dropping.some(({ chain }) => chain === "INPUT")) {
     const passes = [
-      `-p tcp --dport ${tcp}`,
+      `-p tcp -m multiport --dports ${tcp}`,
       `-p udp -m multiport --dports ${udp}`,
       `-i roost+ -p udp -m multiport --dports 53,67,${RESOLVERS.join(":")}`,
     ];
@@ -67,7 +74,7 @@ function openPortsHint(
     return ["iptables", `${commands.join("; ")}   # and save them for the next boot`];
   }
   const input = [
-    `tcp dport ${TCP_PORTS.join("-")}`,
+    `tcp dport { ${tcpRanges.join(", ")} }`,
     `udp dport { ${udp} }`,
     `iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67, 547, ${RESOLVERS.join("-")} }`,
   ];

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import { ignore, logFailure } from "../base/failures.ts";
+import { DEFAULT_API_PORT } from "../base/host-port.ts";
 import type { Logger } from "../base/log.ts";
 import { streamLines } from "../base/process/output-lines.ts";
 import { type Command, PRIVILEGES } from "../base/process/privileges.ts";
@@ -59,6 +60,7 @@ export class LinuxFabric implements Fabric {
   readonly warnings = new Map<string, string>();
   rulesProblem = "";
   readonly #dir: string;
+  readonly #apiPort: number;
   readonly #enter: readonly string[];
   readonly #runWith: RunNetworkTool;
   readonly #servers: DhcpServers;
@@ -78,8 +80,9 @@ export class LinuxFabric implements Fabric {
   #applied: (AppliedNetworks & { text: string }) | null = null;
 
   /** @param dir for state files, and for the files of the DHCP and DNS servers */
-  constructor(dir: string, { clock, log, enter = [] }: LinuxEffects) {
+  constructor(dir: string, { clock, log, enter = [] }: LinuxEffects, apiPort = DEFAULT_API_PORT) {
     this.#dir = dir;
+    this.#apiPort = apiPort;
     this.#enter = enter;
     this.#runWith = createNetworkRunner("configuring networks", enter);
     this.#log = log;
@@ -146,7 +149,7 @@ export class LinuxFabric implements Fabric {
 
   async #checkFirewalls(): Promise<void> {
     // A table may disappear while it is being read. The last result stands until the next pass.
-    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(
+    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words]), this.#apiPort).catch(
       logFailure(this.#log, "failed to check the host firewall", { level: "debug" }),
     );
     if (closed === undefined) return;

@@ -233,11 +233,12 @@ async function clockState(): Promise<boolean | null> {
 }
 
 /** Returns nothing if nft is missing or the process is not root. */
-export async function inspectHostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<BlockingFirewall[]> {
+export async function inspectHostFirewalls({ driver, data, listen }: NodeConfig): Promise<BlockingFirewall[]> {
   if (!runsOnHost(driver) || process.getuid?.() !== 0 || !isInstalled("nft")) return [];
   const options = { privileges: PRIVILEGES.networkTool, timeoutMs: PROBE_TIMEOUT_MS, maxBytes: MAX_RULESET_BYTES };
   const nft = async (...words: string[]): Promise<string> => (await runProgram("nft", words, options)).stdout;
-  return await findBlockingFirewalls(nft).catch((error: unknown) => [
+  const { port } = splitListen((await loadIdentity(data))?.apiListen ?? listen);
+  return await findBlockingFirewalls(nft, port).catch((error: unknown) => [
     {
       what: `the host's firewall could not be checked: ${asRoostError(error).message}`,
       do: "look for rules that drop traffic with `nft list ruleset`",

@@ -63,7 +63,8 @@ async function createFabric(context: PartContext): Promise<Fabric> {
     return outboundOnlyFabric;
   }
   stopping.onStop(release);
-  return new LinuxFabric(join(publicDir(context), "networks"), { clock, log: log.child("networks") });
+  const apiPort = splitListen(identity.apiListen).port;
+  return new LinuxFabric(join(publicDir(context), "networks"), { clock, log: log.child("networks") }, apiPort);
 }
 
 /** In a container, even root may lack the capability. */
