@@ -30,6 +30,7 @@ import { createNetworkRunner, type RunNetworkTool } from "./programs.ts";
 import { forgetLeasesScript, LIST_OBSERVED_LEASES, parseObservedLeases } from "./rules/dhcp-snooping.ts";
 import type { ComponentHealth } from "../model/health/component.ts";
 import { DhcpServers } from "./dhcp-servers.ts";
+import { hasLoadedVersion, nameVersionChain } from "./version-chain.ts";
 import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 import { reserveConnectionsScript } from "./rules/connection-limit.ts";
 import { stringifyShared } from "../base/shared-json.ts";
@@ -269,10 +270,12 @@ export class LinuxFabric implements Fabric {
   }
 
   async #setRules(possible: NodeNetworks, wanted: NodeNetworks): Promise<void> {
-    const rules = buildRuleset(possible);
+    const tables = buildRuleset(possible);
+    const rules = possible.networks.length === 0 ? tables : `${tables}add chain ip roost ${nameVersionChain(tables)}\n`;
     const listed = await this.#run(LIST_TABLES);
     // Host firewalls may flush all rules when they start.
     if (NFT_TABLES.some((table) => this.#rules.includes(`table ${table} {`) && !listed.includes(`table ${table} {`))) this.#rules = "";
+    if (!hasLoadedVersion("ip roost", listed, this.#rules)) this.#rules = "";
     this.#firewalls.noteTables(listed);
     await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules);
     this.#rules = rules;

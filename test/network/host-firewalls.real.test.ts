@@ -3,7 +3,7 @@ import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { INNER, Site } from "./site.ts";
-import { createNetwork } from "../support/cluster/commands.ts";
+import { createFirewall, createNetwork } from "../support/cluster/commands.ts";
 
 t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
   const site = await Site.make(t);
@@ -22,6 +22,22 @@ t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
     t.same(await site.apply(), []);
     t.match(await site.dhcp("web"), "10.200.0.1", `what roost has said opens ${name}`);
   }
+
+  const listRules = (): Promise<string> => site.sh("h1", "nft --stateless --terse list ruleset | sort");
+  site.log.ok(createFirewall({ name: "all", vms: ["*"], allow: [] }));
+  await site.apply();
+  const saved = `${site.folder}/saved.nft`;
+  await site.sh("h1", `(echo flush ruleset; nft list ruleset) | sed '/^table .* roost_guard/,/^}/d' > ${saved}`);
+  await site.guest("db", 1, { network: "inner" });
+  const current = await listRules();
+  t.equal(await site.sh("h1", `nft -f ${saved}`), "");
+  t.not(await listRules(), current);
+  t.same(await site.apply(), []);
+  t.equal(await listRules(), current, "old rules from a saved ruleset are replaced");
+  const listHandles = (): Promise<string> => site.sh("h1", "nft --handle list ruleset | grep -o 'handle.*'");
+  const handles = await listHandles();
+  await site.apply();
+  t.equal(await listHandles(), handles, "current rules are not reloaded");
 
   const ending = new AbortController();
   let changes = 0;

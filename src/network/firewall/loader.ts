@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { ignore } from "../../base/failures.ts";
 import type { Flows, GuestNic, NodeNetworks } from "../fabric.ts";
+import { hasLoadedVersion, nameVersionChain } from "../version-chain.ts";
 import { buildFirewallTables, FIREWALL_TABLE, getCounterName } from "./tables.ts";
 import type { NamedObjects } from "./named-objects.ts";
 import { formatAddFlows, listFlowSets, parseFlows } from "./flows.ts";
@@ -19,22 +20,26 @@ interface ListedObject {
 
 export class FirewallLoader {
   readonly #nft: (args: readonly string[], input?: string) => Promise<string>;
-  /** Null before the first load, and after another program has removed a table. */
+  /** Null before the first load, and after another program has removed or replaced a table. */
   #loaded: { tables: NamedObjects[]; nics: readonly GuestNic[] } | null = null;
 
   constructor(nft: (args: readonly string[], input?: string) => Promise<string>) {
     this.#nft = nft;
   }
 
-  /** Notices if another program has removed a table. @param listed the output of `LIST_TABLES` */
+  /** Notices if another program has removed or replaced a table. @param listed the output of `LIST_TABLES` */
   noteTables(listed: string): void {
-    if (this.#loaded?.tables.some(({ table, bodies }) => bodies.size > 0 && !listed.includes(`table ${table} {`))) this.#loaded = null;
+    const isIntact = ({ table, bodies }: NamedObjects): boolean =>
+      (bodies.size === 0 || listed.includes(`table ${table} {`)) && hasLoadedVersion(table, listed, [...bodies.keys()].join("\n"));
+    if (this.#loaded?.tables.every(isIntact) === false) this.#loaded = null;
   }
 
   /** @param otherRules commands for roost's other tables, which must take effect in the same transaction */
   async load(wanted: NodeNetworks, otherRules = ""): Promise<void> {
     const loaded = this.#loaded?.tables;
     const tables = buildFirewallTables(wanted);
+    for (const objects of tables)
+      if (objects.bodies.size > 0) objects.add("chain", "", nameVersionChain([...objects.bodies.values()].join("\n")));
     const live = new Set(wanted.firewallRules?.map(getCounterName));
     // A rule keeps its hits on this node after its VMs have left.
     for (const [i, objects] of tables.entries())
