@@ -24,6 +24,8 @@ t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
   }
 
   const listRules = (): Promise<string> => site.sh("h1", "nft --stateless --terse list ruleset | sort");
+  // The rules of iptables would read differently after a reload.
+  await site.sh("h1", "nft delete table ip filter");
   site.log.ok(createFirewall({ name: "all", vms: ["*"], allow: [] }));
   await site.apply();
   const saved = `${site.folder}/saved.nft`;
