@@ -20,7 +20,6 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "network/edge/namespace.ts": 2,
     "network/edge/wireguard.ts": 1,
     "network/firewall/flows.ts": 1,
-    "network/firewall/loader.ts": 1,
     "network/linux.ts": 2,
     "network/neighbor.ts": 1,
     "network/rules/dhcp-snooping.ts": 1,

@@ -13,9 +13,10 @@ const FLOW_TABLE = `bridge ${FIREWALL_TABLE}`;
 interface ListedObject {
   family: string;
   table: string;
+  kind: string;
   name: string;
   /** Of a counter. */
-  packets?: number;
+  packets: number;
 }
 
 export class FirewallLoader {
@@ -65,7 +66,7 @@ export class FirewallLoader {
   /** Returns the packets that each rule has matched on this node, by `getCounterName`. */
   async readHits(): Promise<Map<string, number>> {
     const hits = new Map<string, number>();
-    for (const { kind, name, packets = 0 } of await this.#list()) if (kind === "counter") hits.set(name, (hits.get(name) ?? 0) + packets);
+    for (const { kind, name, packets } of await this.#list()) if (kind === "counter") hits.set(name, (hits.get(name) ?? 0) + packets);
     return hits;
   }
 
@@ -97,15 +98,19 @@ export class FirewallLoader {
     };
     const discardState = (): Promise<string> => load((objects) => objects.planUpdate(null));
     const hasState = live.size > 0 || tables.some(({ bodies }) => bodies.size > 0);
-    if (!hasState || (await keepState().catch(ignore(["RoostError", "SyntaxError"]))) === undefined) await discardState();
+    if (!hasState || (await keepState().catch(ignore("RoostError"))) === undefined) await discardState();
   }
 
   /** Chains come first. Any narrower listing makes nft 1.0 read all flows, which takes seconds. */
-  async #list(): Promise<(ListedObject & { kind: string })[]> {
-    const json = await this.#nft(["--json", "--terse", "list", "ruleset"]);
-    const { nftables } = JSON.parse(json) as { nftables: Record<string, ListedObject | undefined>[] };
-    return ["chain", "set", "counter"].flatMap((kind) =>
-      nftables.flatMap(({ [kind]: found }) => (found?.table === FIREWALL_TABLE ? { ...found, kind } : [])),
-    );
+  async #list(): Promise<ListedObject[]> {
+    // Not as JSON, which nft 1.0.6 may cut off at the flags of the guard tables.
+    const ruleset = await this.#nft(["--terse", "list", "ruleset"]);
+    const found: ListedObject[] = [];
+    for (const [, family = "", table, body = ""] of ruleset.matchAll(/^table (\S+) (\S+) \{(.*?)^\}/gms)) {
+      if (table !== FIREWALL_TABLE) continue;
+      for (const [, kind = "", name = "", packets = "0"] of body.matchAll(/^\t(\w+) (\S+) \{(?:\s+packets (\d+))?/gm))
+        found.push({ family, table, kind, name, packets: Number(packets) });
+    }
+    return ["chain", "set", "counter"].flatMap((kind) => found.filter((one) => one.kind === kind));
   }
 }
