@@ -8,6 +8,7 @@ import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import { ignore, logFailure } from "../base/failures.ts";
+import { DEFAULT_API_PORT } from "../base/host-port.ts";
 import type { Logger } from "../base/log.ts";
 import { streamLines } from "../base/process/output-lines.ts";
 import { type Command, PRIVILEGES } from "../base/process/privileges.ts";
@@ -29,6 +30,7 @@ import { createNetworkRunner, type RunNetworkTool } from "./programs.ts";
 import { forgetLeasesScript, LIST_OBSERVED_LEASES, parseObservedLeases } from "./rules/dhcp-snooping.ts";
 import type { ComponentHealth } from "../model/health/component.ts";
 import { DhcpServers } from "./dhcp-servers.ts";
+import { hasLoadedVersion, nameVersionChain } from "./version-chain.ts";
 import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 import { reserveConnectionsScript } from "./rules/connection-limit.ts";
 import { stringifyShared } from "../base/shared-json.ts";
@@ -59,6 +61,7 @@ export class LinuxFabric implements Fabric {
   readonly warnings = new Map<string, string>();
   rulesProblem = "";
   readonly #dir: string;
+  readonly #apiPort: number;
   readonly #enter: readonly string[];
   readonly #runWith: RunNetworkTool;
   readonly #servers: DhcpServers;
@@ -78,8 +81,9 @@ export class LinuxFabric implements Fabric {
   #applied: (AppliedNetworks & { text: string }) | null = null;
 
   /** @param dir for state files, and for the files of the DHCP and DNS servers */
-  constructor(dir: string, { clock, log, enter = [] }: LinuxEffects) {
+  constructor(dir: string, { clock, log, enter = [] }: LinuxEffects, apiPort = DEFAULT_API_PORT) {
     this.#dir = dir;
+    this.#apiPort = apiPort;
     this.#enter = enter;
     this.#runWith = createNetworkRunner("configuring networks", enter);
     this.#log = log;
@@ -146,7 +150,7 @@ export class LinuxFabric implements Fabric {
 
   async #checkFirewalls(): Promise<void> {
     // A table may disappear while it is being read. The last result stands until the next pass.
-    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(
+    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words]), this.#apiPort).catch(
       logFailure(this.#log, "failed to check the host firewall", { level: "debug" }),
     );
     if (closed === undefined) return;
@@ -266,10 +270,12 @@ export class LinuxFabric implements Fabric {
   }
 
   async #setRules(possible: NodeNetworks, wanted: NodeNetworks): Promise<void> {
-    const rules = buildRuleset(possible);
+    const tables = buildRuleset(possible);
+    const rules = possible.networks.length === 0 ? tables : `${tables}add chain ip roost ${nameVersionChain(tables)}\n`;
     const listed = await this.#run(LIST_TABLES);
     // Host firewalls may flush all rules when they start.
     if (NFT_TABLES.some((table) => this.#rules.includes(`table ${table} {`) && !listed.includes(`table ${table} {`))) this.#rules = "";
+    if (!hasLoadedVersion("ip roost", listed, this.#rules)) this.#rules = "";
     this.#firewalls.noteTables(listed);
     await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules);
     this.#rules = rules;

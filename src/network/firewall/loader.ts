@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { ignore } from "../../base/failures.ts";
 import type { Flows, GuestNic, NodeNetworks } from "../fabric.ts";
+import { hasLoadedVersion, nameVersionChain } from "../version-chain.ts";
 import { buildFirewallTables, FIREWALL_TABLE, getCounterName } from "./tables.ts";
 import type { NamedObjects } from "./named-objects.ts";
 import { formatAddFlows, listFlowSets, parseFlows } from "./flows.ts";
@@ -12,29 +13,34 @@ const FLOW_TABLE = `bridge ${FIREWALL_TABLE}`;
 interface ListedObject {
   family: string;
   table: string;
+  kind: string;
   name: string;
   /** Of a counter. */
-  packets?: number;
+  packets: number;
 }
 
 export class FirewallLoader {
   readonly #nft: (args: readonly string[], input?: string) => Promise<string>;
-  /** Null before the first load, and after another program has removed a table. */
+  /** Null before the first load, and after another program has removed or replaced a table. */
   #loaded: { tables: NamedObjects[]; nics: readonly GuestNic[] } | null = null;
 
   constructor(nft: (args: readonly string[], input?: string) => Promise<string>) {
     this.#nft = nft;
   }
 
-  /** Notices if another program has removed a table. @param listed the output of `LIST_TABLES` */
+  /** Notices if another program has removed or replaced a table. @param listed the output of `LIST_TABLES` */
   noteTables(listed: string): void {
-    if (this.#loaded?.tables.some(({ table, bodies }) => bodies.size > 0 && !listed.includes(`table ${table} {`))) this.#loaded = null;
+    const isIntact = ({ table, bodies }: NamedObjects): boolean =>
+      (bodies.size === 0 || listed.includes(`table ${table} {`)) && hasLoadedVersion(table, listed, [...bodies.keys()].join("\n"));
+    if (this.#loaded?.tables.every(isIntact) === false) this.#loaded = null;
   }
 
   /** @param otherRules commands for roost's other tables, which must take effect in the same transaction */
   async load(wanted: NodeNetworks, otherRules = ""): Promise<void> {
     const loaded = this.#loaded?.tables;
     const tables = buildFirewallTables(wanted);
+    for (const objects of tables)
+      if (objects.bodies.size > 0) objects.add("chain", "", nameVersionChain([...objects.bodies.values()].join("\n")));
     const live = new Set(wanted.firewallRules?.map(getCounterName));
     // A rule keeps its hits on this node after its VMs have left.
     for (const [i, objects] of tables.entries())
@@ -60,7 +66,7 @@ export class FirewallLoader {
   /** Returns the packets that each rule has matched on this node, by `getCounterName`. */
   async readHits(): Promise<Map<string, number>> {
     const hits = new Map<string, number>();
-    for (const { kind, name, packets = 0 } of await this.#list()) if (kind === "counter") hits.set(name, (hits.get(name) ?? 0) + packets);
+    for (const { kind, name, packets } of await this.#list()) if (kind === "counter") hits.set(name, (hits.get(name) ?? 0) + packets);
     return hits;
   }
 
@@ -92,15 +98,19 @@ export class FirewallLoader {
     };
     const discardState = (): Promise<string> => load((objects) => objects.planUpdate(null));
     const hasState = live.size > 0 || tables.some(({ bodies }) => bodies.size > 0);
-    if (!hasState || (await keepState().catch(ignore(["RoostError", "SyntaxError"]))) === undefined) await discardState();
+    if (!hasState || (await keepState().catch(ignore("RoostError"))) === undefined) await discardState();
   }
 
   /** Chains come first. Any narrower listing makes nft 1.0 read all flows, which takes seconds. */
-  async #list(): Promise<(ListedObject & { kind: string })[]> {
-    const json = await this.#nft(["--json", "--terse", "list", "ruleset"]);
-    const { nftables } = JSON.parse(json) as { nftables: Record<string, ListedObject | undefined>[] };
-    return ["chain", "set", "counter"].flatMap((kind) =>
-      nftables.flatMap(({ [kind]: found }) => (found?.table === FIREWALL_TABLE ? { ...found, kind } : [])),
-    );
+  async #list(): Promise<ListedObject[]> {
+    // Not as JSON, which nft 1.0.6 may cut off at the flags of the guard tables.
+    const ruleset = await this.#nft(["--terse", "list", "ruleset"]);
+    const found: ListedObject[] = [];
+    for (const [, family = "", table, body = ""] of ruleset.matchAll(/^table (\S+) (\S+) \{(.*?)^\}/gms)) {
+      if (table !== FIREWALL_TABLE) continue;
+      for (const [, kind = "", name = "", packets = "0"] of body.matchAll(/^\t(\w+) (\S+) \{(?:\s+packets (\d+))?/gm))
+        found.push({ family, table, kind, name, packets: Number(packets) });
+    }
+    return ["chain", "set", "counter"].flatMap((kind) => found.filter((one) => one.kind === kind));
   }
 }
