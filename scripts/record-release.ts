@@ -23,7 +23,9 @@ await createSampleCluster(host);
 const fields = await listJsonFields(host);
 await host.type("roost down --all");
 // The reserve and the addons are large, and hold no data. A test must see the guest boot itself.
-await host.type("tar -C / -czSf /root/host.tar.gz --exclude=reserve --exclude=addons --exclude=serial var/lib/roost etc/roost/keys srv/saved");
+await host.type(
+  "tar -C / -czSf /root/host.tar.gz --exclude=reserve --exclude=addons --exclude=serial var/lib/roost etc/roost/keys srv/saved",
+);
 
 await mkdir(directory, { recursive: true });
 await copyFile(host.path("/root/host.tar.gz"), join(directory, RELEASE_FILES.host));

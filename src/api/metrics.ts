@@ -230,7 +230,8 @@ function vmMetrics(view: View, usage: MetricsInput["usage"]): Metric[] {
 function clusterMetrics(view: View, nowMs: number): Metric[] {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed" && state !== "joining");
   const voters = nodes.filter(({ role }) => role === "voter");
-  const backup = latestStateBackup(view, nowMs)?.last;
+  // Also one from before the recovery key, because a rule about its age cannot fire without a sample.
+  const backup = latestStateBackup({ backups: view.backups, cluster: null }, nowMs)?.last;
   const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
   const tasks = [...view.tasks.values()];
   return [

@@ -117,3 +117,11 @@ t.test("a handshake clears the hint that a VPN peer never connected", async (t) 
     log.ok({ type: "edge.report", ...claim, status: { problem: "", members } }, { origin: "n1" });
   t.same(keyHints(state), []);
 });
+
+await t.test("resealing during a CA rotation does not bring the old CA's key back", async (t) => {
+  await root.call("ClusterService", "RotateCa", {}, LIMITS);
+  const late = buildResealCommand(store.state, (secret) => server.vault.open(store.state, secret), holders, "test");
+  const { nextCa, ...row } = store.state.cluster!;
+  store.state.write({ table: "cluster", key: "self", row: { ...row, caCertificate: nextCa!.certificate } });
+  await t.rejects(store.propose(late, { actor: "leader", term: 1 }), errorWith("secrets-changed"));
+});

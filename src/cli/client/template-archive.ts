@@ -99,9 +99,11 @@ async function uploadEntries(
     else if (targets.includes(target)) {
       targets = targets.filter((other) => other !== target);
       const place = { image: "", label: `${wanted.name}/${target}`, pool: request.pool ?? "", node: request.node ?? "" };
-      const { source, checksum, pool, node } = await uploadStream(session, entry, place, entry.header.size);
+      // A raw disk can start with anything, so the upload must not try to recognize it.
+      const raw = file.endsWith(".raw");
+      const { source, checksum, pool, node } = await uploadStream(session, entry, { ...place, forVmImport: raw }, entry.header.size);
       request = { ...request, pool, node };
-      uploads.set(file, { target, source, checksum, raw: file.endsWith(".raw") });
+      uploads.set(file, { target, source, checksum, raw });
     } else throw archiveError(`it has an unexpected file, ${JSON.stringify(file)}`);
   }
   if (request === undefined) throw archiveError("it is empty");

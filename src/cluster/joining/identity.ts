@@ -46,7 +46,7 @@ export interface Identity {
 
 const FILE = "identity.json";
 /** The format of the whole data directory. It is stored here because opening a database, even to read it, changes its files. */
-const FORMAT = 3;
+const FORMAT = 4;
 
 /**
  * Returns null if the data directory has no identity, which means that the node is in no cluster.

@@ -80,7 +80,11 @@ export function listStoreFailures({ failures = {} }: BackupStoreRow): (StoreFail
 export function isStoreReadable({ backupStores, nodes }: Pick<View, "backupStores" | "nodes">, id: string): boolean {
   const store = backupStores.get(id);
   const { read, "scan-backups": scan } = store?.failures ?? {};
-  if (store === undefined || (read ?? scan) !== undefined) return false;
+  return store !== undefined && (read ?? scan) === undefined && isStoreReachable({ nodes }, store);
+}
+
+/** False only if every responsive node reports a problem with it. */
+export function isStoreReachable({ nodes }: Pick<View, "nodes">, store: BackupStoreSpec): boolean {
   for (const node of nodes.values()) if (isResponsive(node) && node.witness !== true && checkStoreOnNode(store, node) === null) return true;
   return false;
 }

@@ -15,6 +15,7 @@ import type { Transaction } from "../transaction.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getGuest } from "../../model/vm/guest.ts";
+import { getRestoreVdc } from "./owner.ts";
 
 /** From the end, where new disks of the VM are least likely to need them. The cloud-init seed is vdz. */
 const TARGETS = ["vdy", "vdx", "vdw", "vdv", "vdu", "vdt", "vds", "vdr"];
@@ -26,9 +27,9 @@ export function attach(tx: Transaction, { backupId, disk, vmId }: Command<"backu
   const { name } = vm.definition;
   const vdc = getVdcName(vm.definition);
   // Only cluster-wide operators see a foreign backup, and its vdc means nothing here.
-  if (backup.foreign !== true && backup.vdc !== vdc) {
+  if (backup.foreign !== true && getRestoreVdc(tx, backup) !== vdc) {
     const hint = "attach it to a VM in its own vdc";
-    throw precondition("wrong-vdc", `backup ${backupId} is in vdc ${backup.vdc}, but VM ${name} is in vdc ${vdc}`, hint);
+    throw precondition("wrong-vdc", `backup ${backupId} is in vdc ${getRestoreVdc(tx, backup)}, but VM ${name} is in vdc ${vdc}`, hint);
   }
   requireHypervisorSupport(tx.state, vm, "attach-backup");
   const attached = vm.backupDisks ?? [];

@@ -2,7 +2,7 @@
 import { conflict, type RoostError } from "../../base/errors.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
-import { isSealedTo, type Keyring, type Secret } from "../../model/cluster/keyring.ts";
+import { isSealedTo, type Keyring, NEXT_CA_KEY, type Secret } from "../../model/cluster/keyring.ts";
 import { mapClusterSecrets, mapFencingSecrets, mapProviderSecrets, mapUserSecrets } from "../../model/cluster/secrets.ts";
 import { apiNames, resourceKey } from "../../model/resource.ts";
 import { listResourcesWithSecrets, type ResourceTable } from "../../model/resources.ts";
@@ -49,6 +49,8 @@ function replaceKeyring(tx: Transaction, cluster: Cluster, command: Command<"sec
     if ((row.revision ?? 0) > command.revision) throw keyChangedError();
     tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);
   }
+  // The next CA has taken over since then, and would get the key of the previous one.
+  if (Object.hasOwn(command.secrets, NEXT_CA_KEY) && cluster.nextCa === undefined) throw keyChangedError();
   const row = mapClusterSecrets(cluster, sealed);
   tx.put("cluster", "self", { ...row, keyring: command.keyring });
 }

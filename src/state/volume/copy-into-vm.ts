@@ -1,7 +1,7 @@
 /** Plans a copy (copy.ts) into a new VM, or into the place of an existing VM's disks and configuration. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { isStoreReadable } from "../../model/backup/store.ts";
+import { isStoreReachable } from "../../model/backup/store.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
@@ -102,7 +102,8 @@ function cancelDelayedBackups(tx: Transaction, vmId: string): void {
     const backup = getBackupParams(task);
     if (backup === undefined) continue;
     const isQueuedBySchedule = backup.schedule !== undefined && task.jobs[0]?.state !== "sent";
-    if (isQueuedBySchedule || !isStoreReadable(tx.state, backup.storeId))
+    const store = tx.get("backupStores", backup.storeId);
+    if (isQueuedBySchedule || store === undefined || !isStoreReachable(tx.state, store))
       tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
   }
 }

@@ -470,8 +470,9 @@ t.test("a restore does not wait in a store's queue behind its VM's backup", asyn
     { name: "a scheduled backup", isScheduled: true, isStoreDown: false, restore: "done" },
     { name: "a backup to a store that is down", isScheduled: false, isStoreDown: true, restore: "done" },
     { name: "unless a user wants that backup first", isScheduled: false, isStoreDown: false, restore: "waiting" },
+    { name: "also if its store has failed a read", isScheduled: false, isStoreDown: false, failures: { read: {} }, restore: "waiting" },
   ];
-  for (const { name, isScheduled, isStoreDown, restore } of cases) {
+  for (const { name, isScheduled, isStoreDown, failures, restore } of cases) {
     const { root, state, lead, outcomes, tasks, original } = await setUp(t);
     const busy = { ...[...state.backupStores.values()][0]!, id: "busy", name: "busy" };
     state.write({ table: "backupStores", key: busy.id, row: busy });
@@ -484,12 +485,19 @@ t.test("a restore does not wait in a store's queue behind its VM's backup", asyn
       await lead({ type: "backup-schedule.trigger", scheduleId });
       await lead({ type: "backup-schedule.queue", scheduleId, cursor: "", backups: [{ vmId: original.id, backupId: "b2" }], isLast: true });
     } else await root("CreateBackup", { vm: "app", store: "busy" });
+    if (failures) state.write({ table: "backupStores", key: busy.id, row: { ...busy, failures: failures as never } });
     const backupStores = [{ storeId: busy.id, problem: isStoreDown ? "it does not respond" : "" }];
     for (const node of state.nodes.values())
       state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, backupStores } } });
     await root("RestoreBackup", { backup: "b1", replace: true });
     t.equal(tasks("restore")[0]!.state, restore, name);
   }
+});
+
+t.test("the backup of a deleted vdc is restored into the default vdc, and no other", async (t) => {
+  const { root, state } = await setUp(t);
+  state.write({ table: "vmBackups", key: "b1", row: { ...state.vmBackups.get("b1")!, vdc: "gone (deleted)" } });
+  await t.rejects(root("RestoreBackup", { backup: "b1", replace: true }), { message: /b1 is in vdc default,/ });
 });
 
 t.test("a manifest cannot name roost's files that have no row", async (t) => {
