@@ -5,16 +5,19 @@ import { MINUTE_MS } from "../../base/units.ts";
 import type { Store } from "../../cluster/store.ts";
 import {
   actsOnService,
+  areOpposed,
   checkAuthor,
   findScheduledService,
   getMaxDelayMs,
+  isScheduleTarget,
   listDueVms,
   type Schedule,
   scheduleActor,
   type RunPosition,
 } from "../../model/schedule/schedule.ts";
+import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import { findActionDueTime, findActionTick } from "./cron.ts";
+import { findActionDueTime, findActionTick, listPastTicks, wasDueBetween } from "./cron.ts";
 
 /** After this, a long run continues in the next pass, so that other schedules are not held up. */
 const MAX_PASS_MS = 1_000;
@@ -61,14 +64,17 @@ async function continueRun(pass: Pass, schedule: Schedule, { atMs, dueMs, cursor
     service !== undefined && actsOnService(schedule)
       ? [service]
       : listDueVms(store.view(), schedule).map((vm) => ({ id: vm.id, name: vm.definition.name }));
+  const superseding = listSuperseding(store.view(), schedule, dueMs, clock.wallMs());
   const startMs = clock.monotonicMs();
   for (const { id, name } of targets.filter((target) => target.id > cursor)) {
     if (clock.monotonicMs() - startMs > MAX_PASS_MS) return;
     if (clock.wallMs() - atMs > getMaxDelayMs(schedule)) return await end(`the run was interrupted for too long, and ended before ${name}`);
     const step = { type: "schedule.step", ...position, targetId: id } as const;
     const snapshot = schedule.action === "snapshot" && { snapshot: { id: pass.newId(), name: nameSnapshot(schedule, dueMs) } };
+    const later = superseding.find((other) => isScheduleTarget(store.view(), other, id));
+    const skipped = later !== undefined && { error: `skipped, because the run was late and schedule ${later.name} was due after it` };
     try {
-      await propose(pass, schedule, { ...step, ...snapshot });
+      await propose(pass, schedule, { ...step, ...snapshot, ...skipped });
     } catch (thrown) {
       const error = asRoostError(thrown);
       if (TRANSIENT.has(error.fault.kind)) throw error;
@@ -77,6 +83,16 @@ async function continueRun(pass: Pass, schedule: Schedule, { atMs, dueMs, cursor
     position.cursor = id;
   }
   await end();
+}
+
+/** Late runs catch up in no particular order. So the schedule whose tick was the latest decides, and the others leave its targets alone. */
+function listSuperseding(view: View, schedule: Schedule, dueMs: number, nowMs: number): Schedule[] {
+  if (nowMs - dueMs < MINUTE_MS) return [];
+  const lastMs = Math.max(dueMs, ...(schedule.cron === "" ? [] : listPastTicks(schedule.cron, schedule.timeZone, nowMs + 1_000, 1)));
+  return [...view.schedules.values()].filter(
+    (other) =>
+      other.vdc === schedule.vdc && areOpposed(schedule, other) && checkAuthor(view, other) === null && wasDueBetween(other, lastMs, nowMs),
+  );
 }
 
 /** `nightly-20270131-0200`, in UTC, where no minute happens twice. A run on request adds its seconds. */

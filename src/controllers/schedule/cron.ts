@@ -57,6 +57,11 @@ export function findActionDueTime(schedule: Schedule, nowMs: number): number | n
   return dueTimes.get(schedule) ?? null;
 }
 
+/** True if the action was due between these times, whether or not it has run. */
+export function wasDueBetween({ cron, at, timeZone, armedAtMs, paused }: Schedule, afterMs: number, untilMs: number): boolean {
+  return !paused && (findNextTick(cron || toCronDate(at), timeZone, Math.max(afterMs, armedAtMs)) ?? Infinity) <= untilMs;
+}
+
 function toCronDate(at: string): string {
   return `${at.replace(" ", "T")}:00`;
 }

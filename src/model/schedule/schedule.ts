@@ -108,6 +108,18 @@ export function selectScheduledVms(view: Pick<View, "services">, schedule: Sched
         (named.has(id) || (labels.length > 0 && labels.every(([key, value]) => definition.labels[key] === value)))));
 }
 
+/** True if one undoes the other on a VM or service that both apply to. A hold only sets a minimum. */
+export function areOpposed(a: ScheduleSpec, b: ScheduleSpec): boolean {
+  if (a.action === "scale") return b.action === "scale" && a.role === b.role && a.count !== b.count && a.holdMs + b.holdMs === 0;
+  return (a.action === "start" && b.action === "stop") || (a.action === "stop" && b.action === "start");
+}
+
+export function isScheduleTarget(view: Pick<View, "services" | "vms">, schedule: ScheduleSpec, targetId: string): boolean {
+  if (actsOnService(schedule)) return findScheduledService(view, schedule)?.id === targetId;
+  const vm = view.vms.get(targetId);
+  return vm !== undefined && selectScheduledVms(view, schedule)(vm);
+}
+
 /** The VMs for which a run has something to do, in order of their ids. */
 export function listDueVms(view: View, schedule: ScheduleSpec): Vm[] {
   const { action } = schedule;

@@ -3,11 +3,10 @@ import { assert, conflict, precondition } from "../../base/errors.ts";
 import {
   actsOnService,
   checkAuthor,
-  findScheduledService,
+  isScheduleTarget,
   type Schedule,
   scheduleActor,
   type RunPosition,
-  selectScheduledVms,
 } from "../../model/schedule/schedule.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
@@ -62,10 +61,8 @@ export function step(tx: Transaction, command: Command<"schedule.step">): Comman
   }
   const hold = schedule.holdMs > 0 && { heldUntilMs: lastRun.dueMs + schedule.holdMs };
   tx.put("schedules", schedule.id, { ...schedule, ...hold, lastRun });
-  const isTarget = actsOnService(schedule)
-    ? findScheduledService(tx.state, schedule)?.id === targetId
-    : selectScheduledVms(tx.state, schedule)(tx.requireVm(targetId));
-  if (schedule.paused || !isTarget) throw conflict("schedule-target-changed", "the schedule no longer applies to it");
+  if (schedule.paused || !isScheduleTarget(tx.state, schedule, targetId))
+    throw conflict("schedule-target-changed", "the schedule no longer applies to it");
   const result = act(tx, schedule, command);
   trackTask(tx, lastRun.id, result.taskIds?.[0]);
   return result;

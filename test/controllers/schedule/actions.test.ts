@@ -257,3 +257,16 @@ t.test("a run on request asks before it stops VMs or displaces a snapshot", asyn
   await until("01-04T13:01");
   t.equal(states(), "stopped stopped running");
 });
+
+t.test("a late run does not undo a schedule that was due after it", async (t) => {
+  const { run, until, states, problems } = await setUp(t);
+  await run(
+    'schedule create on --action start --vms a --cron "5 2 * * *"',
+    'schedule create off --action stop --vms a,b --cron "0 2 * * *"',
+  );
+  await until("01-05T02:10");
+  t.same([states(), problems()], ["running stopped running", ["a: skipped, because the run was late and schedule on was due after it"]]);
+  await run('schedule set off --cron "0,8 2 * * *"');
+  await until("01-06T02:10");
+  t.equal(states(), "stopped stopped running", "the latest tick decides");
+});
