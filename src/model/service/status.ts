@@ -68,6 +68,14 @@ export function hasBeenReady({ member }: Vm, { ready }: Pick<Role, "ready">): bo
   return ready === undefined ? member?.hasRun === true : member?.readyGeneration !== undefined;
 }
 
+/** A member of one of these roles whose data would be lost with it, because a cloud has no trash. */
+export function findMemberWithCloudData(view: Pick<View, "vms">, service: Service, roles: readonly Role[]): MemberVm | undefined {
+  return listMembers(view, service).find((vm) => {
+    const role = roles.find(({ name }) => name === vm.member.role);
+    return role !== undefined && !isDisposable(role) && isStaying(vm) && vm.instance !== undefined && hasBeenReady(vm, role);
+  });
+}
+
 /** Why the member will not become ready by itself, or null if it is ready or still may be. */
 export function findFault(service: Service, role: Role, vm: Vm, nowMs: number): string | null {
   const { name } = vm.definition;

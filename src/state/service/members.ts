@@ -3,7 +3,7 @@ import { conflict } from "../../base/errors.ts";
 import { generateMac } from "../../model/network/mac.ts";
 import { type Peers, withServiceEnv } from "../../model/service/context.ts";
 import { findRole, isReady, isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
-import { countsTowardMax } from "../../model/service/status.ts";
+import { countsTowardMax, findMemberWithCloudData } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -12,6 +12,7 @@ import { msg, quote } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { deleteResource } from "../resources.ts";
+import { tryUpdateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { create, setDesired } from "../vm/vm.ts";
 import { endJob, findOpenTask, finishTask } from "./tasks.ts";
@@ -57,10 +58,14 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
     }
     case "end-job": {
       if (task?.jobs.find(({ path }) => path === step.path)?.state !== "sent") throw conflict("job-ended", "the job has ended already");
-      endJob(tx, task, step.path, step.error === undefined ? null : { code: "not-ready", message: step.error, hint: "" });
-      if (step.error === undefined) break;
-      if (task.action === "deploy-service") putService(tx, { ...service, power: "deleted" });
-      if (task.action === "update-service") putService(tx, { ...service, halted: step.error });
+      const error = step.error === undefined ? null : { code: "not-ready", message: step.error, hint: "" };
+      const ended = endJob(tx, task, step.path, error);
+      if (error === null) break;
+      const rollsBack = task.action === "deploy-service" && findMemberWithCloudData(tx.state, service, service.roles) === undefined;
+      // Without a rollback, the controller continues with the other roles, so nothing else has to be awaited.
+      if (rollsBack) putService(tx, { ...service, power: "deleted" });
+      else tryUpdateTask(tx, ended, { kind: "abandoned", error });
+      if (task.action === "update-service") putService(tx, { ...service, halted: error.message });
       break;
     }
     case "report": {

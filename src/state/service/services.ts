@@ -11,19 +11,20 @@ import {
   type ServiceSpec,
   TENANT_LIMITS,
 } from "../../model/service/service.ts";
-import { findFault, hasBeenReady, isDisposable } from "../../model/service/status.ts";
+import { findFault, findMemberWithCloudData, hasBeenReady, isDisposable, isUpdating, listRoleStatus } from "../../model/service/status.ts";
 import { listSourceFiles, type Volume } from "../../model/volume/volume.ts";
 import { getRoleParams } from "../../model/task/service-tasks.ts";
 import type { Task } from "../../model/task/task.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Membership } from "../../model/vm/records.ts";
-import { msg } from "../../model/messages/message.ts";
+import { type Message, msg } from "../../model/messages/message.ts";
 import { requireVdc } from "../access/quotas.ts";
 import { requireNoShutdown } from "../cluster/shutdown.ts";
 import type { Command, CommandType } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { createResource, updateResource } from "../resources.ts";
+import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { addMembers, deleteOwnedRows, putService, resetStop, startMember, updateMember } from "./members.ts";
 import { findOpenTask, startServiceTask } from "./tasks.ts";
@@ -149,7 +150,10 @@ export function scale(tx: Transaction, { serviceId, counts, by, demands = [], if
     if (ifCount !== undefined && ifCount !== from)
       throw conflict("member-count-changed", `role ${name} has ${from} members by now, not ${ifCount}`);
     if (from === to) continue;
-    if (to < from && !isDisposable(role)) requireDataKept(tx, service, role);
+    const hint =
+      "lower `count` in the service's file and confirm with `roost service apply`, or give the role `min` and `max` if it has no data";
+    // Members in a cloud go first.
+    if (to < from) requireDataKept(tx, service, [role], hint);
     const scaling = { atMs: tx.atMs, role: name, from, to, actor: by ?? tx.envelope.actor, demands };
     const scalings = [...service.scalings, scaling].slice(-SERVICE_LIMITS.scalings);
     service = { ...service, counts: { ...service.counts, [name]: to }, scalings, revision: tx.index };
@@ -159,16 +163,10 @@ export function scale(tx: Transaction, { serviceId, counts, by, demands = [], if
   return { ids: [serviceId], taskIds: by === undefined ? followScaling(tx, before, service) : [] };
 }
 
-/** Members in a cloud go first, and a cloud has no trash. */
-function requireDataKept(tx: Transaction, service: Service, role: Role): void {
-  const staying = listMembers(tx.state, service).filter(({ member }) => member.role === role.name && member.leaving === undefined);
-  const atRisk = staying.find((vm) => vm.instance !== undefined && hasBeenReady(vm, role));
+function requireDataKept(tx: Transaction, service: Service, roles: readonly Role[], hint: string): void {
+  const atRisk = findMemberWithCloudData(tx.state, service, roles);
   if (atRisk === undefined) return;
-  throw precondition(
-    "vm-in-cloud",
-    `VM ${atRisk.definition.name} is in a cloud, so removing it would delete its disks permanently`,
-    "lower `count` in the service's file and confirm with `roost service apply`, or give the role `min` and `max` if it has no data",
-  );
+  throw precondition("vm-in-cloud", `VM ${atRisk.definition.name} is in a cloud, so removing it would delete its disks permanently`, hint);
 }
 
 function resizeRole(service: Service, name: string, count: number): Service {
@@ -217,13 +215,25 @@ function switchPower(tx: Transaction, service: Service, power: Service["power"])
 export function cancelServiceTask(tx: Transaction, task: Task): void {
   const service = requireService(tx, task.object.id);
   if (task.state === "rolling-back") return;
-  if (task.action === "deploy-service") switchPower(tx, service, "deleted");
+  if (task.action === "deploy-service") {
+    requireDataKept(tx, service, service.roles, `run \`roost service stop ${service.name}\` or \`roost service delete ${service.name}\``);
+    switchPower(tx, service, "deleted");
+  }
   if (task.action === "start-service") switchPower(tx, service, "off");
   if (task.action === "stop-service") switchPower(tx, service, "on");
   if (task.action === "update-service") putService(tx, { ...service, halted: msg("task-was-cancelled", { task: task.id }) });
   if (task.action === "scale-service") {
     const counts = Object.fromEntries(task.jobs.map(getRoleParams).map(({ role, count }) => [role, count]));
     scale(tx, { type: "service.scale", serviceId: service.id, counts, by: tx.envelope.actor });
+  }
+}
+
+/** In the time that a recovery has lost, a deployment may have succeeded, and an update may have been withdrawn. So neither deletes members now. */
+export function interruptRollouts(tx: Transaction, why: Message): void {
+  for (const service of tx.rows("services", ({ power }) => power !== "deleted")) {
+    const task = findOpenTask(tx, service);
+    if (task?.action === "deploy-service" || task?.action === "update-service") abandonTask(tx, task, why);
+    if (listRoleStatus(tx.state, service).some(isUpdating)) putService(tx, { ...service, halted: service.halted ?? why });
   }
 }
 

@@ -42,9 +42,7 @@ export function startServiceTask(tx: Transaction, service: Service, action: Serv
 export function endJob(tx: Transaction, task: Task, path: string, error: StoredError | null): Task {
   const outcome = error === null ? { ok: true as const } : { ok: false as const, error };
   const after = updateTask(tx, task, { kind: "answered", path, attempt: findJob(task, path)?.attempt ?? 0, outcome, steps: [] });
-  if (error === null) return sendJobs(tx, after);
-  // Only a deployment is rolled back. The controller continues with the other roles, so nothing else has to be awaited.
-  return task.action === "deploy-service" ? after : tryUpdateTask(tx, after, { kind: "abandoned", error });
+  return error === null ? sendJobs(tx, after) : after;
 }
 
 /** Called when the last member is gone, which completes a deletion or the rollback of a deployment. */

@@ -572,3 +572,37 @@ tap.test("apply asks about a member that has long failed to start", async (t) =>
   await pass(900);
   t.match((await apply(file(2))).err, "will be replaced by new VMs with new disks");
 });
+
+tap.test("a restored state neither rolls back a deployment nor continues an update", async (t) => {
+  const { deploy, guests, names, pass, roost, store, versions } = await open(t);
+  const recover = (generation: number) =>
+    store.propose(
+      { type: "cluster.recover", generation, keepNodeId: store.origin, node: null, off: [], why: "restore" },
+      { actor: "test" },
+    );
+  guests.passes = () => false;
+  await deploy(shop(), 3);
+  await recover(2);
+  await pass(30);
+  t.same(names(), ["shop-db-1", "shop-web-1", "shop-web-2"]);
+  guests.passes = () => true;
+  await pass(10);
+  await deploy(shop({ version: 2 }), 0);
+  await recover(3);
+  await pass(30);
+  t.same(versions(), ["v1", "v1"]);
+  t.match(await roost("service list"), "the update has stopped: interrupted by the restore");
+  await deploy(shop({ version: 2 }), 30);
+  t.same(versions(), ["v2", "v2"]);
+});
+
+tap.test("a deployment is not rolled back once a member has data in a cloud", async (t) => {
+  const { deploy, guests, pass, roost, store, task, vm } = await open(t);
+  guests.passes = ({ member }) => member?.role === "db";
+  await deploy(shop());
+  const instance = { cloudId: "east", generation: 1, type: "", costPerHour: 0, image: "" };
+  store.state.write({ table: "vms", key: vm("shop-db-1").id, row: { ...vm("shop-db-1"), instance } });
+  await t.rejects(roost(`task cancel ${task().id}`), /shop-db-1 is in a cloud/);
+  await pass(30);
+  t.match([task(), vm("shop-db-1")], [{ state: "failed" }, { state: "running" }]);
+});
