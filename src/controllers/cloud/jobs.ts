@@ -4,7 +4,8 @@ import { asRoostError, isRetryable, precondition, RoostError } from "../../base/
 import { formatDuration } from "../../base/units.ts";
 import type { CloudDriver, CloudSnapshots, Instance, InstanceSpec } from "../../cloud/driver.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { CLOUD_TRAITS, type CloudVm, getInstanceSize } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, getInstanceSize } from "../../model/cloud/cloud.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { getSnapshotParams } from "../../model/task/cloud-tasks.ts";
 import type { InstanceSize } from "../../model/vm/records.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -70,12 +71,28 @@ async function confirmDevice(run: CloudJob): Promise<void> {
 }
 
 async function launch(run: CloudJob): Promise<void> {
+  if (run.vm.instance.isLaunched !== true) await reclaimInstance(run);
   if (run.vm.instance.id === undefined) {
     const instance = await requestInstance(run);
     requireAlive(instance);
     run.step("instance launched", instance.id);
   }
   await run.waitFor(async (instance) => requireAlive(instance).state !== "pending");
+}
+
+/** The VM may have been launched in the time that a recovery has lost. That instance has its data, and may still be running. */
+async function reclaimInstance(run: CloudJob): Promise<void> {
+  const { session, vm } = run;
+  const { cluster, clouds } = session.effects.store.view();
+  if (cluster === null || !predatesRecovery(cluster, vm.createdAtMs)) return;
+  const unwanted = clouds.get(session.cloud.id)?.unwanted ?? [];
+  const [newest] = (await run.call(() => session.list()))
+    .filter(({ vmId, generation }) => vmId === vm.id && generation < cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION)
+    .filter((one) => isAlive(one) && !unwanted.includes(one.id) && !unwanted.includes(formatLaunchKey(one)))
+    .toSorted((a, b) => b.generation - a.generation);
+  if (newest === undefined) return;
+  await session.observe(vm, { kind: "found", id: newest.id, generation: newest.generation });
+  run.step("instance found", newest.id);
 }
 
 /** Returns the one instance of the VM's generation, and creates it if there is none. */
@@ -186,10 +203,10 @@ async function reboot(run: CloudJob): Promise<void> {
 class UnknownOutcome extends Error {}
 
 const isOff = ({ state }: Instance): boolean => state === "stopped" || state === "terminated";
+const isAlive = ({ state }: Instance): boolean => state !== "terminating" && state !== "terminated";
 
 function requireAlive(instance: Instance): Instance {
-  if (instance.state === "terminating" || instance.state === "terminated")
-    throw precondition("instance-terminated", "the cloud has terminated its instance");
+  if (!isAlive(instance)) throw precondition("instance-terminated", "the cloud has terminated its instance");
   return instance;
 }
 

@@ -2,6 +2,7 @@
 import { asRoostError } from "../../base/errors.ts";
 import type { Instance } from "../../cloud/driver.ts";
 import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, listCloudVms, MAX_UNWANTED } from "../../model/cloud/cloud.ts";
+import { isMessage } from "../../model/messages/message.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { CloudSession } from "./session.ts";
 import type { View } from "../../model/view.ts";
@@ -87,7 +88,9 @@ export class CloudMonitor {
     if (!isWrong) return await session.record(vm, instance);
     if (!this.#confirm(`${instance.id} ${generation} ${instance.state}`, "change")) return;
     if (claim !== null) return await session.observe(vm, { kind: "stopped", claimGeneration: generation });
-    if (CLOUD_TRAITS[session.cloud.driver].hypervisor) return await session.observe(vm, { kind: "started", vmGeneration: generation });
+    const { hypervisor, restarts } = CLOUD_TRAITS[session.cloud.driver];
+    if (hypervisor || (restarts && isMessage(vm.history.at(-1)?.why, "guest-shut-down")))
+      return await session.observe(vm, { kind: "started", vmGeneration: generation });
     // As on a host, nothing may run without a claim. It would also cost more than the cap allows.
     await (await session.getDriver()).stop(instance.id, "graceful");
   }

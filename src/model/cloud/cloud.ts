@@ -32,13 +32,15 @@ export interface CloudTraits {
    * outside is left running.
    */
   hypervisor: boolean;
+  /** It shuts instances down for its own maintenance, and starts them again afterward. */
+  restarts: boolean;
 }
 
 export const CLOUD_TRAITS: Record<CloudDriverName, CloudTraits> = {
-  ec2: { vdcs: true, devices: true, images: true, hypervisor: false },
-  roost: { vdcs: false, devices: false, images: false, hypervisor: false },
-  vsphere: { vdcs: false, devices: false, images: true, hypervisor: true },
-  plugin: { vdcs: false, devices: false, images: false, hypervisor: false },
+  ec2: { vdcs: true, devices: true, images: true, hypervisor: false, restarts: false },
+  roost: { vdcs: false, devices: false, images: false, hypervisor: false, restarts: true },
+  vsphere: { vdcs: false, devices: false, images: true, hypervisor: true, restarts: true },
+  plugin: { vdcs: false, devices: false, images: false, hypervisor: false, restarts: false },
 };
 
 /** In a VM's `clouds`: every cloud that its vdc may use. */

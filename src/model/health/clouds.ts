@@ -6,6 +6,10 @@ import type { View } from "../view.ts";
 
 export function cloudFindings(view: View): Finding[] {
   const found: Finding[] = [];
+  const caution =
+    view.cluster?.recoveredAtMs === undefined
+      ? ""
+      : "they may be VMs that are newer than the recovered state, so save their data first; then ";
   for (const { id, name, problem, deviceProblem, strays = [], missing = [] } of sortedRows(view.clouds)) {
     const about = { where: "cluster", ...findingSubject("cloud", name) };
     if (problem !== undefined)
@@ -30,7 +34,7 @@ export function cloudFindings(view: View): Finding[] {
         severity: "warning",
         ...about,
         what: `instances that belong to no VM are costing money: ${formatList(strays)}`,
-        do: `terminate them with \`roost cloud terminate-strays ${name}\``,
+        do: `${caution}terminate them with \`roost cloud terminate-strays ${name}\``,
       });
     for (const { definition } of missing.flatMap((vmId) => view.vms.get(vmId) ?? []).filter((vm) => vm.instance?.cloudId === id))
       found.push({

@@ -45,6 +45,10 @@ function applyInstanceObservation(tx: Transaction, vm: Vm, instance: VmInstance,
       return { ...vm, instance: { ...instance, isLaunched: true } };
     case "refused":
       return instance.id === undefined ? onLaunchRefused(tx, vm, instance) : vm;
+    case "found":
+      return instance.isLaunched === true
+        ? vm
+        : { ...vm, instance: { ...instance, isLaunched: true, id: observed.id, generation: observed.generation } };
     case "present": {
       const { tunnelEndpoint: _, ...rest } = instance;
       const { id, tunnelEndpoint } = observed;

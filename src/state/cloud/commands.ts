@@ -10,6 +10,8 @@ const observation = tagged("kind", {
   launching: {},
   /** The cloud has refused the launch, so none exists. */
   refused: {},
+  /** Instead of a launch: an instance of the VM that a recovered state did not know. */
+  found: { id: text, generation: wholeNumber },
   present: { id: text, tunnelEndpoint: nullable(text) },
   /** Outside of any job, while the VM had the claim of this generation. */
   stopped: { claimGeneration: wholeNumber },

@@ -182,3 +182,38 @@ await t.test("an instance that was launched before a recovery is kept", async (t
   await pass(120);
   t.not(aws.instances[0]!.state, "terminated");
 });
+
+await t.test("a VM gets back the instance that a restored state does not know", async (t) => {
+  const { addCloud, createVm, pass, roost, store, vm } = await cloudCluster(t);
+  const aws = await addCloud("aws");
+  await createVm("other");
+  await createVm("web", "--target aws --stopped");
+  await pass(6);
+  const { id } = aws.launch({ ...aws.instances[0]!.spec, vmId: vm("web").id });
+  await store.propose(
+    { type: "cluster.recover", generation: 2, keepNodeId: store.origin, node: null, off: [], why: "restore" },
+    { actor: "test" },
+  );
+  await roost("vm start web");
+  await pass(20);
+  t.match([aws.instances.length, vm("web")], [2, { state: "running", instance: { id, generation: aws.instances[1]!.generation } }]);
+});
+
+await t.test("another datacenter may start an instance again only if it was stopped there", async (t) => {
+  const { addCloud, createVm, pass, roost, store, vm } = await cloudCluster(t);
+  const west = await addCloud("west");
+  for (const row of store.state.clouds.values()) store.state.write({ table: "clouds", key: row.id, row: { ...row, driver: "roost" } });
+  await createVm("web");
+  await pass(6);
+  const instance = west.instances[0]!;
+  west.setState(instance, "stopped");
+  await pass(20);
+  west.setState(instance, "running");
+  await pass(20);
+  t.same([vm("web").state, instance.state], ["running", "running"]);
+  await roost("vm stop web");
+  await pass(10);
+  west.setState(instance, "running");
+  await pass(20);
+  t.same([vm("web").state, instance.state], ["stopped", "stopped"]);
+});
