@@ -117,7 +117,6 @@ export const EXPORTED_ROWS = {
   cluster: {
     ...keep("id", "name"),
     ...drop("caCertificate", "caKey", "nextCa", "formerCa", "tunnelSeed", "keyring", "confirmedRecoveryKey", "limits", "deletionHold"),
-    recoveryKeyRevision: DROP,
     settings: SETTINGS,
     deletedVdcs: DROP,
     vdcSettings: { eachKey: KEEP, eachValue: SETTINGS },
