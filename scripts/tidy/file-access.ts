@@ -25,7 +25,6 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/migration.ts": "chmod chown lstat rm",
   "hypervisor/libvirt/secrets.ts": "readFile",
   "storage/iscsi/addresses.ts": "mkdir readFile rename rm writeFile",
-  "storage/iscsi/gateway.ts": "existsSync mkdir readFile writeFile writeDurably",
   "storage/rbd/connection.ts": "mkdir rm writeDurably",
   // Private temporary directories.
   "agent/migration/local-disks.ts": "mkdtempDisposable writeFile",
@@ -70,6 +69,9 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/session.ts": "access",
   "storage/backup/header.ts": "statfs",
   "storage/dir/pool.ts": "access statfs",
+  "storage/iscsi/storage-node.ts": "statfs",
+  // Only `lstat` sees paths in pools. The others are for its settings and its socket.
+  "storage/iscsi/gateway.ts": "existsSync lstat mkdir readFile writeFile writeDurably",
   // The TPMs' runtime directories.
   "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readdir readFile rm rmdir unlink writeFile",
 };

@@ -318,6 +318,13 @@ export const PRIVILEGES = declare({
     capabilities: OPENS_GIVEN_FILES,
     reads: { "/sys": "It asks whether a device is a disk or a partition." },
   },
+  lunAttributes: {
+    purpose: "Make all changes to a LUN's file on ext4 synchronous",
+    programs: ["chattr"],
+    usedIn: ["storage/iscsi/storage-node.ts"],
+    files: "That file.",
+    capabilities: { ...OPENS_GIVEN_FILES, fowner: "It sets an attribute of a file that root owns." },
+  },
   iscsiTarget: {
     purpose: "Serve an `iscsi` pool",
     programs: ["/usr/sbin/tgtd"],

@@ -4,11 +4,12 @@
  */
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
-import { mkdir, readFile, writeFile } from "node:fs/promises";
+import { lstat, mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import { conflict, nullIfMissing, unavailable } from "../../base/errors.ts";
+import { settled } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { joinHostPort } from "../../base/host-port.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
@@ -77,6 +78,8 @@ const TGTD = "/usr/sbin/tgtd";
 const RBD_MODULE = "/usr/lib/tgt/backing-store/bs_rbd.so";
 const START_TIMEOUT_MS = 8_000;
 const THREADS_PER_LUN = 8;
+/** A file that has changed this recently is on a disk that still responds. */
+const RECENT_WRITE_MS = 2_000;
 
 export class Gateway {
   readonly #deps: GatewayDeps;
@@ -165,8 +168,8 @@ export class Gateway {
     return this.#queue.run(async () => {
       const entries = this.exports.filter((entry) => isSameLun(entry, lun));
       try {
-        for (const { id, name } of (await this.#tgtd.listTargets()) ?? [])
-          if (entries.some(({ target }) => target === name)) await this.#tgtd.deleteTarget(id);
+        for (const { id, name, path } of (await this.#tgtd.listTargets()) ?? [])
+          if (entries.some(({ target }) => target === name)) await this.#close(id, path);
         return await work();
       } finally {
         for (const entry of entries) await this.#open(entry, await this.#start());
@@ -236,8 +239,26 @@ export class Gateway {
   /** @param poolId null for all pools */
   async #closeRevoked(poolId: string | null): Promise<void> {
     const wanted = new Set(this.exports.map(({ target }) => target));
-    for (const { id, name } of (await this.#tgtd.listTargets()) ?? [])
-      if (!wanted.has(name) && (poolId === null || name.startsWith(formatTargetPrefix(poolId)))) await this.#tgtd.deleteTarget(id);
+    for (const { id, name, path } of (await this.#tgtd.listTargets()) ?? [])
+      if (!wanted.has(name) && (poolId === null || name.startsWith(formatTargetPrefix(poolId)))) await this.#close(id, path);
+  }
+
+  /**
+   * tgtd zeroes a range with one synchronous write for each sector. That can take hours, and all fences in the pool would wait for it. Only a
+   * restart aborts it, after which `sync` reopens the other targets. If the disk hangs instead, tgtd could not exit, so it keeps serving the others.
+   */
+  async #close(id: number, path: string | null): Promise<void> {
+    try {
+      await this.#tgtd.deleteTarget(id);
+    } catch (error) {
+      const file = path === null ? undefined : await settled(lstat(path));
+      if (file === undefined || Math.abs(Date.now() - file.mtimeMs) > RECENT_WRITE_MS) throw error;
+      await this.#deps.services.stop(this.#deps.serviceName, 0);
+      // Its socket closes only with its last thread, and `#start` fails until then.
+      await settled(this.#tgtd.listTargets());
+      await this.#start();
+      await this.#tgtd.deleteTarget(id);
+    }
   }
 
   /** Starts tgtd unless it is running, and returns its targets. */
@@ -268,7 +289,7 @@ export class Gateway {
   async #open(entry: Export, targets: readonly TargetStatus[]): Promise<void> {
     const existing = targets.filter(({ name }) => name === entry.target);
     if (existing.some(({ isOpen }) => isOpen)) return;
-    for (const { id } of existing) await this.#tgtd.deleteTarget(id);
+    for (const { id, path } of existing) await this.#close(id, path);
     const { nodeId, holder, isWritable, target: name, portal } = entry;
     const location = await this.#deps.locate(entry);
     const { pid } = await this.#deps.services.ensure(this.#describeService());

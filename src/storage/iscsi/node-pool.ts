@@ -22,6 +22,9 @@ import type { Operation, Params, Result } from "./protocol.ts";
 /** The storage node deletes the unfinished volumes of this node's earlier processes. */
 const RUN = randomBytes(4).toString("hex");
 
+/** tgtd reports an extent's sectors in 32 bits. A longer one wraps to zero, and QEMU aborts on that, for example during a backup. */
+const SIZE_LIMIT_BYTES = 2 ** 32 * 512;
+
 export class NodeLunPool implements StoragePool {
   readonly pool: Pool;
   /** Its storage is a pool of this cluster, which checks its own owner. */
@@ -121,6 +124,7 @@ export class NodeLunPool implements StoragePool {
     { signal, confirm, compare = false }: CreateVolumeOptions,
     fill?: (staged: string) => Promise<void>,
   ): Promise<VolumeInfo> {
+    this.#requireBelowLimit(content.sizeBytes ?? 0);
     const limit = { signal, timeoutMs: this.#options.limits.copyMs };
     const { name: staged } = await this.#call("stage", { run: RUN, ...content, compare }, limit);
     try {
@@ -136,7 +140,14 @@ export class NodeLunPool implements StoragePool {
 
   async #resize(params: Params<"resize">, options: CallOptions | undefined): Promise<VolumeInfo> {
     checkSize(params.sizeBytes);
+    this.#requireBelowLimit(params.sizeBytes);
     return await this.#call("resize", params, options);
+  }
+
+  #requireBelowLimit(sizeBytes: number): void {
+    if (sizeBytes < SIZE_LIMIT_BYTES) return;
+    const reason = `a volume in pool ${this.pool.name} must be smaller than ${formatBytesExact(SIZE_LIMIT_BYTES)}`;
+    throw invalid("sizeBytes", reason, "use several disks, or another pool");
   }
 
   #call<Op extends Operation>(operation: Op, params: Params<Op>, limit?: Partial<CallLimit>): Promise<Result<Op>> {

@@ -1,6 +1,9 @@
 /** Runs the requests for a pool whose volumes are in this node's directory. They have been authorized. */
 import { randomBytes } from "node:crypto";
+import { statfs } from "node:fs/promises";
 import { alreadyExists, notFound, unavailable } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { runProgram } from "../../base/process/run.ts";
 import { formatStagingPrefix } from "./access.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { publish } from "../dir/atomic-files.ts";
@@ -10,6 +13,9 @@ import { unsupportedError, type VolumeInfo } from "../pool.ts";
 import type { Backing } from "./backing.ts";
 import { checkTgt, type Gateway, isSameLun } from "./gateway.ts";
 import type { Operation, Params, Result } from "./protocol.ts";
+
+const EXT4_MAGIC = 0xef_53;
+const CHATTR_TIMEOUT_MS = 30_000;
 
 export interface RequestContext {
   pool: Pool;
@@ -82,7 +88,8 @@ export const HANDLERS: Handlers = {
   },
 
   async attach({ name, holder, exclusive, isWritable }, { pool, backing, gateway, nodeId, portal }) {
-    await backing.attach(name, { format: "raw", exclusive: false });
+    const location = await backing.attach(name, { format: "raw", exclusive: false });
+    if (isWritable && location.kind === "file") await makeDiscardsDurable(location.path);
     return await gateway.export({ poolId: pool.id, volume: name, nodeId, holder, isWritable, portal }, exclusive);
   },
 
@@ -96,6 +103,17 @@ export const HANDLERS: Handlers = {
   recordMark: ({ owner, generation, ...record }, context) => openMarks(context).record(owner, generation, record),
   removeMarks: ({ owner, generation }, context) => openMarks(context).remove(owner, generation),
 };
+
+/** In older kernels, ext4 ignores O_SYNC when it punches a hole, so a power loss would bring back data that a running guest has zeroed. */
+async function makeDiscardsDurable(path: string): Promise<void> {
+  if ((await statfs(path)).type !== EXT4_MAGIC) return;
+  await runProgram("chattr", ["+S", path], {
+    privileges: PRIVILEGES.lunAttributes,
+    files: { write: [path] },
+    package: "e2fsprogs",
+    timeoutMs: CHATTR_TIMEOUT_MS,
+  });
+}
 
 /** Deletes the name first, so that no new export can outlast it and reach the published volume. */
 async function discard(staged: string, { pool, backing, gateway }: RequestContext): Promise<boolean> {

@@ -35,6 +35,8 @@ export interface TargetStatus {
   /** It admits an initiator. False if its creation or deletion was interrupted. */
   isOpen: boolean;
   isConnected: boolean;
+  /** Null unless its LUN is a file. */
+  path: string | null;
 }
 
 interface Request {
@@ -66,7 +68,8 @@ export class Tgtd {
       const [, id, name] = /^Target (\d{1,10}): (\S+)/.exec(section) ?? [];
       if (name === undefined || Number(id) >= 2 ** 31) return [];
       const isOpen = /^ +State: ready$/m.test(section) && /ACL information:\n +\S/.test(section);
-      return { id: Number(id), name, isOpen, isConnected: /I_T nexus: /.test(section) };
+      const path = /^ +Backing store path: (\/.*)$/m.exec(section)?.[1] ?? null;
+      return { id: Number(id), name, isOpen, isConnected: /I_T nexus: /.test(section), path };
     });
   }
 
