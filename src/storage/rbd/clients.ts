@@ -158,6 +158,16 @@ export class RbdClients {
     return (await this.#withoutAgents(clients)).some(({ address }) => !silent.includes(address));
   }
 
+  /** librbd blocklists a silent owner of the lock to take a snapshot. That must not hit a VM which is only waiting for the network. */
+  async requireResponsiveWriter(volume: string): Promise<void> {
+    const [found, writers] = await Promise.all([this.#list(volume), this.#readWriters(volume)]);
+    const owner = found?.lockers[0]?.address;
+    if (found === null || owner === undefined) return;
+    const mayBeGuest = writers.some(({ addresses }) => addresses.length === 0 || addresses.includes(owner));
+    if (mayBeGuest && (await this.#findSilent(volume, found)).includes(owner))
+      throw unavailable("pool-unavailable", `the VM that uses volume ${volume} has lost its connection to Ceph`, "try again later");
+  }
+
   /** For an image that only this node's tools have opened, once they have exited. */
   async evictTools(volume: string): Promise<void> {
     const found = await this.#list(volume);

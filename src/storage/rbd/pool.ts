@@ -190,7 +190,8 @@ class RbdPool implements StoragePool {
     { isInUse, checkpoint }: { isInUse: boolean; checkpoint?: Checkpoint | undefined },
   ): Promise<VolumeSnapshot> {
     checkFileName(name);
-    if (!isInUse) await this.#requireNoWriter(name);
+    if (isInUse) await this.#clients.requireResponsiveWriter(name);
+    else await this.#requireNoWriter(name);
     return await this.#images.prepareSnapshot(name, checkpoint);
   }
 
