@@ -10,10 +10,14 @@ import { hasCode, type RbdConnection } from "./connection.ts";
 const PROBE_TIMEOUT_MS = 15_000;
 /** How long a caller waits for a fresh status if there is an earlier one. */
 const REFRESH_MS = 250;
+/** Rarely, because the monitors write each check to their audit log. */
+const FENCE_CHECK_MS = 600_000;
+/** RBD's default. */
+const OBJECT_BYTES = 4 * 2 ** 20;
 
 interface PoolUsage {
   name: string;
-  stats: { stored: number; max_avail: number; quota_bytes?: number };
+  stats: { stored: number; max_avail: number; objects: number; quota_bytes?: number; quota_objects?: number };
 }
 
 export class RbdStatus {
@@ -22,6 +26,7 @@ export class RbdStatus {
   #last: PoolStatus | null = null;
   #probe: Promise<PoolStatus> | null = null;
   #hasQemuDriver = false;
+  #fenceCheckedAtMs = -Infinity;
 
   /** @param checkAccess reads from the pool's OSDs */
   constructor(ceph: RbdConnection, checkAccess: () => Promise<void>) {
@@ -42,17 +47,43 @@ export class RbdStatus {
 
   async #measure(): Promise<PoolSpace> {
     const { cephPool, pool } = this.#ceph;
-    // A blocklisted client connects again on its next call.
-    await this.#checkAccess().catch((error: unknown) => (hasCode(error, "ESHUTDOWN") ? this.#checkAccess() : Promise.reject(error)));
-    await this.#requireQemuDriver();
     const client = await this.#ceph.client();
+    await this.#checkAccess().catch((error: unknown) => {
+      // A connection keeps the capabilities that it began with.
+      if (isDenied(error)) client.close();
+      // A blocklisted client connects again on its next call.
+      return hasCode(error, "ESHUTDOWN") ? this.#checkAccess() : Promise.reject(error);
+    });
+    await this.#requireQemuDriver();
+    if (pool.managed !== true) await this.#requireFencePermission();
     const { pools } = await client.query<{ pools: PoolUsage[] }>({ prefix: "df", detail: "detail" }, { timeoutMs: PROBE_TIMEOUT_MS });
     const own = pools.filter(({ name }) => name === cephPool || (pool.managed === true && name.startsWith(`${cephPool}.`)));
     const usedBytes = own.reduce((sum, { stats }) => sum + stats.stored, 0);
     // `max_avail` accounts for replicas, and for the fullest disk.
-    const { max_avail = 0, quota_bytes = 0 } = own.find(({ name }) => name === cephPool)?.stats ?? {};
-    const freeBytes = quota_bytes === 0 ? max_avail : Math.max(0, Math.min(max_avail, quota_bytes - usedBytes));
+    const { max_avail = 0, objects = 0, quota_bytes = 0, quota_objects = 0 } = own.find(({ name }) => name === cephPool)?.stats ?? {};
+    const quotaBytes = Math.min((quota_bytes || Infinity) - usedBytes, ((quota_objects || Infinity) - objects) * OBJECT_BYTES);
+    const freeBytes = Math.max(0, Math.min(max_avail, quotaBytes));
     return { totalBytes: usedBytes + freeBytes, freeBytes };
+  }
+
+  /** Without it, everything works until a VM has to restart. Ceph checks the permission first, and then rejects the address. */
+  async #requireFencePermission(): Promise<void> {
+    if (performance.now() - this.#fenceCheckedAtMs < FENCE_CHECK_MS) return;
+    const client = await this.#ceph.client();
+    try {
+      await client.command({ prefix: "osd blocklist", blocklistop: "add", addr: "permission-check/1" }, { timeoutMs: PROBE_TIMEOUT_MS });
+    } catch (error) {
+      if (isDenied(error)) {
+        client.close();
+        throw unavailable(
+          "pool-unavailable",
+          `Ceph does not allow client.${this.#ceph.pool.settings?.["user"]} to blocklist clients, so no VM could restart after a failure`,
+          "give it the capabilities in `roost docs ceph` with `ceph auth caps`",
+        );
+      }
+      if (!hasCode(error, "EINVAL")) throw error;
+    }
+    this.#fenceCheckedAtMs = performance.now();
   }
 
   async #requireQemuDriver(): Promise<void> {
@@ -78,11 +109,15 @@ export class RbdStatus {
     if (hint !== undefined) return `${message}; ${hint}`;
     if (pool.managed === true) return "the cluster storage is not ready, or this node cannot reach it; see `roost storage show`";
     if (hasCode(thrown, "ENXIO")) return `Ceph has no pool named ${cephPool}; create it with \`ceph osd pool create ${cephPool}\``;
-    if (hasCode(thrown, "EPERM") || hasCode(thrown, "EACCES"))
+    if (isDenied(thrown))
       return `Ceph does not allow client.${user} to use pool ${cephPool}; check its capabilities with \`ceph auth get client.${user}\``;
     if (/permission/i.test(message)) return `Ceph rejected the key of client.${user}; compare it with \`ceph auth get-key client.${user}\``;
     if (fault.kind === "timeout" || /timed out/i.test(message))
       return `Ceph at ${monitors} is not responding; check that this node can reach its monitors and OSDs, and run \`ceph status\``;
     return message;
   }
+}
+
+function isDenied(error: unknown): boolean {
+  return hasCode(error, "EPERM") || hasCode(error, "EACCES");
 }

@@ -1,6 +1,7 @@
 /** What the `rbd` driver does beyond the contracts. */
 // @lane shared
 import t from "tap";
+import { waitFor } from "../../../scripts/lab/wait.ts";
 import { sleep } from "../../../src/base/async/timeout.ts";
 import type { AttachRequest, StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
 import { cephMissing, createCephKey, startCeph } from "../../support/real/ceph.ts";
@@ -50,6 +51,29 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     t.notOk(await old.write(), "the documented capabilities are enough");
     const missing = await openRbd(t, rbdRow(ceph, { settings: { pool: "none" } }), "a", ceph.user.key);
     t.match(await faultOf(missing.stat("disk")), { kind: "unavailable" }, "a missing pool does not look empty");
+  });
+
+  await t.test("a pool is unavailable until its user has the capabilities for I/O and for a fence", async (t) => {
+    for (const [user, mon, osd, problem] of [
+      ["no-fence", "allow r", "profile rbd", /to blocklist clients/],
+      ["no-io", "profile rbd", "profile rbd pool=other", /to use pool roost/],
+    ] as const) {
+      const entity = `client.${user}`;
+      const [{ key }] = await ceph.admin.query<[{ key: string }]>({ prefix: "auth get-or-create", entity, caps: ["mon", mon, "osd", osd] });
+      const pool = await openRbd(t, rbdRow(ceph, { settings: { user } }), "a", key);
+      t.match(await pool.status(), { available: false, problem });
+      await ceph.admin.command({ prefix: "auth caps", entity, caps: ["mon", "profile rbd", "osd", "profile rbd"] });
+      await t.resolves(waitFor("the pool", async () => (await pool.status()).available, 10_000));
+    }
+  });
+
+  await t.test("a pool that has reached its quota of objects is full", async (t) => {
+    await ceph.createPool("small");
+    const { a } = await openOnTwoNodes(t, ceph, { settings: { pool: "small" } });
+    await waitFor("free space", async () => (await a.status()).freeBytes > 0, 30_000);
+    await ceph.admin.command({ prefix: "osd pool set-quota", pool: "small", field: "max_objects", val: "1" });
+    await t.resolves(waitFor("a full pool", () => a.status().then(({ available, freeBytes }) => available && freeBytes === 0), 20_000));
+    await ceph.admin.command({ prefix: "osd pool set-quota", pool: "small", field: "max_objects", val: "0" });
   });
 
   await t.test("other images in the Ceph pool are left alone", async (t) => {
@@ -227,7 +251,7 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     });
   });
 
-  await t.test("deleting a snapshot spares a guest that is cut off", async (t) => {
+  await t.test("taking or deleting a snapshot spares a guest that is cut off", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
     const setWatchTimeout = (value: string) =>
       ceph.admin.command({ prefix: "config set", who: "osd", name: "osd_client_watch_timeout", value });
@@ -241,7 +265,11 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     await setWatchTimeout("30");
     await b.delete("snap");
     await b.forget(); // waits for the purge
+    const takeSnapshot = async (): Promise<void> => await (await a.prepareSnapshot!("disk", { isInUse: true })).take();
+    await t.rejects(takeSnapshot(), /lost its connection/);
     guest.signal("SIGCONT");
+    t.ok(await guest.write());
+    await waitFor("a snapshot", () => takeSnapshot().then(() => true), 30_000);
     t.ok(await guest.write());
   });
 });
