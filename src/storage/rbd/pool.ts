@@ -33,7 +33,7 @@ import {
 } from "../pool.ts";
 import { tagIndexSchema, updateTagIndex } from "../tag-index.ts";
 import { RbdClients } from "./clients.ts";
-import { BLOCKLIST_SECONDS, hasCode, RbdConnection } from "./connection.ts";
+import { hasCode, RbdConnection } from "./connection.ts";
 import { RbdImages } from "./images.ts";
 import { RbdStatus } from "./status.ts";
 
@@ -52,7 +52,8 @@ const IMAGE_OPTIONS = {
   // Reading must not change the stamp.
   conf_rbd_atime_update_interval: "0",
   conf_rbd_blocklist_on_break_lock: "true",
-  conf_rbd_blocklist_expire_seconds: String(BLOCKLIST_SECONDS),
+  // The monitors' default. With any other value, Ceph 16 sends a malformed command, and can never break the lock of a crashed client.
+  conf_rbd_blocklist_expire_seconds: "0",
 };
 
 /** A pool is opened again whenever its row changes, and over and over while it is unavailable. By node and pool. */

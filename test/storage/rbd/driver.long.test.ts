@@ -251,6 +251,17 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     });
   });
 
+  await t.test("a running guest takes the lock from a client that has crashed", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph);
+    await a.create("disk", SMALL, { confirm: null });
+    await ceph.admin.command({ prefix: "config set", who: "osd", name: "osd_client_watch_timeout", value: "10" });
+    const guest = await start(a, "vm-1", 1);
+    const other = await connect(t, await locate(a, "disk"));
+    await other.write();
+    await other.crash();
+    t.ok(await waitFor("a write", guest.write, 60_000));
+  });
+
   await t.test("taking or deleting a snapshot spares a guest that is cut off", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
     const setWatchTimeout = (value: string) =>
