@@ -57,6 +57,7 @@ const SUGGESTS = [
   "sg3-utils",
   "nvme-cli",
   "tgt",
+  "e2fsprogs",
   "tgt-rbd",
   "ceph-mon",
   "ceph-mgr",

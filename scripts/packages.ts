@@ -49,6 +49,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   ...CEPH_PACKAGES,
   binutils: "assembles the smallest test guests",
   lzop: "unpacks Proxmox VE backups",
+  e2fsprogs: "chattr, for iSCSI LUNs on ext4",
   tgt: "the iSCSI target",
   "tgt-rbd": "iSCSI LUNs on Ceph",
   ovmf: "UEFI firmware for VMs",

@@ -1,7 +1,7 @@
 /** Requests to a server in a guest. The guest may be hostile, so time and size are limited, redirects are not followed, and its text is never quoted. */
 import { get, type IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
-import type { Readable } from "node:stream";
+import { Duplex, type Readable } from "node:stream";
 import { abortable } from "../base/async/timeout.ts";
 import { precondition, RoostError } from "../base/errors.ts";
 import { markHandled } from "../base/failures.ts";
@@ -72,7 +72,9 @@ async function exchange<T>(
 function sendGet(socket: Socket, path: string): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
     const target = { host: socket.remoteAddress, port: socket.remotePort, path, headers: { "user-agent": "roost" } };
-    get({ ...target, createConnection: () => socket, maxHeaderSize: MAX_HEADER_BYTES }, resolve)
+    // Node rejects a socket on which data is already waiting, but a minimal server such as `nc -l` responds without reading the request.
+    const createConnection = (): Duplex => Duplex.from({ readable: socket, writable: socket });
+    get({ ...target, createConnection, maxHeaderSize: MAX_HEADER_BYTES }, resolve)
       .on("error", reject)
       // An endless series of 1xx responses would keep the parser busy until the timeout.
       .once("information", () => socket.destroy());

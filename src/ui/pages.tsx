@@ -51,13 +51,18 @@ export async function loadLazyPages(): Promise<void> {
   lazyPages.value = (await import("./pages/lazy.ts").catch(logFailure(console, "failed to load pages"))) ?? "failed";
 }
 
-function lazyView(name: keyof typeof LazyPages): Page["view"] {
+function lazyView(name: Exclude<keyof typeof LazyPages, "MaturityNotes">): Page["view"] {
   return (props) => {
     if (lazyPages.value === null) return <Skeleton />;
     if (lazyPages.value === "failed") return <h1>This page failed to load. Reload to try again.</h1>;
     const View: Page["view"] = lazyPages.value[name];
     return <View {...props} />;
   };
+}
+
+export function Maturity({ page }: { page: Page | undefined }): JSX.Element | null {
+  const lazy = lazyPages.value;
+  return lazy === null || lazy === "failed" ? null : <lazy.MaturityNotes docs={page?.docs ?? ""} />;
 }
 
 const isAdmin = (): boolean => hasRole("admin", null);

@@ -1,13 +1,12 @@
 /** The layout around every page: sidebar, top bar, cluster-wide banners and the tabs of the current sidebar entry. */
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
-import { listPageNotes } from "../../model/features.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { AccountMenu } from "./account-menu.tsx";
 import { KeyboardShortcuts } from "./shortcuts.tsx";
-import { entryPages, loadLazyPages, matchPage, type Page, sidebarGroups, canDraw } from "../pages.tsx";
+import { entryPages, loadLazyPages, matchPage, Maturity, type Page, sidebarGroups, canDraw } from "../pages.tsx";
 import { openForm } from "../components/form/button.tsx";
 import { AllDatacentersLink, clock, DocsLink, Since, Prose, useScrollToCurrent, ErrorMessage, Skeleton } from "../components/basics.tsx";
 import { path } from "../router.ts";
@@ -72,11 +71,7 @@ export function AppLayout(): JSX.Element {
         ) : (
           <ErrorMessage what="Could not load the VMs." error={problem.value} />
         )}
-        {listPageNotes(found?.page.docs ?? "").map((note) => (
-          <p key={note} class="soft">
-            {note} <DocsLink page="reference/features">About maturity</DocsLink>
-          </p>
-        ))}
+        <Maturity page={found?.page} />
       </main>
       <Search />
       <KeyboardShortcuts />

@@ -36,3 +36,4 @@ export { CloudInventory } from "./cloud-inventory.tsx";
 export { Clouds } from "./clouds.tsx";
 export { ServiceList } from "./service/list.tsx";
 export { ServicePage } from "./service/detail.tsx";
+export { MaturityNotes } from "../components/maturity.tsx";
