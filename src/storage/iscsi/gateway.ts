@@ -8,7 +8,7 @@ import { lstat, mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
-import { conflict, nullIfMissing, unavailable } from "../../base/errors.ts";
+import { asRoostError, conflict, nullIfMissing, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { joinHostPort } from "../../base/host-port.ts";
@@ -80,12 +80,16 @@ const START_TIMEOUT_MS = 8_000;
 const THREADS_PER_LUN = 8;
 /** A file that has changed this recently is on a disk that still responds. */
 const RECENT_WRITE_MS = 2_000;
+/** How long QEMU may take to log in again. */
+const RECONNECT_MS = 60_000;
 
 export class Gateway {
   readonly #deps: GatewayDeps;
   readonly #tgtd: Tgtd;
   readonly #queue = new SerialQueue();
   #config: Config;
+  /** The targets whose connections a restart of tgtd has cut, and until when they count as in use. */
+  readonly #reconnecting = new Map<string, number>();
 
   private constructor(deps: GatewayDeps, config: Config) {
     this.#deps = deps;
@@ -223,7 +227,8 @@ export class Gateway {
   async #requireUnused(matches: (entry: Export) => boolean): Promise<void> {
     const entries = this.exports.filter(matches);
     const connected = entries.length === 0 ? new Set() : await this.#listConnected();
-    const user = entries.find(({ target }) => connected.has(target));
+    for (const [target, untilMs] of this.#reconnecting) if (untilMs < performance.now()) this.#reconnecting.delete(target);
+    const user = entries.find(({ target }) => connected.has(target) || this.#reconnecting.has(target));
     if (user === undefined) return;
     const reason = `volume ${user.volume} is in use by ${user.holder?.owner ?? "a copy"} on node ${user.nodeId}`;
     throw conflict("disk-locked", reason, "stop the VM or task that uses it, then try again");
@@ -251,8 +256,10 @@ export class Gateway {
     try {
       await this.#tgtd.deleteTarget(id);
     } catch (error) {
-      const file = path === null ? undefined : await settled(lstat(path));
+      if (path === null || asRoostError(error).fault.kind !== "timeout") throw error;
+      const file = await settled(lstat(path));
       if (file === undefined || Math.abs(Date.now() - file.mtimeMs) > RECENT_WRITE_MS) throw error;
+      for (const target of await this.#listConnected()) this.#reconnecting.set(target, performance.now() + RECONNECT_MS);
       await this.#deps.services.stop(this.#deps.serviceName, 0);
       // Its socket closes only with its last thread, and `#start` fails until then.
       await settled(this.#tgtd.listTargets());

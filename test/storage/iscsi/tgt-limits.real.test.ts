@@ -40,6 +40,7 @@ await t.test("a guest that dies while it zeroes its disk can be fenced", OPTIONS
 
   await b.pool.fence!({ owner: "vm-1", generation: 2 }, new AbortController().signal);
   const { mtimeMs } = statSync(file);
+  t.match(await faultOf(b.pool.attach("y.raw", forVm("vm-3"))), { code: "disk-locked" }, "a guest keeps its disk while it reconnects");
   t.same(await a.restore(), []);
   t.ok(await bystander(LIMIT.timeoutMs), "other guests reconnect");
   t.equal(statSync(file).mtimeMs, mtimeMs, "nothing is written after the fence");
