@@ -73,7 +73,8 @@ function toPowerState(name: string, { code, stdout, stderr }: RunResult): PowerS
 }
 
 export interface AgentMetadata {
-  parameters: { name: string; required: boolean; hasDefault: boolean }[];
+  /** `oldName`: a deprecated parameter that can be given instead, or empty. */
+  parameters: { name: string; oldName: string; required: boolean; hasDefault: boolean }[];
   actions: string[];
 }
 
@@ -98,7 +99,8 @@ export function parseMetadata(xml: string): AgentMetadata {
   const root = fields(fields(parser.parse(xml))["resource-agent"]);
   const parameters = list(fields(root["parameters"])["parameter"]).map((one) => {
     const content = fields(one["content"]);
-    return { name: text(one["@_name"]), required: one["@_required"] === "1", hasDefault: content["@_default"] !== undefined };
+    const required = one["@_required"] === "1" && one["@_deprecated"] !== "1";
+    return { name: text(one["@_name"]), oldName: text(one["@_obsoletes"]), required, hasDefault: content["@_default"] !== undefined };
   });
   const declared = list(fields(root["actions"])["action"]);
   // This marks fabric fencing, whose "off" leaves the host and its VMs running.
@@ -121,8 +123,8 @@ export function validateAgentOptions(metadata: AgentMetadata, options: readonly 
       message: `not supported by this fence agent${near === null ? "" : `; did you mean ${near}?`}`,
     });
   }
-  for (const { name, required, hasDefault } of metadata.parameters) {
-    if (required && !hasDefault && name !== "action" && !options.includes(name))
+  for (const { name, oldName, required, hasDefault } of metadata.parameters) {
+    if (required && !hasDefault && name !== "action" && !options.includes(name) && !options.includes(oldName))
       violations.push({ field: `options.${name}`, message: "required by this fence agent" });
   }
   return violations;

@@ -546,3 +546,15 @@ t.test("a second outlet does not replace the first", async (t) => {
   const fabric = await cli.run("node fencing set n2 --device san --agent fence_brocade --unchecked --option ip=10.0.0.8".split(" "));
   t.match(fabric.err, /disconnects a host/, "a switch port is no outlet");
 });
+
+t.test("likely mistakes in a fence device are refused", async (t) => {
+  const cli = await host(t, 2);
+  const set = (node: string, rest: string) =>
+    cli.run(`node fencing set ${node} --agent fence_apc_snmp --option ip=10.0.0.6 ${rest}`.split(" "));
+  t.match(await set("n2", "plug=4"), { code: 0 });
+  t.match(await set("n2", "plug=4"), { code: 0 }, "an update");
+  t.match((await set("n1", "plug=4")).err, /node n2 has the same fence device/);
+  t.match(await set("n1", "plug=4 --unchecked"), { code: 0 }, "hosts in one chassis");
+  t.match(await set("n2", "plug=4 switch=2"), { code: 4 }, "the same outlet of a chained PDU");
+  t.match((await set("n2", "plug=4 community=private")).err, /--secret-file/);
+});

@@ -78,3 +78,12 @@ t.test("fabric fencing is no power-off", async (t) => {
     /disconnects a host/,
   );
 });
+
+t.test("a required option that was renamed is needed under only one of its names", async (t) => {
+  const parameters = '<parameter name="ip" required="1" obsoletes="ipaddr"/><parameter name="ipaddr" required="1" deprecated="1"/>';
+  const metadata = parseMetadata(
+    `<resource-agent><parameters>${parameters}</parameters><actions><action name="off"/></actions></resource-agent>`,
+  );
+  for (const name of ["ip", "ipaddr"]) t.same(validateAgentOptions(metadata, [name]), []);
+  t.same(validateAgentOptions(metadata, []), [{ field: "options.ip", message: "required by this fence agent" }]);
+});

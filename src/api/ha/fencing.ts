@@ -6,6 +6,8 @@ import { sealDevice } from "../../cluster/secrets/vault.ts";
 import { validateFenceOptions, requirePowerAgent } from "../../model/ha/fence-options.ts";
 import { validateFenceDevice, type FenceDevice, FENCING_LIMITS, type Fencing } from "../../model/ha/fencing.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
+import { nodeName } from "../../model/node/name.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { View } from "../../model/view.ts";
 import { formatText } from "../../model/messages/format.ts";
 import type { FenceDevice__Output, NodeFencing as NodeFencingMessage } from "../../gen/roost/v1/node.ts";
@@ -26,13 +28,19 @@ export const fencingMethods: ApiHandlers<"NodeService", Methods> = {
     for (const violations of [validateFenceDevice(device), validateFenceOptions(device)]) throwIfInvalid(violations);
     const before = view.fencing.get(node.id)?.devices.find(({ name }) => name === device.name);
     // It may be the outlet of a second power supply, and a fence must switch off both.
-    if (before !== undefined && ["ip", "ipaddr", "plug", "port"].some((key) => before.options[key] !== device.options[key]))
+    if (
+      before !== undefined &&
+      ["ip", "ipaddr", "ipport", "switch", "plug", "port"].some((key) => before.options[key] !== device.options[key])
+    )
       throw alreadyExists(
         "fence device",
         device.name,
         "to add another, name it with `--device`; to change its address or outlet, delete it first",
       );
-    if (!request.skipValidation) await verifyDevice(context, node, device);
+    if (!request.skipValidation) {
+      requireOwnDevice(view, node, device);
+      await verifyDevice(context, node, device);
+    }
     await propose(context, { type: "fencing.set", nodeId: node.id, device: sealDevice(view, node.id, device) }, request.requestId);
     const after = context.store.view();
     const row = after.fencing.get(node.id);
@@ -86,6 +94,15 @@ async function queryPower(context: CallContext, device: FenceDevice): Promise<"o
   } finally {
     controller.abort(new RoostError({ kind: "timeout", what: "querying the power state", afterMs: limitMs }));
   }
+}
+
+/** Another node's device reports that the power is on, so it passes every test. */
+function requireOwnDevice(view: View, node: Node, { agent, options }: FenceDevice): void {
+  const isSame = (other: FenceDevice): boolean => other.agent === agent && isDeepEqual(other.options, options);
+  const owner = [...view.fencing.values()].find(({ nodeId, devices }) => nodeId !== node.id && devices.some(isSame));
+  if (owner === undefined) return;
+  const hint = "check the device's address, outlet and system ID; if it powers both hosts, pass `--unchecked`";
+  throw precondition("fence-wrong-machine", `node ${nodeName(view, owner.nodeId)} has the same fence device`, hint);
 }
 
 /** Catches a misconfiguration now, rather than when the device is needed. */

@@ -82,8 +82,8 @@ export const REDFISH = "redfish";
 
 const AGENT_PATTERN = /^fence_[a-z0-9][a-z0-9_]{0,40}$/;
 const OPTION_PATTERN = /^[A-Za-z][A-Za-z0-9_-]{0,63}$/;
-/** Matches fence agent options that hold secrets (password, passwd, snmp_priv_passwd), but not `identity_file`, which is only a path. */
-const SECRET_PATTERN = /pass|secret|token/i;
+/** Matches fence agent options that hold secrets (passwords, an SNMP community, IPMI's key), but not `identity_file`, which is only a path. */
+const SECRET_PATTERN = /pass|secret|token|community|hexadecimal.kg/i;
 /** Options that roost sets itself. */
 const RESERVED_OPTIONS = new Set(["action", "option"]);
 
