@@ -40,11 +40,11 @@ t.test("turn it on, see its age, and fail over", async (t) => {
   await propose({ type: "node.suspect", nodeId: n2, silentMs: 2_000 });
   t.match((await run("vm failover web --yes")).err, /may still be running[^]*roost node fence n2/);
   await propose({ type: "node.fence", nodeId: n2, proof: { kind: "operator", nodeId: n2, user: "root" } });
-  t.match((await run("vm show web")).out, /Waiting for: +n2 to return \(its replica lacks 1m38s.*roost vm failover web/);
+  t.match((await run("vm show web")).out, /Waiting for: +n2 to return \(its replica lacks 1m40s.*roost vm failover web/);
   t.match((await run("vm failover web --yes")).err, /--accept-loss/);
   t.not((await run("vm failover web --accept-loss")).code, 0, "it asks first");
   t.match(await run("vm failover web --accept-loss --yes"), { code: 0, out: /failing over to its replica on n1/ });
   await propose({ type: "replica.promote", vmId, revision: getRevision() });
-  t.match((await run("ha show web")).out, /lost the last 1m38s of writes/);
+  t.match((await run("ha show web")).out, /lost up to 1m40s of writes/);
   t.match(await run("volume undelete web-vda-before-failover --name old"), { code: 0 });
 });

@@ -52,11 +52,12 @@ t.test("disk replicas", { skip: await labSkipReason() }, async (t) => {
   // After a restart, the guest writes the same blocks again, from the first.
   await roost("vm stop web --force --wait");
   t.comment(await roost("ha show web"));
-  const { lossMs = NaN, lastHeartbeatMs } = (await cluster.failovers())[0]!;
+  const { lossMs = NaN, proofMs } = (await cluster.failovers())[0]!;
   const current = readDisk(n2, (await listVolumes()).find(({ target }) => target === "vda")!.file);
   t.same(current.missing, [], `the replica is one instant, with ${current.last} blocks`);
   const writtenAtMs = progress.find(({ blocks }) => blocks >= current.last)?.atMs ?? NaN;
-  const actualMs = lastHeartbeatMs - writtenAtMs;
+  // roost cannot tell a power failure from a partition, in which the guest would have kept writing.
+  const actualMs = proofMs - writtenAtMs;
   t.ok(Math.abs(actualMs - lossMs) < TOLERANCE_MS, `${lossMs} ms were reported as lost, and the blocks say ${actualMs} ms`);
 
   await cluster.powerOn(n1);

@@ -29,7 +29,7 @@ export function formatTimeline(io: Io, failover: Failover__Output): string {
 
 function formatLoss({ lossMs, fromNode }: Failover__Output): string {
   if (lossMs === undefined) return "";
-  return `  It restarted from its replica and lost the last ${formatDuration(lossMs)} of writes. Find its old disks on ${fromNode} with \`roost volume list\`.\n`;
+  return `  It restarted from its replica and lost up to ${formatDuration(lossMs)} of writes. Find its old disks on ${fromNode} with \`roost volume list\`.\n`;
 }
 
 function formatBudget(io: Io, { lastHeartbeatMs, startedMs, budgetMs }: Failover__Output): string {

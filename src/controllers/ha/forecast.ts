@@ -18,6 +18,7 @@ import { PlacementOverlay } from "../placement/tentative-view.ts";
 import { listSingleNodePools } from "../../model/pool/backing.ts";
 import {
   checkLossAllowed,
+  checkMaxLossAttainable,
   checkReplicaAvailable,
   checkReplicable,
   describeReplicaFailover,
@@ -192,7 +193,7 @@ function findReplicaObstacle(view: View, vm: Vm, gone: ReadonlySet<string>): Obs
   if (replica === undefined) return { code: "replica", fate: "stays-down", why: "its replica has not completed its first sync" };
   const lost = gone.has(replica.point?.nodeId ?? "") ? "its replica would fail too" : checkReplicaAvailable(view, replica);
   if (lost !== null) return { code: "replica", fate: "stays-down", why: lost };
-  const why = checkLossAllowed(view, vm, replica, null);
+  const why = checkLossAllowed(view, vm, replica, null) ?? checkMaxLossAttainable(view, vm);
   return why === null ? null : { code: "replica", fate: "waits", why };
 }
 

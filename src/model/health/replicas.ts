@@ -1,7 +1,7 @@
 /** Findings about disk replicas. Pure. */
 import { formatList } from "../../base/text/words.ts";
 import { type Finding, toScope } from "./finding.ts";
-import { checkLossAllowed, checkReplicable, type DiskReplica, findLostPool } from "../replica/replica.ts";
+import { checkLossAllowed, checkMaxLossAttainable, checkReplicable, type DiskReplica, findLostPool } from "../replica/replica.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { nodeName } from "../node/name.ts";
@@ -54,5 +54,5 @@ function findProblem(view: View, vm: Vm, replica: DiskReplica): string | null {
   if (isBehind === true) return `${checkLossAllowed(view, vm, replica, null)}${cause}`;
   if (point === null && nodeId === null) return "no other node can hold its replica";
   if (point === null && failure !== undefined) return `its first sync failed${cause}`;
-  return checkReplicable(view, vm.definition);
+  return checkReplicable(view, vm.definition) ?? checkMaxLossAttainable(view, vm);
 }

@@ -50,7 +50,7 @@ export const STORAGE_MESSAGES = {
   "pool-location": (v: Pick<Pool, "path" | "settings">) => poolLocation(v),
   "replica-failover-requested": (v: { lossMs: number }) => `failing over to its replica, which lacks ${formatDuration(v.lossMs)} of writes`,
   "switched-to-replica": (v: { node: string; lossMs: number }) =>
-    `switched to its replica on ${v.node}, and lost ${v.lossMs === 0 ? "no writes" : `the last ${formatDuration(v.lossMs)} of writes`}`,
+    `switched to its replica on ${v.node}, and lost ${v.lossMs === 0 ? "no writes" : `up to ${formatDuration(v.lossMs)} of writes`}`,
   "disks-without-replica": (v: { disks: string }) => `${v.disks} had no replica and will be recreated`,
   "old-disks-trashed": (v: { node: string }) => `its old disks on ${v.node} are in the trash`,
   "no-result": () => "the node sent no result",

@@ -54,7 +54,7 @@ export interface DiskReplica {
   point: RecoveryPoint | null;
   /** Rises with every change that a sync in progress must not outlive. A sync counts only if it is reported for the revision that it began at. */
   revision: number;
-  /** When the VM stopped or its node failed. Absent while it has a claim. */
+  /** When the VM stopped, or its failed node must have stopped it. Absent while it has a claim. */
   stoppedAtMs?: number;
   /** The leader has seen the point become older than `ha.maxLoss`. */
   isBehind?: true;
@@ -66,7 +66,7 @@ export interface DiskReplica {
   failover?: { by: string };
 }
 
-/** The span of writes that the replica lacks; null before the first sync. It stops growing when the VM stops or its node fails. */
+/** The span of writes that the replica lacks; null before the first sync. It stops growing when the VM's claim ends. */
 export function computeLossMs({ point, stoppedAtMs }: DiskReplica, nowMs: number): number | null {
   if (point === null) return null;
   return point.isCurrent === true ? 0 : Math.max(0, Math.round((stoppedAtMs ?? nowMs) - point.atMs));
@@ -133,6 +133,13 @@ export function checkLossAllowed(view: View, { definition, memoryImage }: Vm, re
   return lossMs > maxLossMs ? `its replica lacks ${formatDuration(lossMs)} of writes, which is more than ${limit}` : null;
 }
 
+/** Why even punctual syncs would not keep a node failure within `ha.maxLoss`, or null. The claim may use half of it, and the syncs need the rest. */
+export function checkMaxLossAttainable(view: View, { definition, underHa }: Vm): string | null {
+  const claimMs = getSettings(view)["ha.claimMs"];
+  if (!underHa || (getMaxLossMs(definition) ?? Infinity) >= 2 * claimMs) return null;
+  return `its max-loss must be at least ${formatDurationExact(2 * claimMs)}, because it can keep writing for ${formatDurationExact(claimMs)} (ha.claimMs) after its node is cut off`;
+}
+
 /** The VM as the placement checks must see it once it has failed over to its replica. */
 export function withReplicaHome(view: Pick<View, "diskReplicas">, vm: Vm): Vm {
   const point = view.diskReplicas.get(vm.id)?.point ?? null;
@@ -154,6 +161,8 @@ export function checkAutomaticFailover(
   if (vm.state === "pending" && isPlanned && needsSync(replica)) return "it was shut down, and its replica lacks its last writes";
   const problem = checkReplicaAvailable(view, replica) ?? checkLossAllowed(view, vm, replica, nowMs);
   if (problem !== null) return problem;
+  const unattainable = nowMs === null ? checkMaxLossAttainable(view, vm) : null;
+  if (unattainable !== null) return unattainable;
   // Otherwise it would lose data, and still not run.
   return (
     checkPlacement(view, withReplicaHome(view, vm), view.nodes.get(replica.point?.nodeId ?? "")!, { ...options, pinning: "preferred" })

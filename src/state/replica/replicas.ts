@@ -256,12 +256,16 @@ function wasGivenUp(tx: Transaction, vmId: string, target: string): boolean {
   return tx.state.vms.get(vmId)?.givenUp?.includes(target) ?? true;
 }
 
-/** A VM may have kept running until the proof if its claim had no deadline, or if its node was parked, or its claims cannot expire. */
+/**
+ * The latest time at which the VM may have written. On a node that was only cut off, it runs until its claim ends. It may have run until the proof if
+ * that had no deadline, or if its node was parked, or its claims cannot expire.
+ */
 function getStopTime(tx: Transaction, { id, failover }: Vm): number {
   const claim = tx.state.vms.get(id)?.claim;
   const node = tx.state.nodes.get(claim?.nodeId ?? "");
   const endedWithHeartbeats = claim?.deadline === true && node?.parkedMs === 0 && canExpire(node);
-  return failover?.proofMs === tx.atMs && endedWithHeartbeats ? failover.lastHeartbeatMs : tx.atMs;
+  if (failover === null || failover.proofMs !== tx.atMs || !endedWithHeartbeats) return tx.atMs;
+  return Math.min(tx.atMs, failover.lastHeartbeatMs + tx.cluster().longestClaimMs);
 }
 
 /** A disk that has got a new file gets a new copy, so that the old one stays intact until the next sync is complete. */

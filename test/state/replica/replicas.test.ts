@@ -65,7 +65,7 @@ t.test("a failover, the node's return, and a second failover", async (t) => {
   t.match(log.refused(failOver(true)), { code: "source-healthy" });
   cluster.fail("n2", 4 * MINUTE_MS);
   t.equal(log.refused(cluster.promotion(), { origin: "n3" }).kind, "denied", "the replica's node cannot decide");
-  t.same(cluster.plan(2 * MINUTE_MS - 4_001), []);
+  t.same(cluster.plan(2 * MINUTE_MS - 1), []);
   t.same(cluster.plan(1), ["vm.fail-over"], "the wait does not count as loss");
   t.equal(log.refused(cluster.promotion(), { origin: "n1" }).kind, "denied");
   log.ok(cluster.promotion(), { origin: "n3" });
@@ -74,10 +74,10 @@ t.test("a failover, the node's return, and a second failover", async (t) => {
     kind: "failover.replica",
     message: {
       code: "sequence",
-      values: { parts: [{ code: "switched-to-replica", values: { lossMs: 240000 } }, { code: "old-disks-trashed" }] },
+      values: { parts: [{ code: "switched-to-replica", values: { lossMs: 244_000 } }, { code: "old-disks-trashed" }] },
     },
   });
-  t.equal(toFailover(log.state, log.vm("v"), getSettings(log.state))?.lossMs, 4 * MINUTE_MS);
+  t.equal(toFailover(log.state, log.vm("v"), getSettings(log.state))?.lossMs, 244_000);
   log.place("v", "n3");
   log.done("v", "power-on");
 
@@ -190,12 +190,27 @@ t.test("a larger loss needs an operator", async (t) => {
   const cluster = new Cluster();
   cluster.fail("n2", 6 * MINUTE_MS);
   t.same(cluster.plan(10 * MINUTE_MS), ["replica.behind"]);
-  t.match(cluster.log.refused(failOver()), { reason: /lacks 6m of writes/ });
+  t.match(cluster.log.refused(failOver()), { reason: /lacks 6m4s of writes/ });
   cluster.change({ ha: { enabled: null, priority: 0, onQuorumLoss: "stop" } });
   t.same(cluster.listCopies(), ["n3 ready", "n3 ready"], "turning it off does not delete what may be the only copy");
   cluster.log.ok(failOver(true));
   cluster.log.ok(cluster.promotion(), { origin: "n3" });
-  t.match(cluster.log.vm("v"), { homeNodeId: "n3", failover: { lossMs: 6 * MINUTE_MS } });
+  t.match(cluster.log.vm("v"), { homeNodeId: "n3", failover: { lossMs: 6 * MINUTE_MS + 4_000 } });
+});
+
+t.test("the loss includes what a partitioned VM writes until its claim ends", async (t) => {
+  const cluster = new Cluster({ ha: { ...HA, maxLoss: "15s" } });
+  const { log } = cluster;
+  t.match(cluster.verdict(), { code: "protected" });
+  log.ok({ type: "settings.profile", profile: "relaxed", values: { "ha.claimMs": 20_000, "ha.marginMs": 1_100 } });
+  t.match(cluster.verdict(), { code: "replica", reason: /at least 40s/ });
+  t.match(replicaFindings(log.state), [{ what: /at least 40s/ }]);
+  log.nowMs += 2_000;
+  log.ok({ type: "node.suspect", nodeId: "n2", silentMs: 2_000 });
+  log.nowMs += MINUTE_MS;
+  log.ok(fencing("n2"));
+  t.equal(computeLossMs(cluster.replica, log.nowMs), 20_000);
+  t.same(cluster.plan(10 * MINUTE_MS), ["replica.behind"]);
 });
 
 t.test("no automatic failover to a node without capacity", async (t) => {
