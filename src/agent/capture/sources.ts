@@ -8,7 +8,7 @@ import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import type { AttachRequest, StoragePool } from "../../storage/pool.ts";
-import { diskLostError, type Pools, requirePool, vmOwner } from "../vm/disks/disks.ts";
+import { diskLostError, type Pools, requireNotEmptied, requirePool, vmOwner } from "../vm/disks/disks.ts";
 
 /** A disk and the volume that holds its content. */
 export interface Source extends ReadableDisk {
@@ -45,8 +45,10 @@ export async function findSources(
     const name = diskFileName(view, vm.id, disk);
     // A running VM is read through QEMU, which follows an external snapshot.
     const source = await openSource(disk, pool, name, { format: disk.format, mustBeLatest: vm.claim === null });
-    if (source !== null) sources.push(source);
-    else if (await wasCreated(view, vm, { disk, pool, name })) throw diskLostError(vm, { disk, pool, name });
+    if (source !== null) {
+      requireNotEmptied(view, vm, source, source.sizeBytes);
+      sources.push(source);
+    } else if (await wasCreated(view, vm, { disk, pool, name })) throw diskLostError(vm, { disk, pool, name });
     else if (!isNvram(disk)) planned.push({ disk, image: await openImage(vm, disk, pools) });
   }
   return { sources, planned };

@@ -143,6 +143,7 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
     if (!step.own) continue;
     const there = await step.pool.stat(step.name);
     if (there !== null) {
+      requireNotEmptied(view, vm, step, there.sizeBytes);
       if (!arriving && (step.disk.sizeBytes ?? 0) > there.sizeBytes) small.add(step);
       continue;
     }
@@ -407,9 +408,18 @@ function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, a
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvram: address } };
 }
 
-export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk" | "pool" | "name">): DiskLostError {
+type DiskFile = Pick<DiskPlan, "disk" | "pool" | "name">;
+
+/** A file system repair or a failed copy can leave an empty file. As a raw disk it is valid, and would grow into zeros that overwrite the replica. */
+export function requireNotEmptied(view: Rows, vm: Vm, file: DiskFile, sizeBytes: number): void {
+  const { disk } = file;
+  if (sizeBytes > 0 || disk.format !== "raw" || disk.type === "swap" || isNvram(disk)) return;
+  if (mustExist(view, vm, disk)) throw diskLostError(vm, file, "is an empty file");
+}
+
+export function diskLostError(vm: Vm, { disk, pool, name }: DiskFile, problem = "no longer exists"): DiskLostError {
   const vmName = vm.definition.name;
-  const reason = `${describeDisk(vm, disk.target)} is missing: volume ${formatVolumeLocation(pool.pool, name)} no longer exists`;
+  const reason = `${describeDisk(vm, disk.target)} is missing: volume ${formatVolumeLocation(pool.pool, name)} ${problem}`;
   if (vm.state === "running" || vm.state === "paused")
     return new DiskLostError({ kind: "precondition", code: "disk-lost", reason }, RESCUE_FIRST);
   const replica = vm.definition.ha.maxLoss === undefined ? "" : `start the VM from its replica with \`roost vm failover ${vmName}\`, or `;
