@@ -1,5 +1,5 @@
 /** The agent takes a disk's file from its volume's row, on a real directory. */
-import { rm, stat } from "node:fs/promises";
+import { rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { cleanDisks, DiskLostError, type Pools, prepareDisks, rollbackPrepare } from "../../../../src/agent/vm/disks/disks.ts";
@@ -41,6 +41,9 @@ t.test("a volume that moved to another VM keeps its file, and a node with the ol
   t.equal((await stat(path)).size, 4_096, "it outlives both VMs");
   await rm(path);
   t.type(await errorOf(prepareDisks(current, vm("second", 3), b)), DiskLostError, "a missing file is not replaced with an empty one");
+  await writeFile(path, "");
+  await t.rejects(prepareDisks(current, vm("second", 4), b), { message: /is an empty file/ }, "nor does one grow into a blank disk");
+  await t.resolves(prepareDisks(current, { ...vm("second", 5), givenUp: ["vda"] }, b));
 });
 
 t.test("a VM waits for a network pool that is down, instead of failing to start", async (t) => {

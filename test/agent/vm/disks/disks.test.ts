@@ -318,15 +318,6 @@ await t.test("a lost volume is not recreated", async (t) => {
   await prepareDisks(NO_ROWS, vm(4, [disk()]), b);
 });
 
-await t.test("a file that was emptied is lost, and does not grow into a blank disk", async (t) => {
-  const { folder, a } = await twoNodes(t);
-  const disks = [disk({ source: null, sizeBytes: 1024 * KIB })];
-  await prepareDisks(NO_ROWS, vm(1, disks), a);
-  await writeFile(join(folder, `vm-${ID}-vda.raw`), "");
-  await t.rejects(prepareDisks(NO_ROWS, { ...vm(2, disks), written: { vda: 1 } }, a), { message: /is an empty file/ });
-  await t.resolves(prepareDisks(NO_ROWS, { ...vm(3, disks), written: {}, givenUp: ["vda"] }, a));
-});
-
 await t.test("a disk counts as lost even if its mark is gone too, and only an operator can have it recreated", async (t) => {
   const { folder, a } = await twoNodes(t);
   const raw = join(folder, `vm-${ID}-vda.raw`);
