@@ -265,7 +265,7 @@ function getStopTime(tx: Transaction, { id, failover }: Vm): number {
   const node = tx.state.nodes.get(claim?.nodeId ?? "");
   const endedWithHeartbeats = claim?.deadline === true && node?.parkedMs === 0 && canExpire(node);
   if (failover === null || failover.proofMs !== tx.atMs || !endedWithHeartbeats) return tx.atMs;
-  return Math.min(tx.atMs, failover.lastHeartbeatMs + tx.cluster().longestClaimMs);
+  return Math.min(tx.atMs, failover.lastHeartbeatMs + tx.requireCluster().longestClaimMs);
 }
 
 /** A disk that has got a new file gets a new copy, so that the old one stays intact until the next sync is complete. */
