@@ -328,5 +328,5 @@ await t.test("without a quorum, the web UI says so first, shows its data's age, 
   await sees("at the last update");
   t.same(await flaws("no quorum"), []);
   await Promise.all([n2.startAgent(), n3.startAgent()]);
-  await page.locator("main > [role=alert]").waitFor({ state: "detached" });
+  await page.locator("main > [role=alert]").first().waitFor({ state: "detached" });
 });

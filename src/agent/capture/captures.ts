@@ -131,7 +131,7 @@ export class Captures {
       const vm = view.vms.get(vmId);
       if (vm === undefined || vm.desired.deleted) throw notFound("vm", vm?.definition.name ?? vmId);
       if (vm.claim !== null && vm.claim.nodeId !== nodeId) throw interruptedError(vm, "it is on another node now");
-      if (vm.claim === null ? vm.migration === undefined : isSteady(vm)) return vm;
+      if (vm.claim === null ? vm.migration === undefined : isSteady(view, vm)) return vm;
       await delay(clock, STEADY_POLL_MS, signal);
     }
   }

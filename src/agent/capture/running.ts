@@ -11,6 +11,7 @@ import type { CopyConsistency } from "../../model/volume/copy.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../model/pool/pool.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
+import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { ScratchFile, StoragePool } from "../../storage/pool.ts";
 import { InterruptedError } from "../jobs/handler.ts";
@@ -51,9 +52,16 @@ interface FileCopy {
 }
 
 /** True if the guest is running or paused, and it is not being migrated, reconfigured or suspended. */
-export function isSteady(vm: Vm): boolean {
-  const isChanging = vm.migration !== undefined || vm.plugging !== undefined || vm.memoryImage !== undefined;
+export function isSteady(view: View, vm: Vm): boolean {
+  const isChanging = vm.migration !== undefined || vm.plugging !== undefined || hasSuspendBegun(view, vm);
   return (vm.state === "running" || vm.state === "paused") && !isChanging;
+}
+
+/** A suspend waits for the VM's earlier backups and copies. If they waited for it too, none would ever finish. */
+function hasSuspendBegun({ tasks, tasksByObject }: View, vm: Vm): boolean {
+  if (vm.memoryImage === undefined) return false;
+  const own = (tasksByObject.get(vm.id) ?? []).flatMap((id) => tasks.get(id) ?? []);
+  return !own.some(({ action, state }) => action === "suspend" && state === "waiting");
 }
 
 export class RunningCapture {
@@ -217,7 +225,7 @@ export class RunningCapture {
     const run = (): Promise<number> =>
       this.#withHold(signal, async (hold) => {
         const now = store.view().vms.get(vm.id);
-        const isSame = now !== undefined && isSteady(now) && isDeepEqual(now.definition.disks, vm.definition.disks);
+        const isSame = now !== undefined && isSteady(store.view(), now) && isDeepEqual(now.definition.disks, vm.definition.disks);
         const status = isSame ? await this.#status() : null;
         if (status?.state !== "running" && status?.state !== "paused") throw interruptedError(vm, "its state changed");
         if (typeof status.stoppedBy === "string") throw interruptedError(vm, "its guest is frozen or being migrated");
@@ -286,7 +294,7 @@ export class RunningCapture {
       const hold = holdVm(this.#ref);
       try {
         const now = store.view().vms.get(vm.id);
-        const isWanted = now !== undefined && isSteady(now) && (now.diskTrouble !== undefined || !shouldStayPaused(now));
+        const isWanted = now !== undefined && isSteady(store.view(), now) && (now.diskTrouble !== undefined || !shouldStayPaused(now));
         if (isWanted && hasIoError(await this.#status())) await hold?.resume();
       } finally {
         await hold?.release();

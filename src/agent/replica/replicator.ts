@@ -146,7 +146,7 @@ export class Replicator {
     const vm = view.vms.get(vmId);
     const replica = view.diskReplicas.get(vmId);
     if (vm?.claim?.nodeId !== this.#deps.nodeId || replica === undefined) return false;
-    if (!isSteady(vm) || checkReplicaAvailable(view, replica) !== null) return false;
+    if (!isSteady(view, vm) || checkReplicaAvailable(view, replica) !== null) return false;
     return replica.failure !== undefined || vm.diskTrouble?.cause === "io-error" || findLostPool(view, vm) !== null;
   }
 
@@ -188,7 +188,7 @@ export class Replicator {
     if (sourceLost !== undefined) return false;
     if (node === undefined || !isResponsive(node) || vm.homeNodeId !== this.#deps.nodeId || vm.desired.deleted) return false;
     if (vm.migration !== undefined || vm.diskMove !== undefined || checkRestored(view, vm) !== null) return false;
-    return vm.claim === null || isSteady(vm);
+    return vm.claim === null || isSteady(view, vm);
   }
 
   async #sync(vmId: string, progress: Progress, stopped: AbortSignal): Promise<void> {

@@ -253,7 +253,7 @@ class Attempt {
       const vm = this.#requireVm(vmId);
       if (vm.desired.deleted) throw notFound("vm", vm.definition.name);
       if (vm.claim !== null && vm.claim.nodeId !== this.#job.nodeId) throw interruptedError(vm, "it is on another node now");
-      if (vm.claim === null ? vm.migration === undefined : isSteady(vm)) return vm;
+      if (vm.claim === null ? vm.migration === undefined : isSteady(this.#view, vm)) return vm;
     }
   }
 

@@ -81,7 +81,7 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
   async reconcile(_run: unknown, { vmId, generation }: { vmId: string; generation: number }): Promise<Requeue | void> {
     const { store, clock, log } = this.#deps;
     const vm = store.view().vms.get(vmId);
-    if (vm?.claim?.generation !== generation || !isSteady(vm) || vm.diskMove !== undefined) return;
+    if (vm?.claim?.generation !== generation || !isSteady(store.view(), vm) || vm.diskMove !== undefined) return;
     const lost = await this.#findLostDisks(vm, generation);
     const nowMs = clock.monotonicMs();
     for (const { record } of lost) {
