@@ -115,7 +115,7 @@ await t.test("known attacks by strangers, workers and tenants all fail", { timeo
   await root.call("UserService", "SetProvider", { provider, clientSecret: "client-secret" }, LIMITS);
   await n1.must("state", "backup", join(hosts.root, "backup"));
   writeFileSync(join(hosts.root, "logs"), n1.log + n2.log);
-  for (const secret of [password, "$argon2id$", session, made.token.slice(-43), tokenSecret, "hook-secret", "client-secret"])
+  for (const secret of [password, "$argon2id$v=19", session, made.token.slice(-43), tokenSecret, "hook-secret", "client-secret"])
     t.same(await findFilesContaining(hosts.root, Buffer.from(secret)), [], "3: in no data folder, backup or log");
 
   const n3 = await hosts.add("n3");

@@ -28,7 +28,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "vm undelete": ["Trash", "/trash"],
   "explain": ["Placement", "/vms", "", "/vms/%?tab=where"],
   "restore": ["Backups", "/backups", "", "/vms/%?tab=recovery"],
-  "service": ["Services", "/services", "apply scale", "/services/%"],
+  "service": ["Services", "/services", "apply scale stop", "/services/%"],
   "node": ["Nodes", "/nodes", "drain undrain fence discover", "/nodes/%"],
   "token create": ["Nodes", "/nodes"],
   "cluster show": ["Nodes", "/nodes"],

@@ -438,9 +438,10 @@ t.test("a user's certificate, or one from another CA, is rejected in both direct
     let heardBytes = 0;
     let callers = 0;
     const server = createTlsServer({ ...identity, requestCert: true, rejectUnauthorized: false, ALPNProtocols: ["h2"] }, (socket) => {
-      callers++;
       socket.on("data", (data) => (heardBytes += data.length)).on("error", () => {});
     });
+    // The caller may hang up before the server has finished the handshake.
+    server.on("connection", () => callers++);
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     b.links.setPeers([{ ...a.peer, address: `127.0.0.1:${(server.address() as AddressInfo).port}` }], new Set());
     const more = setInterval(() => b.links.send(1, "beat", bytes("secret")), 5);
