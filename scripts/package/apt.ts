@@ -1,6 +1,6 @@
 /** Maintains a flat APT repository, which any static web server can serve (https://wiki.debian.org/DebianRepository/Format). */
 import { execFileSync, spawnSync } from "node:child_process";
-import { copyFileSync, mkdirSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 
 const RELEASE_FIELDS = ["Origin=roost", "Label=roost"];
@@ -14,10 +14,14 @@ export function publishPackage(packagePath: string, directory: string, keyId: st
     throw new Error("an APT repository needs apt-ftparchive and gpg: run `apt install apt-utils gnupg`");
   if (spawnSync("gpg", ["--list-secret-keys", keyId]).status !== 0)
     throw new Error(`--apt-key: GnuPG has no secret key ${keyId}; see \`gpg --list-secret-keys\``);
+  const published = join(directory, "pool", basename(packagePath));
+  // A host that has installed this version would never get the new contents.
+  if (existsSync(published) && !readFileSync(published).equals(readFileSync(packagePath)))
+    throw new Error(`${published} already exists with other contents; raise the version, or delete it if you have never published it`);
 
   const run = (program: string, words: string[], input?: Buffer): Buffer => execFileSync(program, words, { cwd: directory, input });
   mkdirSync(join(directory, "pool"), { recursive: true });
-  copyFileSync(packagePath, join(directory, "pool", basename(packagePath)));
+  copyFileSync(packagePath, published);
   writeFileSync(join(directory, "Packages"), run("apt-ftparchive", ["packages", "pool"]));
   const release = run("apt-ftparchive", [
     ...RELEASE_FIELDS.flatMap((field) => ["-o", `APT::FTPArchive::Release::${field}`]),

@@ -1,7 +1,7 @@
 /** Debian hosts install and upgrade roost from its APT repository, with the commands of docs/how-to/install.md. */
 import { appendFile, mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import t from "tap";
 import { BINARY } from "../../scripts/lab/binary.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
@@ -56,4 +56,7 @@ for (const release of ["12", "13"] as const)
     await t.resolves(host.until(`roost node show h1 -o json | grep -F ${NEXT_VERSION}`), "the agent runs the new version");
     t.match(await host.type("cat /etc/roost/config.yaml"), "# edited");
     t.match(await host.type("apt-cache madison roost"), VERSION, "the previous version stays available");
+
+    await appendFile(join(repository, "pool", basename(next)), "another build");
+    t.throws(() => publishPackage(next, repository, "trusted"), /already exists with other contents/);
   });
