@@ -3,7 +3,7 @@ import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
 import { getBackupTimes } from "../model/backup/evidence.ts";
-import { latestStateBackup } from "../model/cluster/state-backup.ts";
+import { listStateBackups } from "../model/cluster/state-backup.ts";
 import { assessStorage } from "../model/health/ceph.ts";
 import type { Counters } from "../model/health/usage.ts";
 import type { ControllerStatus } from "../model/health/component.ts";
@@ -231,7 +231,7 @@ function clusterMetrics(view: View, nowMs: number): Metric[] {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed" && state !== "joining");
   const voters = nodes.filter(({ role }) => role === "voter");
   // Also one from before the recovery key, because a rule about its age cannot fire without a sample.
-  const backup = latestStateBackup({ backups: view.backups, cluster: null }, nowMs)?.last;
+  const backup = listStateBackups(view, nowMs)[0]?.last;
   const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
   const tasks = [...view.tasks.values()];
   return [

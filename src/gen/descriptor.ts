@@ -1006,7 +1006,7 @@ export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
    "Upgrade": {"fields":{"phase":{"type":"string","id":1},"from":{"type":"string","id":2},"to":{"type":"string","id":3},"reason":{"type":"string","id":4},"hint":{"type":"string","id":5},"sha256":{"type":"string","id":6},"beganMs":{"type":"int64","id":7},"endedMs":{"type":"int64","id":8}}},
    "UpgradeNodeRequest": {"fields":{"sha256":{"type":"string","id":1},"dryRun":{"type":"bool","id":2},"checksums":{"type":"bytes","id":3},"signature":{"type":"bytes","id":4},"accept":{"rule":"repeated","type":"string","id":5}}},
    "UpgradeNodeResponse": {"fields":{"upgrade":{"type":"Upgrade","id":1}}},
-   "UploadImageRequest": {"fields":{"upload":{"type":"string","id":1},"offset":{"type":"int64","id":2},"data":{"type":"bytes","id":3},"pool":{"type":"string","id":4},"node":{"type":"string","id":5},"image":{"type":"string","id":6},"forVmImport":{"type":"bool","id":7}}},
+   "UploadImageRequest": {"fields":{"upload":{"type":"string","id":1},"offset":{"type":"int64","id":2},"data":{"type":"bytes","id":3},"pool":{"type":"string","id":4},"node":{"type":"string","id":5},"image":{"type":"string","id":6},"anyContent":{"type":"bool","id":7}}},
    "UploadImageResponse": {"fields":{"receivedBytes":{"type":"int64","id":1},"node":{"type":"string","id":2},"pool":{"type":"string","id":3}}},
    "Usage": {"fields":{"cpuPercent":{"type":"double","id":1},"memoryBytes":{"type":"int64","id":2},"diskReadRate":{"type":"double","id":3},"diskWriteRate":{"type":"double","id":4},"netRxRate":{"type":"double","id":5},"netTxRate":{"type":"double","id":6}}},
    "UsagePoint": {"fields":{"atMs":{"type":"int64","id":1},"usage":{"type":"Usage","id":2}}},

@@ -222,8 +222,8 @@ export interface VolumeHolder {
 export interface AttachRequest {
   format: VolumeFormat | null;
   exclusive: boolean;
-  /** Refuses a volume whose latest data is in an external snapshot. `exclusive` implies it. */
-  mustBeLatest?: boolean;
+  /** Another program's overlay may be based on the volume. Otherwise that is refused, because the latest data would be in the overlay. */
+  mayBeBase?: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
   /** The caller only checks that the volume can be attached, and will not open it. */

@@ -106,7 +106,7 @@ function appendChunk(
   { upload, image, pool, node }: Upload,
   piece = {},
 ): Promise<UploadImageResponse__Output> {
-  return callMethod(calls, exchange, `${SERVICE}/UploadImage`, { upload, image, forVmImport: image === "", pool, node, ...piece });
+  return callMethod(calls, exchange, `${SERVICE}/UploadImage`, { upload, image, anyContent: image === "", pool, node, ...piece });
 }
 
 /** Returns the task ID. */

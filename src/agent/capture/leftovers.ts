@@ -108,7 +108,7 @@ export class Leftovers {
   async #checkOpenDisk(vm: Vm, target: string, pool: StoragePool, name: string): Promise<(() => Promise<unknown>) | null> {
     const { hypervisor } = this.#deps;
     const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
-    const source = await pool.attach(name, { format: null, exclusive: false });
+    const source = await pool.attach(name, { format: null, exclusive: false, mayBeBase: true });
     const [disk] = await hypervisor.withSession((call) =>
       call("inspecting disks", (session) => session.inspectDisks(ref, [{ target, source }])),
     );

@@ -28,6 +28,7 @@ import {
 } from "./context.ts";
 import type { Source } from "./sources.ts";
 import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
+import { listOpenTasks } from "../../model/task/conflicts.ts";
 
 const HOLD_RETRY_MS = 50;
 const WATCH_INTERVAL_MS = 500;
@@ -58,9 +59,9 @@ export function isSteady(view: View, vm: Vm): boolean {
 }
 
 /** A suspend waits for the VM's earlier backups and copies. If they waited for it too, none would ever finish. */
-function hasSuspendBegun({ tasks, tasksByObject }: View, vm: Vm): boolean {
+function hasSuspendBegun(view: View, vm: Vm): boolean {
   if (vm.memoryImage === undefined) return false;
-  const own = (tasksByObject.get(vm.id) ?? []).flatMap((id) => tasks.get(id) ?? []);
+  const own = listOpenTasks(view, vm.id);
   return !own.some(({ action, state }) => action === "suspend" && state === "waiting");
 }
 

@@ -44,7 +44,7 @@ export async function findSources(
     const pool = requirePool(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`);
     const name = diskFileName(view, vm.id, disk);
     // A running VM is read through QEMU, which follows an external snapshot.
-    const source = await openSource(disk, pool, name, { format: disk.format, mustBeLatest: vm.claim === null });
+    const source = await openSource(disk, pool, name, { format: disk.format, mayBeBase: vm.claim !== null });
     if (source !== null) {
       requireNotEmptied(view, vm, source, source.sizeBytes);
       sources.push(source);
@@ -58,7 +58,7 @@ async function openSource(
   disk: DiskDefinition,
   pool: StoragePool,
   name: string,
-  want: Pick<AttachRequest, "format" | "mustBeLatest">,
+  want: Pick<AttachRequest, "format" | "mayBeBase">,
 ): Promise<Source | null> {
   const info = await pool.stat(name);
   if (info === null) return null;
@@ -77,7 +77,8 @@ async function openImage({ definition }: Vm, disk: DiskDefinition, pools: Pools)
   if (disk.source === null && disk.sizeBytes !== null) return null;
   const reference = disk.source === null ? null : parseVolumeReference(disk.source);
   const pool = pools.get(reference?.pool ?? "");
-  const image = reference === null || pool === undefined ? null : await openSource(disk, pool, reference.file, { format: null });
+  const image =
+    reference === null || pool === undefined ? null : await openSource(disk, pool, reference.file, { format: null, mayBeBase: true });
   if (image !== null) return image;
   const hint = `start the VM once with \`roost vm start ${definition.name}\``;
   throw precondition("disk-not-created", `disk ${disk.target} of VM ${definition.name} has not been created yet`, hint);

@@ -2,7 +2,7 @@
 import type { Controller } from "../../cluster/controller.ts";
 import { REPLICA_SERIES } from "../../model/replica/replica.ts";
 import { listNodesWithPool, type Volume } from "../../model/volume/volume.ts";
-import { backgroundQueue } from "../../model/task/conflicts.ts";
+import { backgroundQueue, listOpenTasks } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { StoragePool } from "../../storage/pool.ts";
@@ -36,7 +36,7 @@ function isNeeded(view: View, { vmId }: Volume, name: string): boolean {
   const backupId = name.slice(0, name.lastIndexOf("-"));
   const backup = view.vmBackups.get(backupId);
   if (backup !== undefined) return backup.vmId === vmId;
-  const tasks = (view.tasksByObject.get(backgroundQueue(vmId)) ?? []).flatMap((id) => view.tasks.get(id) ?? []);
+  const tasks = listOpenTasks(view, backgroundQueue(vmId));
   return tasks.some((task) => getBackupParams(task)?.backupId === backupId);
 }
 

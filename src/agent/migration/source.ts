@@ -27,6 +27,7 @@ import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-
 import type { FlowCarrier } from "../network/networks.ts";
 import type { Flows } from "../../network/fabric.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { listOpenTasks } from "../../model/task/conflicts.ts";
 
 export interface SourceDeps extends Pick<BootFileCarrier, "offerBootFiles"> {
   nodeId: string;
@@ -179,8 +180,7 @@ export function throttleProgress(nowMs: () => number, tell: (progress: PushProgr
 /** Progress is informational; the migration does not depend on it. */
 function reportProgress(deps: SourceDeps, vmId: string, progress: JobProgress, log: Logger): void {
   const { nodeId } = deps;
-  const { tasks, tasksByObject } = deps.view();
-  const task = [...(tasksByObject.get(vmId) ?? [])].flatMap((id) => tasks.get(id) ?? []).find(({ action }) => action === "migrate");
+  const task = listOpenTasks(deps.view(), vmId).find(({ action }) => action === "migrate");
   const job = task === undefined ? undefined : findMigrationJob(task);
   if (task === undefined || job?.nodeId !== nodeId) return;
   const { path, attempt } = job;

@@ -136,8 +136,8 @@ export class VolumeTransfers {
   async #locate(volume: Volume, signal: AbortSignal): Promise<ReadableDisk> {
     const pool = await this.#requirePool(volume);
     // Disks that roost does not manage may be based on an imported file.
-    const mustBeLatest = volume.role.kind !== "imported";
-    const location = await pool.attach(volume.file, { format: volume.format, exclusive: false, mustBeLatest }, { signal });
+    const mayBeBase = volume.role.kind === "imported";
+    const location = await pool.attach(volume.file, { format: volume.format, exclusive: false, mayBeBase }, { signal });
     const info = await pool.stat(volume.file);
     if (info === null) throw notFound("volume", volumeReference(volume));
     return { location, sizeBytes: info.sizeBytes };

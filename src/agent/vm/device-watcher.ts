@@ -15,6 +15,7 @@ import type { Propose } from "./status-reporter.ts";
 import { capDisks, capNicLimits, findIoCaps, type IoCaps } from "../../model/access/io-caps.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { getGuest } from "../../model/vm/guest.ts";
+import { listOpenTasks } from "../../model/task/conflicts.ts";
 
 interface DeviceWatcherDeps {
   nodeId: string;
@@ -88,7 +89,7 @@ export class DeviceWatcher {
       const vm = view.vms.get(vmId);
       if (vm?.claim?.nodeId !== nodeId || (vm.state !== "running" && vm.state !== "paused")) continue;
       if (this.#checked.get(vmId) === this.#getRevision(vm) || this.#notBeforeMs.has(vmId)) continue;
-      if (!(view.tasksByObject.get(vmId) ?? []).some((id) => view.tasks.get(id)?.action === "reconfigure")) return vm;
+      if (!listOpenTasks(view, vmId).some(({ action }) => action === "reconfigure")) return vm;
     }
     return undefined;
   }

@@ -38,6 +38,7 @@ import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { chooseFormat, hasFiles } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { copyIntoFile, createBlankFile, type FileWriter, reportBytes, stampInMark, toCreateOptions } from "./new-file.ts";
+import { listOpenTasks } from "../../model/task/conflicts.ts";
 
 type Call = JobContext;
 
@@ -233,9 +234,9 @@ async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool, nodeI
   const pools = listDefinitions(vm).flatMap(({ disks }) =>
     disks.flatMap((disk) => (isOwnDisk(disk) ? [disk.pool, disk.nvramPool] : parsePoolName(disk.source ?? ""))),
   );
-  const arriving = (view.tasksByObject.get(vmId) ?? []).map((id) => view.tasks.get(id)).filter((task) => task?.state !== "rolling-back");
+  const arriving = listOpenTasks(view, vmId).filter((task) => task.state !== "rolling-back");
   const hasLeft = !pool.pool.shared && vm.homeNodeId !== nodeId && findClaim(vm, nodeId ?? "") === null;
-  if ((pools.includes(pool.pool.name) && !hasLeft) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
+  if ((pools.includes(pool.pool.name) && !hasLeft) || arriving.some((task) => task.targetPool === pool.pool.name)) return;
   await pool.marks.remove(vmOwner(vmId), vm.generation);
 }
 

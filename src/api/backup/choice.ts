@@ -17,6 +17,7 @@ import type { BackupManifest } from "../../storage/backup/contract.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { type CallContext, timeLeftMs } from "../context.ts";
 import { findBackupById, readBackupManifest } from "./lookup.ts";
+import { formatBackupCommand } from "../../model/backup/evidence.ts";
 
 /** How long a store may stay silent while another one has a copy. */
 const READ_TIMEOUT_MS = 15_000;
@@ -94,8 +95,9 @@ export function toSkippedMessages(view: ChoiceView, { skipped }: BackupChoice): 
 /** Returns the backups that go by the text, or none if it is no VM's name. */
 function listIfName(view: View, text: string): VmBackup[] {
   const backups = view.vmBackups.has(text) ? [] : listBackupsOfName(view, text);
-  if (backups.length === 0 && view.vmIdByName.has(text) && !view.vmBackups.has(text))
-    throw notFound("backup", text, `VM ${text} has no backup; create one with \`roost backup create ${text}\``);
+  const id = view.vmIdByName.get(text);
+  if (backups.length === 0 && id !== undefined && !view.vmBackups.has(text))
+    throw notFound("backup", text, `VM ${text} has no backup; create one with \`${formatBackupCommand(view, { id, name: text })}\``);
   return backups;
 }
 

@@ -216,8 +216,8 @@ export const imageService: ApiHandlers<"ImageService"> = {
 
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
     validateImageName("name", name);
-    const view = context.store.view();
     const { trust, ...found } = await resolveKnownImage(context, { source, checksum });
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const from = parseVolumeSource(context, { path: found.source, checksum: found.checksum });
     const { nodeId: preferred, ...place } = chooseImportTarget(view, { pool, node }, context.nodeId);
     const nodeId = chooseSourceNode(view, from.source, preferred, node === "" ? listPoolNodes(view, place.pool) : []);
@@ -255,7 +255,7 @@ export const imageService: ApiHandlers<"ImageService"> = {
     return { image: findCreated(context, name), taskId };
   },
 
-  async UploadImage({ upload, image, forVmImport, offset, data, ...requested }, context) {
+  async UploadImage({ upload, image, anyContent, offset, data, ...requested }, context) {
     if (parseUploadSource(`upload:${upload}/0`) === null)
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
     if (image !== "") validateImageName("image", image);
@@ -268,14 +268,14 @@ export const imageService: ApiHandlers<"ImageService"> = {
     if (offset === 0 && row !== undefined) requireImportNode(node, row);
     if (nodeId === context.nodeId)
       return {
-        receivedBytes: await context.subsystems.volumes.upload({ pool, name: upload, offset, data, isForeign: forVmImport }),
+        receivedBytes: await context.subsystems.volumes.upload({ pool, name: upload, offset, data, isForeign: anyContent }),
         node: node.name,
         pool,
       };
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw voterRequiredError(view, context.nodeId, "it cannot forward uploads to other nodes");
     const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
-    const request = { upload, image, forVmImport, offset, data, pool, node: nodeId };
+    const request = { upload, image, anyContent, offset, data, pool, node: nodeId };
     return await nodeCaller(context.dialer, node)("ImageService", "UploadImage", request, limits);
   },
 

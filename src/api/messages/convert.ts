@@ -45,6 +45,7 @@ import { unfiltered } from "../auth/vdc-scope.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { toDefinition, toBriefDefinition } from "../../model/vm/definition-message.ts";
+import { listOpenTasks } from "../../model/task/conflicts.ts";
 
 /** Replaces node IDs in stored text with names: `by node:00000003-…` becomes `by node:n2`. */
 export function resolveNodeNames(view: View, text: Text): string {
@@ -67,7 +68,7 @@ export function toHistory(view: View, entries: readonly HistoryEntry[]): History
 /** Excludes devices that are about to be hot plugged or unplugged. */
 function listRestartPending(view: View, { id, definition, nextDefinition }: Vm): string[] {
   if (nextDefinition === undefined) return [];
-  const isPlugging = (view.tasksByObject.get(id) ?? []).some((taskId) => view.tasks.get(taskId)?.action === "reconfigure");
+  const isPlugging = listOpenTasks(view, id).some(({ action }) => action === "reconfigure");
   return diffDefinitions(definition, nextDefinition).filter(
     (field) => !isPlugging || !listHotplugKeys(definition, nextDefinition).includes(field),
   );

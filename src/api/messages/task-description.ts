@@ -13,7 +13,7 @@ import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import { JOBS, STEPS, TASK_DEFINITIONS } from "../../model/task/definitions.ts";
 import { isStartTask, canStartJob, canUndoJob, findMigrationJob } from "../../model/task/flow.ts";
 import { getJobTarget } from "../../model/task/target.ts";
-import { findBlockingTask } from "../../model/task/conflicts.ts";
+import { findBlockingTask, listOpenTasks } from "../../model/task/conflicts.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { listSlotPools, type PoolView } from "../../controllers/task/queue-view.ts";
@@ -65,9 +65,8 @@ function findSuccessor(view: View, task: Task): Task | undefined {
   const vmToStart = destination?.kind === "vm" ? destination.vmId : null;
   const goesOn = task.restarts === true || vmToStart !== null ? task.state === "done" : isStartTask(task) && task.state !== "done";
   if (!goesOn) return undefined;
-  for (const id of view.tasksByObject.get(vmToStart ?? task.object.id) ?? []) {
-    const next = view.tasks.get(id);
-    if (next === undefined || next.number < task.number || !isStartTask(next)) continue;
+  for (const next of listOpenTasks(view, vmToStart ?? task.object.id)) {
+    if (next.number < task.number || !isStartTask(next)) continue;
     if (vmToStart === null || next.createdAtMs <= (task.endedAtMs ?? 0)) return next;
   }
   return undefined;

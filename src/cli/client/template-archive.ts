@@ -101,7 +101,7 @@ async function uploadEntries(
       const place = { image: "", label: `${wanted.name}/${target}`, pool: request.pool ?? "", node: request.node ?? "" };
       // A raw disk can start with anything, so the upload must not try to recognize it.
       const raw = file.endsWith(".raw");
-      const { source, checksum, pool, node } = await uploadStream(session, entry, { ...place, forVmImport: raw }, entry.header.size);
+      const { source, checksum, pool, node } = await uploadStream(session, entry, { ...place, anyContent: raw }, entry.header.size);
       request = { ...request, pool, node };
       uploads.set(file, { target, source, checksum, raw });
     } else throw archiveError(`it has an unexpected file, ${JSON.stringify(file)}`);

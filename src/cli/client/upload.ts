@@ -16,7 +16,7 @@ const CHUNK_TIMEOUT_MS = 60_000;
 interface UploadTarget {
   /** The name of the new image. Empty for a template's disk. */
   image: string;
-  forVmImport?: boolean;
+  anyContent?: boolean;
   /** For messages. Default: the image's name. */
   label?: string;
   pool: string;
@@ -74,7 +74,7 @@ export async function uploadStream(
 
 class Uploader {
   readonly #session: Session;
-  readonly #target: { upload: string; image: string; forVmImport: boolean };
+  readonly #target: { upload: string; image: string; anyContent: boolean };
   readonly #label: string;
   readonly #size: number | null;
   readonly #progress: TransferProgress;
@@ -83,11 +83,11 @@ class Uploader {
   constructor(
     session: Session,
     upload: string,
-    { image, forVmImport = false, label = image, pool, node = "" }: UploadTarget,
+    { image, anyContent = false, label = image, pool, node = "" }: UploadTarget,
     size: number | null,
   ) {
     this.#session = session;
-    this.#target = { upload, image, forVmImport };
+    this.#target = { upload, image, anyContent };
     this.#label = label;
     this.#size = size;
     this.#at = { node, pool };

@@ -13,6 +13,7 @@ import { findStartGroup } from "../../model/vm/start-order.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { isStopRefused } from "../../model/volume/data-loss.ts";
+import { listOpenTasks } from "../../model/task/conflicts.ts";
 
 /** How long the hosts that boot first wait for the others. Otherwise all VMs would start on the first hosts. */
 export const BOOT_WAIT_MS = 5 * 60_000;
@@ -108,8 +109,8 @@ export function createShutdownController(store: Store, { clock, log, nodeId }: {
 }
 
 /** For example, because its pool hangs, and the node cannot tell whether QEMU holds an only copy. */
-function isPowerOffFailing({ tasks, tasksByObject }: View, { id }: Vm): boolean {
-  const jobs = (tasksByObject.get(id) ?? []).flatMap((taskId) => tasks.get(taskId)?.jobs ?? []);
+function isPowerOffFailing(view: View, { id }: Vm): boolean {
+  const jobs = listOpenTasks(view, id).flatMap((task) => task.jobs);
   return jobs.some(({ name, attempt, error }) => name === "power-off" && (attempt > 1 || error !== null));
 }
 

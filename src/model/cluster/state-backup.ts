@@ -27,8 +27,13 @@ const OVERDUE_INTERVALS = 2;
  */
 export function latestStateBackup(view: Pick<View, "backups" | "cluster">, nowMs: number): StateBackupStatus | undefined {
   const since = view.cluster?.recoveryKeyRevision ?? 0;
-  const made = [...view.backups.values()].filter(({ last }) => last !== undefined && last.index >= since && last.atMs <= nowMs + HOUR_MS);
-  return made.toSorted((a, b) => b.last!.atMs - a.last!.atMs)[0];
+  return listStateBackups(view, nowMs).find(({ last }) => last!.index >= since);
+}
+
+/** Each node's last backup, whichever recovery key opens it, newest first. Those that are dated in the future are left out. */
+export function listStateBackups({ backups }: Pick<View, "backups">, nowMs: number): StateBackupStatus[] {
+  const made = [...backups.values()].filter(({ last }) => last !== undefined && last.atMs <= nowMs + HOUR_MS);
+  return made.toSorted((a, b) => b.last!.atMs - a.last!.atMs);
 }
 
 /**

@@ -2,7 +2,7 @@
 import { describeConnectionLoss } from "../edge/nat.ts";
 import type { Node } from "../node/node.ts";
 import { listReplicaNodeIds } from "../replica/placement.ts";
-import { backgroundQueue, isCaptureTask } from "../task/conflicts.ts";
+import { backgroundQueue, isCaptureTask, listOpenTasks } from "../task/conflicts.ts";
 import { isDispatched, type Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
@@ -23,8 +23,8 @@ export function listReplicaTargetCosts(view: View, vm: Vm, target: Node): Cost[]
 }
 
 /** A backup that has not started yet follows its VM. */
-export function listBackupCosts({ tasks, tasksByObject }: View, vm: Vm): Cost[] {
-  const background = (tasksByObject.get(backgroundQueue(vm.id)) ?? []).flatMap((id) => tasks.get(id) ?? []);
+export function listBackupCosts(view: View, vm: Vm): Cost[] {
+  const background = listOpenTasks(view, backgroundQueue(vm.id));
   return background.filter((task) => isCaptureTask(task) || task.jobs.some(isDispatched)).map(toInterruption);
 }
 

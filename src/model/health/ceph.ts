@@ -36,6 +36,7 @@ import { explainChecks } from "./ceph-checks.ts";
 import { linkFindings, packetLossFindings } from "./ceph-links.ts";
 import type { Finding } from "./finding.ts";
 import { formatProblemTitle } from "./alert.ts";
+import { listOpenTasks } from "../task/conflicts.ts";
 
 type StorageFindingCode = Extract<Finding["code"], `storage-${string}`>;
 
@@ -97,7 +98,7 @@ export function isStorageServing(view: View, nodeId: string): boolean {
 
 /** The unfinished ones, oldest first. */
 export function listStorageTasks(view: View): Task[] {
-  const tasks = (view.tasksByObject.get(findCeph(view)?.fsid ?? "") ?? []).flatMap((id) => view.tasks.get(id) ?? []);
+  const tasks = listOpenTasks(view, findCeph(view)?.fsid ?? "");
   return tasks.filter(({ endedAtMs }) => endedAtMs === null);
 }
 

@@ -27,6 +27,7 @@ import { type Finding, findingKey, findingSubject, type Subject } from "./findin
 import { emulationFindings } from "./guest-performance.ts";
 import { holdFindings } from "./retention.ts";
 import { mapSteps, type Steps } from "../../base/async/steps.ts";
+import { listOpenTasks } from "../task/conflicts.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -480,7 +481,7 @@ export function locateKnownFiles(view: View): Map<string, (string | null)[]> {
     void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);
   for (const volume of view.volumes.values()) add(volume.pool, volume.file, volumeNodeId(view, volume));
   for (const vm of listVmsWithTrashed(view)) {
-    const arriving = view.tasksByObject.get(vm.id)?.flatMap((id) => view.tasks.get(id)?.targetPool ?? []) ?? [];
+    const arriving = listOpenTasks(view, vm.id).flatMap((task) => task.targetPool ?? []);
     for (const nvram of listDefinitions(vm).flatMap(({ disks }) => listPossibleNvramDisks(disks)))
       for (const pool of [nvram.pool, ...arriving]) add(pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
   }

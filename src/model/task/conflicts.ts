@@ -23,6 +23,14 @@ export function useKey({ id, access }: Pick<ResourceUse, "id" | "access">): stri
   return `${access} ${id}`;
 }
 
+/**
+ * The unfinished tasks of a queue, oldest first.
+ * @param queue an object's ID, or the `backgroundQueue` of a VM
+ */
+export function listOpenTasks({ tasks, tasksByObject }: Pick<View, "tasks" | "tasksByObject">, queue: string): Task[] {
+  return (tasksByObject.get(queue) ?? []).flatMap((id) => tasks.get(id) ?? []);
+}
+
 type Queues = Pick<View, "tasksByObject" | "tasksByUse">;
 
 /** Unfinished tasks that cannot run at the same time as one that touches the thing in this way, including itself. */
@@ -37,8 +45,8 @@ export function isCaptureTask({ copy }: Task): boolean {
   return copy?.origin.kind === "vm";
 }
 
-export function findCaptureTask({ tasks, tasksByObject }: Pick<View, "tasks" | "tasksByObject">, vmId: string): Task | undefined {
-  return (tasksByObject.get(backgroundQueue(vmId)) ?? []).flatMap((id) => tasks.get(id) ?? []).find(isCaptureTask);
+export function findCaptureTask(view: Pick<View, "tasks" | "tasksByObject">, vmId: string): Task | undefined {
+  return listOpenTasks(view, backgroundQueue(vmId)).find(isCaptureTask);
 }
 
 /** The VM's other tasks go ahead of a capture. If they disturb it, it fails (src/state/snapshot/captures.ts). */

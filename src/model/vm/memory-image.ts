@@ -5,6 +5,7 @@ import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "./vm.ts";
 import { checkCpuNeeds } from "./cpu-model.ts";
+import { listOpenTasks } from "../task/conflicts.ts";
 
 /** True if the VM has a complete memory image, from which its next start resumes. */
 export function isSaved({ memoryImage }: Pick<Vm, "memoryImage">): boolean {
@@ -12,9 +13,9 @@ export function isSaved({ memoryImage }: Pick<Vm, "memoryImage">): boolean {
 }
 
 /** True if the VM's vCPUs must not run. A suspend that is still waiting, for example behind a snapshot, has not written anything yet. */
-export function mayHaveImage({ vms, tasks, tasksByObject }: Pick<View, "vms" | "tasks" | "tasksByObject">, vmId: string): boolean {
-  if (vms.get(vmId)?.memoryImage === undefined) return false;
-  const open = [...(tasksByObject.get(vmId) ?? [])].flatMap((id) => tasks.get(id) ?? []);
+export function mayHaveImage(view: Pick<View, "vms" | "tasks" | "tasksByObject">, vmId: string): boolean {
+  if (view.vms.get(vmId)?.memoryImage === undefined) return false;
+  const open = listOpenTasks(view, vmId);
   return !open.some(({ action, state }) => action === "suspend" && state === "waiting");
 }
 

@@ -3,7 +3,7 @@
  * a failover or a forced stop, makes it fail. It is never taken again, because the guest may have written since.
  */
 import { findAttachedVolume } from "../../model/volume/volume.ts";
-import { backgroundQueue } from "../../model/task/conflicts.ts";
+import { backgroundQueue, listOpenTasks } from "../../model/task/conflicts.ts";
 import { isStartTask, isStopTask } from "../../model/task/flow.ts";
 import { type Task, isDispatched } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
@@ -73,10 +73,8 @@ function awaitsWholeCapture({ copy, jobs }: Task): boolean {
 }
 
 /** Then the instant that was asked for comes after whatever that task does. */
-function isAwaitingEarlierTask({ tasks, tasksByObject }: View, { object, number }: Task): boolean {
-  const open = [object.id, backgroundQueue(object.id)]
-    .flatMap((queue) => tasksByObject.get(queue) ?? [])
-    .flatMap((id) => tasks.get(id) ?? []);
+function isAwaitingEarlierTask(view: View, { object, number }: Task): boolean {
+  const open = [object.id, backgroundQueue(object.id)].flatMap((queue) => listOpenTasks(view, queue));
   const movesVm = (task: Task): boolean =>
     isStartTask(task) || isStopTask(task) || ["suspend", "migrate", "cold-migrate", "move-disks", "live-move-disks"].includes(task.action);
   return open.some((task) => task.number < number && movesVm(task));

@@ -516,7 +516,7 @@ export class DirPool implements StoragePool {
     const { format, hasBitmaps } = requireUsableImage(name, found.header, want.format, want.hasBacking);
     const location = { kind: "file" as const, path: found.path, format };
     if (want.exclusive) await this.#requireUnused(found.path, "anyone", work, options);
-    if (want.exclusive || want.mustBeLatest === true)
+    if (want.exclusive || want.mayBeBase !== true)
       await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.#dir.path, this.#rawFiles()), work));
     // A broken bitmap prevents resizing, but must not prevent a start.
     if (want.exclusive && hasBitmaps === true) await removeBitmaps(found.path, "broken").catch(ignore(ANY_OPERATIONAL));

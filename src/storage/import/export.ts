@@ -71,7 +71,7 @@ export async function* readConverted(
   signal: AbortSignal,
   from = 0,
 ): AsyncGenerator<ExportPart> {
-  const volume = await pool.attach(name, { format: null, exclusive: false }, { signal });
+  const volume = await pool.attach(name, { format: null, exclusive: false, mayBeBase: true }, { signal });
   // The unused part of a qcow2 device may hold the data of deleted volumes.
   if (volume.format === format && (format === "raw" || volume.kind === "file")) return yield* readVolume(pool, name, from, signal);
   await using space = new Workspace(pool, signal);

@@ -356,7 +356,7 @@ async function planDisk(
   const sourcePool = requirePool(pools, reference.pool, disk.source);
   if (!disk.clone) {
     const info = await sourcePool.stat(reference.file);
-    await sourcePool.attach(reference.file, { format: disk.format, exclusive: false, isLookup: true }, options);
+    await sourcePool.attach(reference.file, { format: disk.format, exclusive: false, isLookup: true, mayBeBase: true }, options);
     if (disk.sizeBytes !== null && disk.sizeBytes !== info?.sizeBytes) {
       throw invalid(
         "sizeBytes",
@@ -368,7 +368,7 @@ async function planDisk(
   }
   const pool = requirePool(pools, disk.pool, "the disk's pool");
   const name = nameFile(disk);
-  const want = { format: null, exclusive: false, isLookup: options?.isLookup === true, mustBeLatest: isGeneratedFileName(reference.file) };
+  const want = { format: null, exclusive: false, isLookup: options?.isLookup === true, mayBeBase: !isGeneratedFileName(reference.file) };
   // When the copy exists, its source is no longer needed, and may have been deleted.
   const source =
     (await pool.stat(name)) === null && options?.isIrreplaceable?.(disk) !== true
@@ -503,6 +503,7 @@ async function attachVolume(
       {
         format: disk.format,
         exclusive,
+        mayBeBase: disk.readonly || options?.arriving === true,
         holder,
         readonly: disk.readonly,
         shareable: disk.shareable === true,

@@ -136,7 +136,7 @@ async function uploadFiles(
   for (const { name, path, disk, directory } of local.files) {
     const file = await openToSend(path);
     await using _ = { [Symbol.asyncDispose]: file.close };
-    const { source, checksum, ...at } = await uploadFile(session, file, owner, { image: "", forVmImport: true, label: name, ...place });
+    const { source, checksum, ...at } = await uploadFile(session, file, owner, { image: "", anyContent: true, label: name, ...place });
     files.push({ name, disk, directory, source, checksum: (files.length === 0 && request.files[0]?.checksum) || checksum });
     place = at;
   }

@@ -123,8 +123,8 @@ export interface UploadImageRequest__Output {
   node: string;
   /** The name of the future image, so that a name conflict is reported before the upload rather than after it. Empty for a template's disk. */
   image: string;
-  /** The file is for ImportVm, so it need not be a disk image. */
-  forVmImport: boolean;
+  /** Do not check that the file is a disk image. Set it for the files of ImportVm, and for the raw disks of a template. */
+  anyContent: boolean;
 }
 export type UploadImageRequest = Sent<UploadImageRequest__Output>;
 
