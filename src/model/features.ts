@@ -50,20 +50,44 @@ export const FEATURES: readonly Feature[] = [
   { name: "VMware vSphere", maturity: "simulated", guides: ["vsphere", "import-from-vsphere"], commands: ["cloud", "cloud create", "cloud adopt"], drivers: ["vsphere"] },
 ];
 
+/** An area of docs/development/audits.md. */
+interface AuditArea extends Required<Pick<Feature, "name" | "guides" | "commands">> {
+  /** Its last audit found a serious fault. */
+  isExperimental: boolean;
+}
+
+// oxfmt-ignore
+export const AUDIT_AREAS: readonly AuditArea[] = [
+  { name: "VM life cycle, hardware and migration", isExperimental: true, guides: ["create-vms", "updating-vms", "vm-hardware", "migrate-vms"], commands: ["vm"] },
+  { name: "HA, fencing, replicas and maintenance", isExperimental: true, guides: ["ha", "fencing", "replicas", "maintenance"], commands: ["ha", "node fencing", "node drain"] },
+  { name: "Volumes, images, snapshots, clones and templates", isExperimental: true, guides: ["volumes", "images", "snapshots", "templates"], commands: ["volume", "image", "snapshot", "template"] },
+  { name: "Backups and restores", isExperimental: true, guides: ["backups", "restore"], commands: ["backup", "restore"] },
+  { name: "Ceph, managed and external", isExperimental: true, guides: ["cluster-storage", "ceph"], commands: ["storage", "pool create"] },
+  { name: "iSCSI, LVM and ZFS", isExperimental: true, guides: ["iscsi", "san", "lvm-and-zfs"], commands: ["pool create"] },
+  { name: "Networks, firewalls, edges and certificates", isExperimental: true, guides: ["networks", "firewalls", "floating-ips", "load-balancers", "vpn", "certificates"], commands: ["network", "firewall", "ip", "lb", "vpn", "certificate"] },
+  { name: "Services, schedules, clouds, vSphere and datacenters", isExperimental: true, guides: ["services", "schedules", "clouds", "vsphere", "datacenters"], commands: ["service", "schedule", "cloud", "datacenter"] },
+  { name: "Imports, exports, Terraform, virsh and OpenNebula", isExperimental: true, guides: ["import-vms", "export-vms", "terraform", "virsh", "opennebula"], commands: ["vm import", "vm export", "terraform", "onevm"] },
+  { name: "Access, tenants, quotas and the threat model", isExperimental: true, guides: ["access", "quotas"], commands: ["user", "vdc"] },
+  { name: "Membership, upgrades and recovery of the cluster", isExperimental: true, guides: ["nodes", "upgrade", "state-backups", "quorum-loss"], commands: ["node", "upgrade", "cluster"] },
+  { name: "Health, alerts and the web UI", isExperimental: true, guides: ["monitoring", "alerts", "web-ui"], commands: ["doctor", "alert", "ui"] },
+];
+
+export const EXPERIMENTAL_AREAS = AUDIT_AREAS.filter(({ isExperimental }) => isExperimental);
 const LESS_TESTED = FEATURES.filter(({ maturity }) => maturity !== "real");
 
-function formatNote({ name, maturity }: Feature): string {
-  return `${name}: ${MATURITY_LABELS[maturity]}.`;
-}
+const NOTES = [
+  ...EXPERIMENTAL_AREAS.map((area) => ({ ...area, text: `${area.name}: experimental.` })),
+  ...LESS_TESTED.map((feature) => ({ ...feature, text: `${feature.name}: ${MATURITY_LABELS[feature.maturity]}.` })),
+];
 
 /** @param page a path in docs/, without extension: `how-to/san` */
 export function listPageNotes(page: string): string[] {
-  return LESS_TESTED.filter(({ guides }) => guides.some((guide) => page === `how-to/${guide}`)).map(formatNote);
+  return NOTES.filter(({ guides }) => guides.some((guide) => page === `how-to/${guide}`)).map(({ text }) => text);
 }
 
 /** @param command without the program's name: `pool create` */
 export function listCommandNotes(command: string): string[] {
-  return LESS_TESTED.filter(({ commands }) => commands?.includes(command)).map(formatNote);
+  return NOTES.filter(({ commands }) => commands?.includes(command)).map(({ text }) => text);
 }
 
 /** For a form: `Local ZFS (tested only in emulated hosts)`. */

@@ -10,7 +10,8 @@ const docs = readDocs();
 const pages = [...docs.keys()].filter((path) => path.endsWith(".md"));
 
 t.test("the generated pages are up to date; if not, run: node scripts/docs.ts", async (t) => {
-  for (const [path, render] of Object.entries(GENERATED_PAGES)) t.equal(docs.get(path)?.toString(), render(), path);
+  for (const [path, render] of Object.entries(GENERATED_PAGES))
+    t.equal(readFileSync(new URL(`../../docs/${path}`, import.meta.url), "utf8"), render(), path);
   t.notMatch(docs.get("reference/vm-definition.md")?.toString(), /\| {2}\|$/m, "every key of a VM definition is described");
 });
 

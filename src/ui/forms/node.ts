@@ -13,6 +13,7 @@ import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
 import { createConsentFields, listAccepted } from "./consents.ts";
 import { confirmForm, diffPairs, form, type Form, listPairs, post } from "./form.ts";
+import { listPageNotes } from "../../model/features.ts";
 
 export function addNode(): Form {
   return form({
@@ -115,7 +116,7 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
       "Its VMs restart on other nodes as soon as the host is off. If you confirm while the host is still running, each VM will run on two nodes at once and corrupt its disks.",
     isFinal: true,
     confirms: name,
-    fields: { by: { label: "Method", options, isWide: true } },
+    fields: { by: { label: "Method", options, isWide: true, ...(hasDevice && { help: listPageNotes("how-to/fencing").join(" ") }) } },
     call: ({ by }) => post(`/nodes/${id}/fence`, { confirmed: by === "confirmed" }),
     command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "confirmed" }),
   });

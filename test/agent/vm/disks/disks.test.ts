@@ -353,6 +353,8 @@ await t.test("a volume is not opened while its newest data is in an external sna
     t.match(error.hint, `qemu-img convert -f qcow2 -O raw ${snapshot} NEW_FILE`);
     t.notMatch(error.hint, /commit|\brm\b/, "the header may be forged, so the advice destroys nothing");
   }
+  const reading = a.get(disk().pool)!.attach(`vm-${ID}-vda.raw`, { format: "raw", exclusive: false });
+  await t.rejects(reading, /the latest data is not in/, "a reader does not have to ask for the check");
   await utimes(snapshot, 999, 999);
   await prepareDisks(NO_ROWS, vm(3, [disk()]), b);
   t.pass("one that was merged and left behind is in nobody's way");
