@@ -200,7 +200,7 @@ async function outlastLocks(run: Run): Promise<void> {
   // At its next tick, the leader takes that for a clock jump.
   const nowMs = hosts.wallMs;
   await run.waitUntil(() => (run.view.trashClock.get("self")?.wallMs ?? 0) >= nowMs, RETRY_MS);
-  await run.roost("retention release --yes");
+  await run.acceptAnyLoss("retention release --yes");
 }
 
 /** The model checks the content of what is restored. */
