@@ -88,7 +88,7 @@ export function formatResumeHint(name: string, cause: "file-lost" | "backup-dama
     return `put the file back and run \`roost restore ${name} --resume\`; if it is gone, run \`roost vm delete ${name}\`, and restore the backup again`;
   const next =
     cause === "backup-damaged"
-      ? `to continue with zeros in place of the damaged data, stop the VM and run \`roost restore ${name} --resume --skip-damaged\``
+      ? `if another store has a copy of the backup, send it back with \`roost backup copy\`, which repairs it; otherwise, to continue with zeros in place of the damaged data, stop the VM and run \`roost restore ${name} --resume --skip-damaged\``
       : `fix the cause, then wait for the automatic retry or run \`roost restore ${name} --resume\``;
   return `everything that the guest has written is kept; ${next}`;
 }
