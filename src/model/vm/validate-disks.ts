@@ -100,7 +100,9 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
   if (!isValidName(pool) && !isHostDisk(disk)) errors.add(`${field}.pool`, `expected a pool name${pool && `, not ${quote(pool)}`}`);
   // A read-only medium needs no copy of its own.
   const clone = disk.clone ?? !cdrom;
-  if (source === "" && cdrom) errors.add(`${field}.source`, "expected an image as POOL/FILE; a CD-ROM drive cannot be empty");
+  // A VM's own copy of a CD outlives its source, as in a clone or a backup.
+  const isOwnCopy = clone && size !== 0;
+  if (source === "" && cdrom && !isOwnCopy) errors.add(`${field}.source`, "expected an image as POOL/FILE; a CD-ROM drive cannot be empty");
   if (source === "" && !cdrom && disk.clone === false) errors.add(`${field}.source`, "expected POOL/FILE, because clone is false");
   if (source === "" && !cdrom && size === 0 && disk.volumeId === "")
     errors.add(`${field}.size`, "expected a size, because the disk has no source");

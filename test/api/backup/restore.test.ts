@@ -209,6 +209,15 @@ t.test("a restore never succeeds with a disk missing", async (t) => {
   );
 });
 
+t.test("a VM's own copy of a CD is restored without its source", async (t) => {
+  const { ann, vm, original, backUp } = await setUp(t);
+  const [first, second] = original.definition.disks;
+  backUp("cd", { disks: [first!, { ...second!, device: "cdrom", bus: "sata", readonly: true, source: "default/gone.iso" }] });
+  await ann("RestoreBackup", { backup: "cd", disks: ["vda"], volume: "files" });
+  await ann("RestoreBackup", { backup: "cd", name: "copy" });
+  t.match(vm("copy").definition.disks[1], { device: "cdrom", source: null, sizeBytes: GIB });
+});
+
 t.test("a second VM gets a new identity, and a successor keeps the old one", async (t) => {
   const { ann, vm, original } = await setUp(t);
   await ann("RestoreBackup", { backup: "app", name: "twin" });
