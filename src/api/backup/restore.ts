@@ -132,7 +132,7 @@ async function planRestore(
     pool: placement.pool,
     isAdmin: isAdmin(context),
     // Nothing else in the configuration is used, so it must not get in the way.
-    ...(targets.length > 0 && { isIsolated: true, edit: (definition) => withOnlyDisks(definition, manifest) }),
+    ...(targets.length > 0 && { isIsolated: true, edit: (definition) => withOnlyDisks(definition, manifest, targets) }),
   });
   const { live } = request;
   if (live) warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, config, placement.pool));
@@ -159,13 +159,13 @@ function warnOfFullRestore(view: View, vm: Vm | undefined, { definition }: VmCon
     .map((name) => `pool ${name} does not support live restores, so its disks are restored completely before the VM starts`);
 }
 
-function withOnlyDisks(definition: VmDefinition, { disks }: BackupManifest): VmDefinition {
-  return {
-    ...definition,
-    boot: null,
-    nics: [],
-    disks: definition.disks.filter(({ target }) => disks.some((disk) => disk.target === target)),
-  };
+function withOnlyDisks(definition: VmDefinition, manifest: BackupManifest, targets: readonly string[]): VmDefinition {
+  const stored = definition.disks.filter(({ target }) => manifest.disks.some((disk) => disk.target === target));
+  const chosen = stored.filter(({ target }) => targets.includes(target));
+  // UEFI and TPM state follows from the other disks, and the error for an unknown target lists them.
+  if (chosen.length < targets.length) return { ...definition, boot: null, nics: [], disks: stored };
+  const { firmware: _firmware, tpm: _tpm, ...rest } = definition;
+  return { ...rest, boot: null, nics: [], disks: chosen };
 }
 
 async function planRequestedTest(

@@ -84,7 +84,10 @@ function requireValid(definition: VmDefinition, { backup, vmId }: ConfigRequest)
   const [received] = (method.requestDeserialize(sent) as { definitions: [ReceivedDefinition] }).definitions;
   const checked = validateDefinition(received, { vmId, arch: definition.arch });
   if (checked.ok) return checked.definition;
-  throw new RoostError({ kind: "invalid", violations: checked.violations }, `the VM definition in backup ${backup.id} cannot be used`);
+  throw new RoostError(
+    { kind: "invalid", violations: checked.violations },
+    `the VM definition in backup ${backup.id} cannot be used; restore its disks one by one with \`--disk\``,
+  );
 }
 
 class Adapter {

@@ -218,6 +218,15 @@ t.test("a VM's own copy of a CD is restored without its source", async (t) => {
   t.match(vm("copy").definition.disks[1], { device: "cdrom", source: null, sizeBytes: GIB });
 });
 
+t.test("a disk whose definition is rejected does not block the restore of another", async (t) => {
+  const { ann, original, backUp } = await setUp(t);
+  const [first, second] = original.definition.disks;
+  backUp("odd", { disks: [first!, { ...second!, device: "floppy" }] });
+  t.match(await catchError(ann("RestoreBackup", { backup: "odd", name: "copy" })), { kind: "invalid" });
+  for (const into of [{ volume: "files" }, { replace: true }])
+    t.equal(await catchError(ann("RestoreBackup", { backup: "odd", disks: ["vda"], ...into })), null);
+});
+
 t.test("a second VM gets a new identity, and a successor keeps the old one", async (t) => {
   const { ann, vm, original } = await setUp(t);
   await ann("RestoreBackup", { backup: "app", name: "twin" });
