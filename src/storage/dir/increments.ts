@@ -30,6 +30,8 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
     // Deleting checks the file's lock, which takes a process.
     if ((await pool.files?.version(incrementName(name, number))) !== null) await pool.delete(incrementName(name, number));
   };
+  // Its increments are overlays.
+  const openReplica = (name: string) => pool.attach(name, { format: null, exclusive: false, mayBeBase: true });
   return {
     discard,
 
@@ -37,7 +39,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
       const { address } = source;
       const what = `replicating to ${name}`;
       const run = { what, timeoutMs: limits.copyMs, signal };
-      const volume = await pool.attach(name, { format: null, exclusive: false });
+      const volume = await openReplica(name);
       const { sizeBytes, changed } = await listChanges(source, signal);
       if (changed?.length === 0) return;
       const changedBytes = changed?.reduce((sum, { length }) => sum + length, 0) ?? Infinity;
@@ -66,7 +68,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
     async merge(name, number) {
       const what = `updating ${name}`;
       if ((await pool.files?.version(incrementName(name, number))) === null) return;
-      const volume = await pool.attach(name, { format: null, exclusive: false });
+      const volume = await openReplica(name);
       const file = { driver: "file", filename: await pool.file(incrementName(name, number)) };
       const image = JSON.stringify({ driver: "qcow2", file, backing: { ...toQemuImage(volume).blockdev, discard: "unmap" } });
       // `-d` leaves the increment as it is, so that a merge that was interrupted can be repeated.
