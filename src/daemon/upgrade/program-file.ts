@@ -1,8 +1,8 @@
 /** A roost release file: either the binary itself, or the Debian package that contains it. */
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
-import { mkdtemp, open, rm, symlink } from "node:fs/promises";
-import { join, resolve } from "node:path";
+import { link, mkdtemp, open, realpath, rm, symlink } from "node:fs/promises";
+import { dirname, join, resolve } from "node:path";
 import { invalid, notFound } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
@@ -39,11 +39,19 @@ const PATH_IN_PACKAGE = "usr/bin/roost";
 
 /** @param dir where a package is unpacked; the unpacked files are deleted when the result is disposed */
 export async function openProgramFile(path: string, dir: string): Promise<ProgramFile> {
-  if (!(await isPackage(path)))
+  const isBinary = !(await isPackage(path));
+  const realPath = await realpath(path);
+  if (isBinary && dirname(realPath) !== (await realpath(dir)))
     return { program: path, package: null, ...(await readProgramVersion(path)), [Symbol.asyncDispose]: () => Promise.resolve() };
   const unpacked = await mkdtemp(join(dir, UNPACK_PREFIX));
   const dispose = (): Promise<void> => rm(unpacked, { recursive: true, force: true });
   try {
+    if (isBinary) {
+      // Upgrades replace the files in their own directory, such as the previous binary, which this one may be about to install.
+      const program = join(unpacked, "roost");
+      await link(realPath, program);
+      return { program, package: null, ...(await readProgramVersion(path)), [Symbol.asyncDispose]: dispose };
+    }
     await runProgram("dpkg-deb", ["--extract", path, unpacked], {
       privileges: PRIVILEGES.release,
       what: `unpacking ${path}`,

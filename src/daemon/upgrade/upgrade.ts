@@ -1,6 +1,6 @@
 /** Upgrades this host's node while its VMs keep running. Rolls back if the new version does not become ready. */
-import { mkdir, readlink } from "node:fs/promises";
-import { join } from "node:path";
+import { mkdir, readlink, stat, statfs } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
@@ -11,6 +11,7 @@ import { runProgram } from "../../base/process/run.ts";
 import { sendSignal } from "../../base/process/pid.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";
 import { copyProgramDurably } from "../../base/files/atomic-write.ts";
+import { formatBytes } from "../../base/units.ts";
 import { describeCost, isObstacle } from "../../model/disruption/cost.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { checkProgramLevel } from "../../state/feature-levels.ts";
@@ -38,6 +39,8 @@ const APT_TIMEOUT_MS = 10 * 60_000;
 const STOP_TIMEOUT_MS = 30_000;
 /** Shorter than the time that HA VMs wait for the next agent. */
 const READY_TIMEOUT_MS = 90_000;
+/** The free space that an upgrade needs, in binaries: the saved one, the new one, the rollback, and one to spare for the Raft log. */
+const BINARY_COPIES = 4;
 
 /** Working directory for upgrades. The previous binary is stored here as `before`. */
 export function upgradeDir(data: string): string {
@@ -119,13 +122,13 @@ export async function startOrRollBack(
     const { message, hint } = asRoostError(thrown);
     const failed = `${node} did not become ready after the upgrade to roost ${to}: ${message}`;
     await killAgent(config);
-    await replaceBinary(previousBinaryPath(config.data), program);
-    await restartAgent(program, config)
+    await restoreBinary(job)
+      .then(() => restartAgent(program, config))
       .then(() => waitForUpgradedAgent(job))
       .catch((again: unknown) => {
         throw unavailable(
           "upgrade-rollback-failed",
-          `${failed}; the previous version was restored but did not start either`,
+          `${failed}; the previous version did not start either`,
           `${asRoostError(again).message}; see the log: ${logLocation(config)}`,
         );
       });
@@ -139,6 +142,15 @@ export async function startOrRollBack(
       [hint ?? [], listed].flat().join("; ") || undefined,
     );
   }
+}
+
+/** What has kept the new version from being installed, such as a read-only file system, must not keep the previous one from starting. */
+async function restoreBinary({ program, config }: UpgradeJob): Promise<void> {
+  const previous = previousBinaryPath(config.data);
+  const isInPlace = async (): Promise<boolean> => (await sha256File(program).catch(ignore("ENOENT"))) === (await sha256File(previous));
+  await replaceBinary(previous, program).catch(async (thrown: unknown) => {
+    if (!(await isInPlace())) throw thrown;
+  });
 }
 
 interface PreparedUpgrade extends AsyncDisposable {
@@ -174,6 +186,7 @@ async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
       );
     const isSame = (await sha256File(next.program)) === (await sha256File(executablePath(agent)));
     const node = await checkUpgradable(client, next, isSame);
+    if (!isSame) for (const directory of [upgradeDir(data), dirname(program)]) await requireFreeSpace(directory, next);
     return {
       upgrade: { node, from: present.text, to: next.text, isSame },
       next,
@@ -185,6 +198,14 @@ async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
     await next[Symbol.asyncDispose]();
     throw thrown;
   }
+}
+
+async function requireFreeSpace(directory: string, next: ProgramFile): Promise<void> {
+  const neededBytes = BINARY_COPIES * (await stat(next.program)).size;
+  const { bavail, bsize } = await statfs(directory);
+  if (bavail * bsize >= neededBytes) return;
+  const reason = `${directory} has ${formatBytes(bavail * bsize)} free, but an upgrade and its rollback need ${formatBytes(neededBytes)}`;
+  throw precondition("upgrade-blocked", reason, "free up space there, and try again");
 }
 
 /** Returns the node's name. @throws RoostError `precondition` if the cluster does not allow the upgrade now */

@@ -21,6 +21,16 @@ export const UPGRADE_PROCEDURES = {
     checkGuests();
   },
 
+  /** One node is upgraded, and goes back to the binary that it has kept. */
+  async "undo-upgrade"(run, hosts, node) {
+    const checkGuests = expectGuestsUndisturbed(run, "an upgrade that was undone");
+    const versions = NODES.map((name) => hosts.readVersion(name));
+    await run.require(`upgrade ${hosts.publishRelease(chooseVersion(run), "good")}`, node);
+    await run.require("upgrade /var/lib/roost/upgrade/before", node);
+    requireVersions(run, hosts, versions);
+    checkGuests();
+  },
+
   /** `bad-upgrade NODE broken|forged`: the upgrade fails, every node keeps its version, and the VMs keep running. */
   async "bad-upgrade"(run, hosts, node, kind) {
     const checkGuests = expectGuestsUndisturbed(run, "a failed upgrade");
