@@ -55,7 +55,8 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
   );
   const me = nodes.find((node) => node.id === identity.nodeId);
   if (me === undefined || me.state === "removed") {
-    const hint = "add it back with `roost join`, using a new token and an empty data directory";
+    const hint =
+      "move only identity.json, state and raft* out of the data directory, because the rest may hold disks; then run `roost join` with a new token";
     throw precondition("node-removed", `node ${identity.name} was removed`, hint);
   }
   const unknown = await listUnknownVms(client, me, vms);
