@@ -15,6 +15,8 @@ export interface MembershipInput {
   caughtUp: readonly number[];
   /** How long the leader has not heard a peer, ms. A peer that is missing here counts as heard. */
   silentMs: ReadonlyMap<number, number>;
+  /** Reachable voters that can decrypt the cluster's secrets. */
+  keyHolders: readonly number[];
   /** The settings `raft.voters` and `raft.replaceVoterMs`. */
   votersMax: number;
   replaceAfterMs: number;
@@ -29,7 +31,7 @@ const ALIVE_MS = 3_000;
 const NO_STEP: MembershipStep = { kind: "none" };
 
 export function nextMembershipStep(input: MembershipInput): MembershipStep {
-  const { membership, caughtUp, self } = input;
+  const { membership, caughtUp, self, keyHolders } = input;
   if (membership.outgoing.length > 0) return NO_STEP;
   const wanted = desiredVoters(input);
   const newcomers = wanted.filter((id) => !membership.voters.includes(id));
@@ -49,20 +51,19 @@ export function nextMembershipStep(input: MembershipInput): MembershipStep {
   }
   if (ready.length === 0 && leaving.length === 0) return NO_STEP;
   if (!hasLiveQuorum(input, membership.voters) || !hasLiveQuorum(input, wanted)) return NO_STEP;
+  const promotions = ready.map((peerId): MembershipChange => ({ kind: "voter", peerId }));
+  // Only a voter gets the key of the secrets, and only from another. So the last ones that have it stay until they have passed it on.
+  if (keyHolders.length > 0 && keyHolders.every((id) => leaving.includes(id))) return changeStep(promotions);
   if (leaving.includes(self)) {
     const to = membership.voters.filter((id) => wanted.includes(id) && isAlive(input, id));
     // No present voter stays: the new ones must vote before this leader goes.
-    if (to.length > 0) return { kind: "hand-over", to };
-    return ready.length === 0 ? NO_STEP : changeStep(ready.map((peerId) => ({ kind: "voter", peerId })));
+    return to.length > 0 ? { kind: "hand-over", to } : changeStep(promotions);
   }
-  return changeStep([
-    ...ready.map((peerId): MembershipChange => ({ kind: "voter", peerId })),
-    ...leaving.map((peerId): MembershipChange => ({ kind: "remove", peerId })),
-  ]);
+  return changeStep([...promotions, ...leaving.map((peerId): MembershipChange => ({ kind: "remove", peerId }))]);
 }
 
 function changeStep(changes: MembershipChange[]): MembershipStep {
-  return { kind: "change", changes };
+  return changes.length === 0 ? NO_STEP : { kind: "change", changes };
 }
 
 type Candidate = MembershipInput["nodes"][number];

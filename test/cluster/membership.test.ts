@@ -19,6 +19,7 @@ interface Case {
   removing?: number[];
   unconfirmed?: number[];
   silentMs?: Record<number, number>;
+  keyHolders?: number[];
   votersMax?: number;
   self?: number;
   joint?: Partial<Membership>;
@@ -197,6 +198,9 @@ const CASES: Case[] = [
   { what: "which votes beside it for a moment", nodes: 2, removing: [1], voters: [1], learners: [2], caughtUp: [2], next: "voter 2" },
   { what: "and takes over", nodes: 2, removing: [1], voters: [1, 2], next: "hand-over 2" },
   { what: "and lets it go", nodes: 2, self: 2, removing: [1], voters: [1, 2], next: "remove 1" },
+  { what: "the only holder of the secrets' key keeps leading", nodes: 2, removing: [1], voters: [1, 2], keyHolders: [1], next: "" },
+  { what: "and another leader keeps it", nodes: 2, self: 2, removing: [1], voters: [1, 2], keyHolders: [1], next: "" },
+  { what: "until it has shared the key", nodes: 2, self: 2, removing: [1], voters: [1, 2], keyHolders: [1, 2], next: "remove 1" },
   { what: "the last node of all stays", nodes: 1, removing: [1], voters: [1], next: "" },
   {
     what: "a row that is removed is no voter",
@@ -231,6 +235,7 @@ for (const one of CASES) {
     self: one.self ?? 1,
     caughtUp: one.caughtUp ?? [],
     silentMs: new Map(Object.entries(silentMs).map(([peerId, ms]) => [Number(peerId), ms])),
+    keyHolders: one.keyHolders ?? [],
     votersMax: one.votersMax ?? 5,
     replaceAfterMs: REPLACE_AFTER_MS,
   });

@@ -5,11 +5,13 @@ import { isPeer } from "../../model/cluster/membership.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { nextMembershipStep } from "../../cluster/membership.ts";
 import type { RaftStore } from "../../cluster/raft-store.ts";
+import type { Vault } from "../../cluster/secrets/vault.ts";
+import { listKeyHolders } from "./secrets.ts";
 
 /** A node that got its certificate must confirm within this time, or its join is undone. Its agent has to start first, which is slow on a busy host. */
 export const JOIN_CONFIRM_MS = 300_000;
 
-export function createMembershipController(store: RaftStore, clock: Clock): Controller {
+export function createMembershipController(store: RaftStore, vault: Pick<Vault, "canRead">, clock: Clock): Controller {
   /** When this leader first saw a node wait for its confirmation, monotonic ms. */
   const waitingSince = new Map<string, number>();
   return {
@@ -45,6 +47,8 @@ export function createMembershipController(store: RaftStore, clock: Clock): Cont
         self,
         caughtUp: heard.caughtUp,
         silentMs: new Map(heard.lastHeardMs.map(([peerId, atMs]) => [peerId, nowMs - atMs])),
+        // This node may have a newer node key than it has reported.
+        keyHolders: listKeyHolders(view).flatMap(({ peerId }) => (peerId !== self || vault.canRead(view) ? peerId : [])),
         votersMax: settings["raft.voters"],
         replaceAfterMs: settings["raft.replaceVoterMs"],
       });

@@ -95,7 +95,7 @@ export function createLeaderControllers(context: PartContext, deps: LeaderDeps):
   return [
     // First, so that after an outage the metering clock catches up before any VM is started.
     createMeteringController(store, { clock }),
-    createMembershipController(store, clock),
+    createMembershipController(store, vault, clock),
     createMaintenanceController(store, clock),
     createSecretsController(store, vault, log),
     createCaRotationController(store, vault),

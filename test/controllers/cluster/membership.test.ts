@@ -12,6 +12,7 @@ import { joining } from "../../state/log.ts";
 import { createToken } from "../../support/cluster/commands.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 
+const vault = { canRead: () => true };
 const actor = { actor: "test" };
 const token = (id: string) => createToken(id, { secretHash: "h", ttlMs: 600_000 });
 
@@ -36,7 +37,7 @@ t.test("a join that is not confirmed in time is rolled back, and its token works
     peerContact: () => ({ caughtUp: [], lastHeardMs: [] }),
     changeMembership: (change: MembershipChange[]) => void changes.push(change),
   } as unknown as RaftStore;
-  const service = createMembershipController(raftStore, clock);
+  const service = createMembershipController(raftStore, vault, clock);
   for (const id of ["n2", "n3"]) {
     await store.propose(token(id), actor);
     await store.propose({ type: "node.join", tokenId: id, secretHash: "h", node: joining(id) }, actor);
@@ -87,7 +88,7 @@ t.test("a node that a recovery excluded during its removal does not block the pr
     peerContact: () => ({ caughtUp: [], lastHeardMs: [] }),
     changeMembership: (change: MembershipChange[]) => void changes.push(change),
   } as unknown as RaftStore;
-  await reconcileAll(createMembershipController(raftStore, new ManualClock()), 1);
+  await reconcileAll(createMembershipController(raftStore, vault, new ManualClock()), 1);
   t.match(changes, [
     [
       { kind: "learner", peerId: 2 },

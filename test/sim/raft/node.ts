@@ -229,7 +229,9 @@ export class SimNode {
       );
     const supervisor = new Supervisor({ store: raftStore, source: raftStore, clock, log: silentLogger });
     supervisor.start();
-    new Controllers({ clock, log: silentLogger }).follow(raftStore).start(createMembershipController(raftStore, clock));
+    new Controllers({ clock, log: silentLogger })
+      .follow(raftStore)
+      .start(createMembershipController(raftStore, { canRead: () => true }, clock));
     world.serves(this);
   }
 

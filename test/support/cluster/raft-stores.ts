@@ -182,7 +182,7 @@ export class TestCluster {
     });
     await raftStore.start();
     const controllers = new Controllers({ clock: systemClock, log: silentLogger }).follow(raftStore);
-    controllers.start(createMembershipController(raftStore, systemClock));
+    controllers.start(createMembershipController(raftStore, { canRead: () => true }, systemClock));
     stopLeading = () => controllers.stop();
     let over = false;
     const node: TestNode = {

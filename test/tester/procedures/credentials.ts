@@ -1,6 +1,7 @@
 /** Keys, certificates and second factors that are lost or replaced. */
 import { DAY_MS } from "../../../src/base/units.ts";
 import { EXIT } from "../../../src/cli/exit.ts";
+import { listKeyHolders } from "../../../src/controllers/cluster/secrets.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import type { Run } from "../run.ts";
 import { HOME, NODES, PATHS } from "../testbed.ts";
@@ -26,6 +27,26 @@ export const CREDENTIAL_PROCEDURES = {
     await run.require(`cluster recovery-key use --file ${key}`, node);
     await checkSecrets();
     await areBack();
+  },
+
+  /** The only vote passes from node to node, as when a cluster moves to a new host. The secrets must pass with it. */
+  async "pass-vote"(run) {
+    const checkSecrets = await expectSecretsBack(run);
+    const listVoters = (): string[] => [...run.view.nodes.values()].filter(({ role }) => role === "voter").map(({ name }) => name);
+    const change = async (line: string, isDone: (voters: string[]) => boolean = () => true): Promise<void> => {
+      await run.require(line, listVoters()[0]);
+      if (!(await run.waitUntil(() => isDone(listVoters()), RETURN_LIMIT_MS))) run.fail(`stuck: roost ${line}`);
+      await run.step("wait 3000");
+    };
+    await change("settings set raft.voters 1", (voters) => voters.length === 1);
+    for (let round = 0; round < 3; round++) {
+      const voter = listVoters()[0]!;
+      await change(`node set ${voter} --no-voter`, (voters) => !voters.includes(voter));
+      if (listKeyHolders(run.view).length === 0) return run.fail(`data loss: the key of the secrets has left with ${voter}`);
+      await change(`node set ${voter} --voter`);
+    }
+    await change("settings set raft.voters 5", (voters) => voters.length === NODES.length);
+    await checkSecrets();
   },
 
   /** A node is off while its certificate expires. It gets no VMs until it has joined again with a token. */
