@@ -9,6 +9,7 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { PendingReason, Vm } from "../../model/vm/vm.ts";
+import { hasRunSinceStop } from "../../model/vm/lifecycle.ts";
 import { PlannerCache } from "../../scheduler/cache.ts";
 import { toPlanRecord } from "../../scheduler/explain/record.ts";
 import type { Plan, PlanKind, PlannedPlacement, PlanRequest } from "../../scheduler/types.ts";
@@ -143,8 +144,11 @@ export function createPlacementController(store: Store, effects: PlacementEffect
   };
 }
 
+/** A VM that restarts has just released its capacity. In one plan with the VMs that were waiting for capacity, it could lose that to them. */
 function* toBatches(vms: readonly Vm[]): Generator<readonly Vm[]> {
-  for (let i = 0; i < vms.length; i += MAX_BATCH) yield vms.slice(i, i + MAX_BATCH);
+  const isRestarting = (vm: Vm): boolean => vm.state === "pending" && vm.pendingReasons.length === 0 && hasRunSinceStop(vm);
+  for (const group of [vms.filter(isRestarting), vms.filter((vm) => !isRestarting(vm))])
+    for (let i = 0; i < group.length; i += MAX_BATCH) yield group.slice(i, i + MAX_BATCH);
 }
 
 /** The VMs' current rows, without those that were placed or stopped while an earlier plan was in flight. */

@@ -54,6 +54,18 @@ t.test("capacity that another VM frees is noticed", async (t) => {
   t.equal(vm("b").claim?.nodeId, "n1");
 });
 
+t.test("a VM that restarts does not lose its capacity to VMs that were waiting", async (t) => {
+  const { run, create, vm, gone, work } = await placementCluster();
+  await create("db", { memoryMib: 4_096 });
+  await run();
+  await work();
+  for (const name of ["a", "b"]) await create(name, { memoryMib: 1_024 });
+  await run();
+  await gone("db", "crashed");
+  await run(1);
+  t.same([vm("db").claim?.nodeId, vm("a").claim, vm("b").claim], ["n1", null, null]);
+});
+
 t.test("any change that could make a VM fit triggers a new attempt before the retry time", async (t) => {
   const changes: [string, Partial<VmDefinition>, Partial<NodeInfo>, Partial<NodeInfo>][] = [
     ["memory", { memoryMib: 6_000 }, {}, { memoryMib: 8_192 }],
