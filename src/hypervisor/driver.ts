@@ -371,7 +371,7 @@ export interface DomainSpec extends DomainRef, Pick<VmDefinition, VmFieldUsedBy<
   machineType?: string;
   /** From an earlier run. The devices that it names keep their addresses. */
   layout?: MachineLayout;
-  /** The CPU that the guest sees. Absent or null: the best one here. `isBaseline`: roost has chosen it from what this node has reported. */
+  /** The CPU that the guest sees. Absent or null: the best one here. `isBaseline`: this node has reported that it has all of it. */
   cpu?: (CpuDefinition & { isBaseline?: true }) | null;
   /** Where its vCPUs may run; absent or null: anywhere. */
   cpuPlacement?: CpuPlacement | null;

@@ -71,6 +71,10 @@ export function chooseCpu(view: View, vm: Vm, nodeId: string): (CpuDefinition & 
   const { cpu = null } = vm.definition;
   if (cpu === null && vm.hardware !== undefined) return null;
   const wanted = resolveCpu(cpu);
+  const { cpuModels = [], cpuFeatures = [] } = view.nodes.get(nodeId)?.info ?? {};
+  // The VM was placed by these lists, and libvirt's own check refuses some of the models in them.
+  if (cpuModels.includes(wanted.model ?? "") && wanted.features.every((name) => cpuFeatures.includes(name)))
+    return { ...wanted, isBaseline: true };
   const nodes = listKvmNodes(view);
   const own = nodes.find(({ id }) => id === nodeId);
   if (wanted.model !== null || own === undefined) return cpu && wanted;

@@ -73,7 +73,9 @@ t.test("a VM gets the best CPU that its possible nodes share", async (t) => {
     isBaseline: true,
   });
   const named = { model: "Haswell-noTSX", features: [] };
-  t.strictSame(chooseCpu(log.state, { ...log.vm("any"), definition: { ...log.vm("any").definition, cpu: named } }, "n1"), named);
+  const withModel = { ...log.vm("any"), definition: { ...log.vm("any").definition, cpu: named } };
+  t.strictSame(chooseCpu(log.state, withModel, "n1"), { ...named, isBaseline: true }, "libvirt does not check a listed model again");
+  t.strictSame(chooseCpu(log.state, withModel, "n3"), named);
   t.equal(chooseCpu(log.state, { ...log.vm("any"), hardware: "<domain/>" }, "n1"), null, "an adopted VM keeps its own");
   log.suspect("n3");
   t.equal(chooseCpu(log.state, log.vm("any"), "n1")?.model, "Westmere", "a node that is down still counts");

@@ -246,7 +246,7 @@ function cpuXml({ cpu = null, threads = 1 }: DomainSpec, { kvm, hasTopoext }: Do
   const model = cpu?.model ?? null;
   if (model === "host") return { "@_mode": kvm ? "host-passthrough" : "maximum", ...wanted };
   if (model === null && kvm) return { "@_mode": "host-model", ...wanted };
-  // What a user has asked for must be available, or the start fails. libvirt 9 would also refuse some baselines that QEMU has listed as usable,
+  // What the node has not reported must be available, or the start fails. libvirt 9 would also refuse some models that QEMU has listed as usable,
   // because its own definitions of the models have features that QEMU has dropped, such as mpx.
   const check = cpu === null || cpu.isBaseline === true ? "none" : "partial";
   const fallback = model === null ? "allow" : "forbid";
