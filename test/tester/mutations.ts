@@ -38,6 +38,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "stuck",
     script: "disk-that-only-qemu-holds.txt",
   },
+  "a restart stops a VM that cannot start again": {
+    edits: [["state/vm/vm.ts", "requireRestartNode(tx, vm, vm.nextDefinition);", "if (!MUTATED) $&"]],
+    causes: "disruption",
+    script: "restart-on-a-disabled-node.txt",
+  },
   "a disk that cannot grow keeps its VM from starting": {
     edits: [["agent/vm/disks/disks.ts", "if (kept === null) throw error;", "if (MUTATED) throw error; $&"]],
     causes: "failover",

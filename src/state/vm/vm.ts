@@ -32,6 +32,7 @@ import { getOffState } from "../../model/vm/memory-image.ts";
 import { discardImage } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/volume/disk-transfer.ts";
 import { startColdMigration } from "../volume/disk-transfer.ts";
+import { requireRestartNode } from "./restartable.ts";
 import { skipStartQueue } from "./start-order.ts";
 import { requireNotSuspended } from "./suspended.ts";
 import { requireNotMovingHome } from "../cloud/instances.ts";
@@ -227,6 +228,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
         requireHypervisorSupport(tx.state, vm, action === "restart" ? "reboot" : "reset");
         return enqueue(tx, { action, vm, cause: msg("asked") });
       }
+      if (vm.instance === undefined) requireRestartNode(tx, vm, vm.nextDefinition);
       // A guest reboot keeps the hypervisor process, and with it the old definition.
       tx.putVm({ ...tx.requireVm(vm.id), restartsAfterStop: true });
       return enqueue(tx, {

@@ -3,7 +3,6 @@
  * copy-result.ts switches its disks in the command that ends its claim. So whatever fails, the VM is not left stopped.
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
-import { formatCauses } from "../../base/text/words.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { canStartJob, isStopTask } from "../../model/task/flow.ts";
 import { FINISHED_STATES, type Job, type Task, toStoredError } from "../../model/task/task.ts";
@@ -24,7 +23,7 @@ import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { updateGuest } from "../../model/vm/guest.ts";
-import { listRejections } from "../../model/placement/rejections.ts";
+import { notRestartableError, requireRestartNode } from "../vm/restartable.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { listUsedFiles } from "./file-owners.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
@@ -57,15 +56,10 @@ export function requireStoppable(tx: Transaction, vm: Vm, force: boolean): void 
 export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefinition, nodeId: string | null): void {
   if (vm.claim === null || vm.desired.power === "off") return;
   const { instance: _, ...onHosts } = vm;
-  const switched: Vm = { ...onHosts, definition, homeNodeId: nodeId ?? vm.homeNodeId, desired: { ...vm.desired, nodeId: null } };
-  const nodes = tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true);
-  const reasons = listRejections(tx.state, switched, nodes);
-  const gone = findUnavailableFile(tx, vm, switched);
-  if (reasons.length < nodes.length && gone === undefined) return;
-  const { name } = vm.definition;
-  const hint = `it is still running, and nothing was changed; to accept that it stays off, first run \`roost vm stop ${name} --wait\``;
-  const why = gone === undefined ? formatCauses(reasons) : `it would need ${gone}, which may no longer be available`;
-  throw precondition("no-suitable-node", `no node could start VM ${name} again: ${why}`, hint);
+  const moved: Vm = { ...onHosts, homeNodeId: nodeId ?? vm.homeNodeId };
+  const gone = findUnavailableFile(tx, vm, { ...moved, definition });
+  if (gone !== undefined) throw notRestartableError(vm, `it would need ${gone}, which may no longer be available`);
+  requireRestartNode(tx, moved, definition);
 }
 
 /** A kernel or a disk in place that the VM has stopped using may have been deleted since, or given to another VM. */
