@@ -484,7 +484,7 @@ function checkPolicies(
   which: (policy: Policy) => boolean,
   code: "policy" | "vm-policy",
 ): Rejection<RejectionCode> | null {
-  for (const policy of listVmPolicies(context.view, vm.id)) {
+  for (const policy of listVmPolicies(context.view, vm.id, vm.definition)) {
     if (!isHardPolicy(policy) || !which(policy)) continue;
     if (satisfiesPolicy(context.view, policy, node, otherMemberNodes(context.view, policy, vm, context.where))) continue;
     return rejection(code, node, describePolicy(context.view, policy));

@@ -3,7 +3,7 @@ import { flag, type Infer, list, number, object, oneOf, optional, record, tagged
 import { listClaims } from "../ha/claim.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
-import type { Vm } from "../vm/vm.ts";
+import type { Vm, VmDefinition } from "../vm/vm.ts";
 
 /** Role of a zone in an active-active pair. */
 export type ZoneRole = "primary" | "secondary";
@@ -43,17 +43,19 @@ export type LocationOverrides = ReadonlyMap<string, string | null>;
 /**
  * The enabled policies of which the VM is a member. Preferences are in order of weight. Those about clouds end once the VM has data on the hosts,
  * because they would then keep it from failing over.
+ * @param definition one that the VM may not have yet, whose labels then count
  */
-export function listVmPolicies(view: PolicyView, vmId: string): Policy[] {
+export function listVmPolicies(view: PolicyView, vmId: string, definition?: VmDefinition): Policy[] {
   const vm = view.policies.size === 0 ? undefined : view.vms.get(vmId);
   if (vm === undefined) return [];
+  const member = { id: vmId, definition: definition ?? vm.definition };
   return [...view.policies.values()]
-    .filter((policy) => policy.enabled && isPolicyMember(policy, vm) && (policy.target.kind !== "clouds" || vm.homeNodeId === null))
+    .filter((policy) => policy.enabled && isPolicyMember(policy, member) && (policy.target.kind !== "clouds" || vm.homeNodeId === null))
     .sort((a, b) => b.weight - a.weight || (a.id < b.id ? -1 : 1));
 }
 
 /** True if the policy names the VM, or chooses it by its labels. */
-export function isPolicyMember(policy: Policy, vm: Vm): boolean {
+export function isPolicyMember(policy: Policy, vm: Pick<Vm, "id" | "definition">): boolean {
   let members = memberSets.get(policy);
   if (members === undefined) memberSets.set(policy, (members = { ids: new Set(policy.members), hasLabels: !isEmpty(policy.memberLabels) }));
   return members.ids.has(vm.id) || (members.hasLabels && matchesLabels(vm.definition.labels, policy.memberLabels));
@@ -97,10 +99,7 @@ export function isInterVmPolicy(policy: Policy): boolean {
   return policy.target.kind === "vms";
 }
 
-/**
- * True if the policy wants the VM on the node. `others` are the ready nodes on which other members are. Members on nodes that are not ready do not
- * count: they are about to move themselves, and waiting for them would keep both down.
- */
+/** True if the policy wants the VM on the node. `others` is the result of `otherMemberNodes`. */
 export function satisfiesPolicy(view: PolicyView, policy: Policy, node: Node, others: ReadonlySet<string>): boolean {
   const target = policy.target;
   switch (target.kind) {
@@ -120,7 +119,12 @@ export function allowsCloud({ target, strength }: Policy, name: string): boolean
   return target.kind !== "clouds" || target.clouds.includes(name) === (strength === "must");
 }
 
-/** The ready nodes on which other members are, for a policy between VMs. Empty for other policies. */
+/** The VMs of any other node are about to move themselves, and waiting for them would keep the whole group down. */
+function keepsItsVms(node: Node | undefined): boolean {
+  return node?.state === "ready" || node?.state === "disabled";
+}
+
+/** The nodes on which other members are staying, for a policy between VMs. Empty for other policies. */
 export function otherMemberNodes(view: PolicyView, policy: Policy, vm: Vm, where?: LocationOverrides): ReadonlySet<string> {
   const nodes = new Set<string>();
   if (!isInterVmPolicy(policy)) return nodes;
@@ -129,7 +133,7 @@ export function otherMemberNodes(view: PolicyView, policy: Policy, vm: Vm, where
     const moved = where?.get(id);
     const other = view.vms.get(id);
     const held = moved === undefined ? (other === undefined ? [] : listClaims(other).map((claim) => claim.nodeId)) : [moved];
-    for (const nodeId of held) if (nodeId !== null && view.nodes.get(nodeId)?.state === "ready") nodes.add(nodeId);
+    for (const nodeId of held) if (nodeId !== null && keepsItsVms(view.nodes.get(nodeId))) nodes.add(nodeId);
   }
   return nodes;
 }

@@ -167,3 +167,35 @@ t.test("a placement's pinned CPUs are stored in the claim", async (t) => {
   log.ok({ type: "vm.place", placements: [{ vmId: "a", nodeId: "n1", generation: log.vm("a").generation, cpus: [2, 3] }], rejections: [] });
   t.same(log.vm("a").claim?.cpus, [2, 3]);
 });
+
+t.test("a member on a disabled node still binds the others to that node", async (t) => {
+  const log = CommandLog.withNodes(2, { actions: ["migrate"] });
+  for (const id of ["a", "b"]) log.running(id, "n1");
+  log.ok(createResource("policy", policy("p", { members: ["a", "b"], target: { kind: "vms", rule: "same-node" } })));
+  log.ok({ type: "node.enable", nodeId: "n1", enabled: false });
+  const { outcome } = log.apply({ type: "vm.migrate", vmId: "b", nodeId: "n2", generation: log.vm("b").generation, why: "" });
+  t.match(outcome, { fault: { reason: /must be on the same node/ } });
+});
+
+t.test("a running VM cannot take a label whose policy leaves it no node", async (t) => {
+  const log = CommandLog.withNodes(2);
+  log.running("a", "n1");
+  const labels = { tier: "db" };
+  const target: Policy["target"] = { kind: "nodes", nodeIds: [], labels: { disk: "ssd" } };
+  log.ok(createResource("policy", policy("p", { members: [], memberLabels: labels, target })));
+  const { outcome } = log.apply({ type: "vm.set", vmId: "a", definition: { ...log.vm("a").definition, labels } });
+  t.match(outcome, { fault: { code: "no-suitable-node" } });
+});
+
+for (const action of ["restart", "force-restart"] as const)
+  t.test(`a ${action} for pending changes is refused while no node could start the VM again`, async (t) => {
+    const log = CommandLog.withNodes(2);
+    log.running("a", "n1");
+    log.ok(createResource("policy", policy("p")));
+    log.ok({ type: "vm.set", vmId: "a", definition: { ...log.vm("a").definition, cpus: 3 } });
+    log.ok({ type: "node.enable", nodeId: "n1", enabled: false });
+    const restart = { type: "vm.desire", vmId: "a", action, nodeId: null } as const;
+    t.match(log.apply(restart).outcome, { fault: { code: "no-suitable-node" } });
+    log.ok({ type: "node.enable", nodeId: "n1", enabled: true });
+    log.ok(restart);
+  });

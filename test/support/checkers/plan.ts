@@ -195,8 +195,8 @@ export class PlanChecker {
     if (policy.place !== undefined) {
       const others = new Set<string>();
       for (const [name, at] of where) {
-        const ready = this.cluster.nodes.find((one) => one.name === at)?.state ?? "ready";
-        if (name !== vm.name && ready === "ready" && this.isMember(policy, this.vms.get(name)!)) others.add(at);
+        const state = this.cluster.nodes.find((one) => one.name === at)?.state ?? "ready";
+        if (name !== vm.name && ["ready", "disabled"].includes(state) && this.isMember(policy, this.vms.get(name)!)) others.add(at);
       }
       return policy.place === "same-node" ? others.size === 0 || others.has(node.name) : !others.has(node.name);
     }
