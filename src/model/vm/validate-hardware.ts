@@ -1,8 +1,9 @@
 /** Validates the CPU topology, hot-add maximums, rate limits and NIC placement of a VM definition. */
+import type { Violation } from "../../base/errors.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatMib } from "../../base/units.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
-import { DEFAULT_HYPERVISOR } from "./fields.ts";
+import { DEFAULT_HYPERVISOR, MAX_HOTPLUG_CPUS } from "./fields.ts";
 import { isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
 import { quote, type Validator } from "./validator.ts";
 import type { DiskDefinition, NicDefinition, VmDefinition } from "./vm.ts";
@@ -10,6 +11,8 @@ import { isValidSerial, SEED_TARGET } from "../volume/disk.ts";
 
 /** PCIe has 13 bits for the physical slot number. */
 const MAX_SLOT = 8_191;
+/** QEMU's CPU models have 40 address bits. Memory slots, PCI devices and AMD's reserved range take the rest of that 1 TiB. */
+const MAX_ADDRESSABLE_MIB = 960 * 1_024;
 const LIMIT_RANGES = {
   iops: [1, 10_000_000, "a number of operations per second"],
   bandwidth: [2 ** 16, 2 ** 40, "a number of bytes per second"],
@@ -96,6 +99,21 @@ export function validateHardware(definition: VmDefinition, errors: Validator): v
   });
   validateSlots(definition, errors);
   validateDrives(definition, errors);
+}
+
+/** What QEMU refuses on the PC machines that roost builds. An adopted VM, a plugin or a cloud may allow more. */
+export function checkMachineLimits(definition: VmDefinition): Violation[] {
+  const { hypervisor = DEFAULT_HYPERVISOR, arch, cpu, cpus, memoryMib, maxMemoryMib, machineType = "" } = definition;
+  if (hypervisor !== DEFAULT_HYPERVISOR || arch !== "x86_64") return [];
+  const violations: Violation[] = [];
+  if (cpus > MAX_HOTPLUG_CPUS) violations.push({ field: "cpus", message: `expected at most ${MAX_HOTPLUG_CPUS}, not ${cpus}` });
+  if ((maxMemoryMib ?? memoryMib) > MAX_ADDRESSABLE_MIB && cpu?.model !== "host") {
+    const message = `expected at most ${formatMib(MAX_ADDRESSABLE_MIB)}, because only the CPU model \`host\` can address more`;
+    violations.push({ field: maxMemoryMib === undefined ? "memory" : "max-memory", message });
+  }
+  if (/^pc-\w+-(?:1\.\d|2\.[0-4])$/.test(machineType))
+    violations.push({ field: "machine-type", message: "expected version 2.5 or later, which the VM generation ID needs" });
+  return violations;
 }
 
 /** The node would refuse these only at the VM's next start, which may be a failover. */

@@ -3,6 +3,7 @@ import { alreadyExists, conflict, invalid, precondition, throwIfInvalid, type Vi
 import { formatCauses, formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
+import { checkMachineLimits } from "../../model/vm/validate-hardware.ts";
 import { countCpus } from "../../model/vm/cpu-share.ts";
 import { findHotAdd, listHotplugKeys } from "../../model/vm/hardware.ts";
 import { checkCapacity, listRequiredPools } from "../../model/placement/constraints.ts";
@@ -59,6 +60,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   requireImageKept(tx, vm, wanted);
   requireNamesFree(tx, vm, wanted);
   if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
+  requireMachineLimitsKept(vm, wanted);
   requireHotAddFits(tx, vm, wanted);
 
   const now = vm.claim === null ? wanted : applyLiveFields(vm.definition, wanted);
@@ -180,6 +182,12 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
     `the VM's firmware or TPM state is stored in pool ${moved.pool}, so the first disk that it owns must be in that pool, not in ${wish[0]?.pool ?? ""}`,
     "nothing was changed; list the disks in a different order",
   );
+}
+
+/** The VM's next start may be a failover. A host that is already running it beyond a limit does not have that limit. */
+function requireMachineLimitsKept(vm: Vm, wanted: VmDefinition): void {
+  if (vm.claim === null || vm.instance !== undefined || vm.hardware !== undefined) return;
+  if (checkMachineLimits(vm.definition).length === 0) throwIfInvalid(checkMachineLimits(wanted), "nothing was changed");
 }
 
 /** The guest uses added vCPUs, memory and CPU shares at once, so the node that it runs on must have them. */

@@ -31,6 +31,20 @@ function to(log: CommandLog, vmId: string, changes: Partial<VmDefinition>, revis
   return { type: "vm.set", vmId, definition: { ...nextDefinition, ...changes }, ...(revision === undefined ? {} : { revision }) };
 }
 
+t.test("a running VM is not given a machine that QEMU would refuse at its next start", async (t) => {
+  const cases: [field: string, changes: Partial<VmDefinition>][] = [
+    ["cpus", { cpus: 256 }],
+    ["machine-type", { machineType: "pc-q35-2.4" }],
+    ["max-memory", { maxMemoryMib: 2 ** 20 }],
+  ];
+  for (const [field, changes] of cases) {
+    const log = cluster();
+    log.running("v", "n1");
+    t.match(log.apply(to(log, "v", changes)).outcome, { fault: { violations: [{ field }] } });
+    log.ok(to(log, "v", { maxMemoryMib: 2 ** 20, cpu: { model: "host", features: [] } }));
+  }
+});
+
 t.test("an update of a stopped VM applies at once", async (t) => {
   const log = cluster();
   log.create("v", {}, "off");
