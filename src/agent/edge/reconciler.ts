@@ -10,7 +10,7 @@ import type { ControllerHandle, Controllers, Requeue } from "../../cluster/contr
 import { type Edge, type EdgeKind, type EdgeStatus, listNodeEdges, STATUS_LIMITS, toClaimId, toEdgeId } from "../../model/edge/edge.ts";
 import { tapName } from "../../model/network/network.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import type { EdgeNamespace } from "../../network/edge/namespace.ts";
+import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
 import type { KeeperStatus } from "../keeper/protocol.ts";
@@ -192,10 +192,11 @@ export class EdgeReconciler {
     }
     if (!this.#accept(edge, await this.#register(id, local))) return;
     const ports = listNamespacePorts(store.view(), edge);
+    if (!isNew && (await this.#giveUpIfBroken(edge, ports))) return;
     const isSetUp = await this.#attempt(edge, async () => {
       if (service === undefined) throw new RoostError({ kind: "unsupported", what: `edges of kind ${kind}` });
       await this.#deps.applyNetworks();
-      await namespace.prepare(ports);
+      if (!local.isStarted) await namespace.prepare(ports);
       await service.configure(store.view(), edge).catch((thrown: unknown) => {
         // The previous configuration is still serving, and `serve` reports the problem.
         if (!local.isAdopted && !local.isStarted) throw thrown;
@@ -220,6 +221,7 @@ export class EdgeReconciler {
     // A network's gateway, prefix or MTU has changed.
     if (JSON.stringify(ports) !== local.layout) return this.#giveUp(edge, "");
     if (clock.monotonicMs() - local.startedMs >= RESYNC_MS) return await this.#start(edge);
+    if (await this.#giveUpIfBroken(edge, ports)) return;
     // If it fails, the ports are gone, and the next pass notices.
     if (clock.monotonicMs() < (local.announceUntilMs ?? 0))
       await local.namespace.announce(ports).catch(logFailure(log, "failed to announce an edge", { level: "debug" }));
@@ -293,6 +295,14 @@ export class EdgeReconciler {
       this.#giveUp(edge, asRoostError(thrown).message);
       return false;
     }
+  }
+
+  /** A namespace is never repaired in place: the service would not know that its rules, routes or sockets went with the old ports. */
+  async #giveUpIfBroken(edge: Edge, ports: readonly NamespacePort[]): Promise<boolean> {
+    if (!(await this.#locals.get(edge.id)!.namespace.isBroken(ports))) return false;
+    this.#deps.log.warn("an edge has lost its network interfaces; restarting it", { edgeId: edge.id });
+    this.#giveUp(edge, "");
+    return true;
   }
 
   /** The next passes stop and release it. */

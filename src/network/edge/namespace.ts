@@ -4,8 +4,9 @@
  *
  * A sleeping process keeps the namespace alive, so it outlives the agent and needs no mount.
  */
-import { mkdir, rm } from "node:fs/promises";
+import { mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { nullIfGone } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { deleteLinksIn } from "../../base/process/delete-links.ts";
 import { killStaleProcess, readPidFile, writePidFile } from "../../base/process/pid.ts";
@@ -60,6 +61,13 @@ export class EdgeNamespace {
   /** The same for a program that needs other privileges. */
   get runWith(): RunNetworkTool {
     return createNetworkRunner(WHAT, this.enter);
+  }
+
+  /** True if a port is gone, or the process that holds them. It starts no program, so it can be polled. */
+  async isBroken(ports: readonly NamespacePort[]): Promise<boolean> {
+    const holder = await readPidFile(this.#pidPath);
+    const links = holder && (await nullIfGone(readFile(`/proc/${holder.pid}/net/dev`, "utf8")));
+    return links === null || ports.some((_, i) => !links.includes(` eth${i}:`));
   }
 
   /** Creates the namespace and its ports, or adopts those of an earlier agent. New ports stay down until `activate`. */

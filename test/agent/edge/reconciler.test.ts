@@ -24,6 +24,7 @@ async function setUp(t: Test) {
   const clock = new ManualClock();
   const calls: string[] = [];
   const hooks: Record<string, () => void> = {};
+  const faults = { isBroken: false };
   const record = (name: string) => async (): Promise<void> => (calls.push(name), hooks[name]?.());
   const newKeeper = () => initialKeeperState({ bootId: "b", nonce: "n", killLeadMs: 500, feed: { armed: true, deadlineMs: 60_000 } });
   let keeper = newKeeper();
@@ -56,6 +57,7 @@ async function setUp(t: Test) {
           prepare: record("prepare"),
           activate: record("activate"),
           deletePorts: record("withdraw"),
+          isBroken: async () => faults.isBroken,
           announce,
           remove,
         };
@@ -76,7 +78,7 @@ async function setUp(t: Test) {
   /** The clock advances by `stepMs` at each check. */
   const until = (what: string, isDone: () => boolean, stepMs = 0) =>
     waitFor(what, () => (clock.advance(stepMs), isDone()), 30_000, { everyMs: 2 });
-  return { store, clock, calls, hooks, open, edge, until, status, restartKeeper: () => void (keeper = newKeeper()) };
+  return { store, clock, calls, hooks, faults, open, edge, until, status, restartKeeper: () => void (keeper = newKeeper()) };
 }
 
 const fail = (): never => {
@@ -130,6 +132,21 @@ t.test("a new agent adopts an edge and registers it with a new keeper, even if i
   second.leave();
   await until("the release", () => edge()?.nodeId === null);
 });
+
+for (const isAdopted of [false, true])
+  t.test(`${isAdopted ? "an adopted" : "a running"} edge that has lost its ports is released, and not repaired in place`, async (t) => {
+    const { calls, faults, open, edge, until } = await setUp(t);
+    const first = await open();
+    first.start();
+    await until("a report", () => edge()?.status !== undefined);
+    if (isAdopted) await first.stop();
+    calls.length = 0;
+    faults.isBroken = true;
+    if (isAdopted) (await open()).start();
+    await until("the release", () => edge()?.nodeId === null, 100);
+    t.notOk(calls.includes("prepare"));
+    t.notOk(calls.includes("activate"));
+  });
 
 for (const [hook, stepMs] of [
   ["configure", 0],

@@ -47,6 +47,10 @@ export class EdgeNamespace {
     this.dir = dir;
   }
 
+  async isBroken(ports: readonly NamespacePort[]): Promise<boolean> {
+    return ports.some(({ ip }) => !(currentProcess().machine.find(tapName(ip)) instanceof Port));
+  }
+
   async prepare(ports: readonly NamespacePort[]): Promise<void> {
     await takeTime(TOOL_MS);
     const { machine } = currentProcess();
