@@ -2,7 +2,8 @@
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edge/load-balancer.ts";
-import { toIpv6 } from "../../src/model/network/network.ts";
+import { listNamespacePorts } from "../../src/agent/edge/service.ts";
+import { tapName, toIpv6 } from "../../src/model/network/network.ts";
 import { Haproxy } from "../../src/network/edge/haproxy.ts";
 import { isInstalled } from "../../src/network/programs.ts";
 import { BalancerSite } from "./load-balancer.ts";
@@ -71,6 +72,14 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     await lb.update({ vms: ["web1"] });
     await lb.update({ vms: ["web1", "web2"] });
     t.same(await lb.listAnswers(), ["web1"], "also right after it was added");
+    await lb.update({ drainTimeoutMs: 200_000 });
+    t.same(await lb.listAnswers(), ["web1"], "and right after a reload");
+    await lb.update({ vms: ["nobody"] });
+    await lb.update({ vms: ["web2"] });
+    t.not((await edge.service.readStatus()).members["web2"], "healthy", "it is not called healthy for being the only member");
+    await lb.update({ vms: ["web1", "web2"] });
+    await lb.waitForHealth({ web1: "healthy", web2: "unhealthy" });
+    await lb.update({ drainTimeoutMs: 300_000 });
     await lb.get("/well", lb.members.web2);
     await lb.waitForHealth({ web1: "healthy", web2: "healthy" });
   });
@@ -127,6 +136,13 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     loadBalancers.write("web", { ...loadBalancers.get("web")!, checkPath: '/"', vms: ["web2"] });
     await t.rejects(lb.configure(), /HAProxy rejected the configuration: .*unmatched quote/);
     t.same(await lb.listAnswers(), ["web2"]);
+  });
+
+  await t.test("its namespace is broken once a port is gone", async (t) => {
+    const ports = listNamespacePorts(site.log.state, site.log.state.edges.get("web")!);
+    t.notOk(await edge.namespace.isBroken(ports));
+    await edge.namespace.deletePorts([tapName(lb.address)]);
+    t.ok(await edge.namespace.isBroken(ports));
   });
 
   await edge.stop();

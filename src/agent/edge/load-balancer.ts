@@ -41,6 +41,7 @@ export class LoadBalancerService implements EdgeService {
       if (file !== undefined) await haproxy.writeCertificate(file, await this.#readKey(view, certificate.id));
     }
     await haproxy.load(settings, addresses);
+    await haproxy.setMembers(addresses, (await haproxy.listServers()) ?? [], balancer.drainTimeoutMs);
   }
 
   async readStatus(): Promise<EdgeStatus> {

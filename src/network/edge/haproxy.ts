@@ -20,6 +20,8 @@ export interface Server {
   address: string;
   /** `draining`: it is no longer a member. */
   health: MemberHealth;
+  /** It gets new connections. In a new process, that is so even before its first check. */
+  isUp: boolean;
   connections: number;
   /** How long it has been in this state, in whole seconds. */
   ageMs: number;
@@ -156,17 +158,23 @@ export class Haproxy {
 
   /**
    * Starts a process, which takes over the listening sockets of a running one. That one exits when its connections have ended.
+   * HAProxy takes every server to be up at first, so those that are down start disabled, until `setMembers` adds them like new members.
    * @throws RoostError with the running process still serving
    */
   async load(settings: string, addresses: readonly string[]): Promise<void> {
     const { dir } = this.#namespace;
     const path = `${this.#configPath}.new`;
     await mkdir(join(dir, "empty"), { recursive: true, mode: 0o555 });
-    const addServers = (line: string, _backend: string, target: string): string =>
-      line + addresses.map((address) => `  server ${address} ${address}:${target}\n`).join("");
+    const servers = await this.listServers();
+    const addServers = (line: string, backend: string, target: string): string => {
+      const down = new Set(servers?.filter((server) => server.backend === backend && !server.isUp).map(({ address }) => address));
+      return (
+        line + addresses.map((address) => `  server ${address} ${address}:${target}${down.has(address) ? " disabled" : ""}\n`).join("")
+      );
+    };
     await writeFile(path, settings.replaceAll(MEMBERS_LINE, addServers));
     const pids = await this.#listProcesses();
-    const takeOver = (await this.listServers()) === null ? [] : ["-x", "admin.sock"];
+    const takeOver = servers === null ? [] : ["-x", "admin.sock"];
     const confinement = { privileges: PRIVILEGES.loadBalancer, files: { trusted: [dir] } };
     try {
       await this.#namespace.runWith(confinement, ["haproxy", "-D", "-C", dir, "-f", path, ...takeOver, "-sf", ...pids.map(String)]);
@@ -186,7 +194,8 @@ export class Haproxy {
       const health = toHealth(get("status"), get("check_status"));
       const backend = get("# pxname");
       const address = get("svname");
-      return { backend, address, health, connections: Number(get("scur")), ageMs: Number(get("lastchg")) * 1_000 };
+      const isUp = get("status").startsWith("UP");
+      return { backend, address, health, isUp, connections: Number(get("scur")), ageMs: Number(get("lastchg")) * 1_000 };
     });
     return servers ?? null;
   }
@@ -262,8 +271,9 @@ function planMembers(
 ): string[] {
   const wanted = new Set(addresses);
   const current = new Map(servers.map(({ address, health }) => [address, health]));
-  // A new member waits for its health check, unless there is no other member to take the requests.
-  const health = addresses.some((address) => current.get(address) === "healthy") ? "down" : "up";
+  // A new member waits for its health check, unless it replaces all the members that are taking requests.
+  const serving = servers.filter(({ isUp }) => isUp);
+  const health = serving.length > 0 && serving.every(({ address }) => !wanted.has(address)) ? "up" : "down";
   const added = addresses.flatMap((address) => {
     if ((current.get(address) ?? "draining") !== "draining") return [];
     const create = current.has(address) ? [] : [`add server ${backend}/${address} ${address}:${target}`];
