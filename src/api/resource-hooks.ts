@@ -21,7 +21,7 @@ import { checkCloud, releaseCloud } from "./cloud/cloud.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./network/network.ts";
 import { checkAddedNodes, checkPoolSource } from "./pool/sources.ts";
 import { waitForNodes } from "./wait-for-nodes.ts";
-import { generateAccount, parseCertificate } from "../network/edge/certificates.ts";
+import { generateAccount, parseUpload } from "../network/edge/certificates.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { describeOwnerChanges } from "../model/backup/retention.ts";
 import { findDeletedVdc } from "../model/cluster/cluster.ts";
@@ -62,7 +62,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
       if (webUi || acme?.directory || before?.acme?.directory) requireRole(identity, view, { right: "admin", scope: null, what });
     },
     complete: async ({ upload, ...spec }, _before, _view, { nowMs }) =>
-      upload === undefined ? { account: generateAccount(), ...spec } : { ...spec, ...(await parseCertificate(upload, nowMs())) },
+      upload === undefined ? { account: generateAccount(), ...spec } : { ...spec, ...(await parseUpload(upload, nowMs())) },
   },
   clouds: { admit: checkCloud, release: releaseCloud },
   clusterAddresses: {

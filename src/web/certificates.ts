@@ -4,7 +4,7 @@ import type { Socket } from "node:net";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { decryptEdgeKey } from "../cluster/secrets/edge-keys.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
-import { type Certificate, CHALLENGE_PATH } from "../model/edge/certificate.ts";
+import { type Certificate, CHALLENGE_PATH, isIssuedFor } from "../model/edge/certificate.ts";
 import type { View } from "../model/view.ts";
 
 const contexts = new WeakMap<Certificate, SecureContext>();
@@ -18,8 +18,7 @@ export function listWebCertificates({ certificates }: View): Certificate[] {
 
 /** Clients that use an IP address or another name get the node's own certificate, so a bad one locks nobody out. */
 export function findSecureContext(vault: Vault, view: View, serverName: string): SecureContext | undefined {
-  const wanted = new Set([serverName, serverName.replace(/^[^.]+/, "*")]);
-  const row = listWebCertificates(view).find(({ issued }) => issued?.names.some((name) => wanted.has(name)));
+  const row = listWebCertificates(view).find((one) => isIssuedFor(one, serverName));
   if (row === undefined || !vault.canRead(view)) return undefined;
   if (!contexts.has(row)) {
     const pem = decryptEdgeKey(vault, view, row.id);

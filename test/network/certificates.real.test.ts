@@ -16,7 +16,7 @@ import { createCertificateController } from "../../src/controllers/edge/certific
 import { openWeb } from "../../src/daemon/parts/web.ts";
 import { checkEdgeNode } from "../../src/model/edge/info.ts";
 import { tlsCertificateFindings } from "../../src/model/health/resources.ts";
-import { generateAccount, orderCertificate } from "../../src/network/edge/certificates.ts";
+import { generateAccount, orderCertificate, parseUpload } from "../../src/network/edge/certificates.ts";
 import type { EdgeNamespace } from "../../src/network/edge/namespace.ts";
 import { createNetworkRunner, isInstalled } from "../../src/network/programs.ts";
 import { catchError, create, LIMITS, openTestApi } from "../support/api/users.ts";
@@ -74,6 +74,19 @@ await t.test("an operator can neither pose as the web UI, nor choose the CA, nor
     t.match(await catchError(call("CreateLoadBalancer", { name, port: 80, vms: ["a"], certificates: [name] }, olga)), {
       violations: [{ field: "certificates" }],
     });
+});
+
+await t.test("a certificate that serves is not replaced by one that cannot yet", async (t) => {
+  await t.rejects(parseUpload(selfSign("a.org"), Date.now() - DAY_MS), /not valid before/);
+  await call("CreateCertificate", { name: "old", ...selfSign("*.a.org") });
+  await call("CreateCertificate", { name: "other", ...selfSign("b.org") });
+  await call("CreateCertificate", { name: "new", domains: ["www.a.org"], ...ACME });
+  await call("CreateLoadBalancer", { name: "shop", port: 443, vms: ["a"], certificates: ["old", "other"] });
+  const use = (...certificates: string[]) => call("SetLoadBalancer", { name: "shop", certificates, updateMask: ["certificates"] });
+  await t.rejects(use("new", "other"), /new has not been issued yet/);
+  await t.rejects(use("new"), /new has not been issued yet/);
+  await t.resolves(use("new", "old"));
+  await call("DeleteLoadBalancer", { name: "shop" });
 });
 
 const missing = ["haproxy", "lego", "pebble"].find((program) => !isInstalled(program));

@@ -54,6 +54,10 @@ export function listCertificateUsers(view: View, { name }: Certificate): LoadBal
   return sortedRows(view.loadBalancers).filter(({ certificates }) => certificates?.includes(name));
 }
 
+export function isIssuedFor({ issued }: Certificate, domain: string): boolean {
+  return [domain, domain.replace(/^[^.]+/, "*")].some((name) => issued?.names.includes(name));
+}
+
 export function formatExpiry(leftMs: number): string {
   return leftMs <= 0 ? "has expired" : `expires within ${formatCount(Math.ceil(leftMs / DAY_MS), "day")}`;
 }

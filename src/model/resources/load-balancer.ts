@@ -6,7 +6,7 @@ import { formatDurationExact } from "../../base/units.ts";
 import { msg } from "../messages/message.ts";
 import type { LoadBalancer__Output, LoadBalancerMember__Output } from "../../gen/roost/v1/load_balancer.ts";
 import { getVdcName } from "../access/vdc.ts";
-import { CHALLENGE_PORT, listCertificates } from "../edge/certificate.ts";
+import { type Certificate, CHALLENGE_PORT, isIssuedFor, listCertificates } from "../edge/certificate.ts";
 import { describeEdge, EDGE_COLUMNS, edgeDetails } from "../edge/info.ts";
 import { judgePacket, PolicyResolver } from "../network/firewall-policy.ts";
 import { parseCidr } from "../network/ipv4.ts";
@@ -282,11 +282,22 @@ function validate(balancer: Spec, view: View, before: LoadBalancer | undefined):
   const wrong = allowedSources.find((source) => !isSource(source));
   check(wrong === undefined, "allowedSources", `expected a CIDR block such as 192.0.2.0/24 or 192.0.2.7/32, not ${JSON.stringify(wrong)}`);
   check(drainTimeoutMs >= 1_000 && drainTimeoutMs <= DRAIN_TIMEOUT_MS.max, "drainTimeoutMs", "expected 1s to 1d");
-  if (before !== undefined) return violations;
+  if (before !== undefined) return [...violations, ...validateReplacement(balancer, before, view)];
   violations.push(...validateNetworkUse(view, vdc, networkId, "network"));
   if (memberNetworkId === networkId) return violations;
   check(view.networks.get(networkId)?.lan !== undefined, "memberNetwork", "can differ from the network only if that is a LAN");
   return [...violations, ...validateNetworkUse(view, vdc, memberNetworkId, "memberNetwork")];
+}
+
+/** An order can fail for hours, and the clients of the old certificate would have none meanwhile. */
+function validateReplacement(balancer: Spec, before: LoadBalancer, view: View): Violation[] {
+  const wanted = listCertificates(view, balancer);
+  const current = listCertificates(view, before);
+  const loses = (serves: (one: Certificate) => boolean): boolean => current.some(serves) && !wanted.some(serves);
+  const losesTls = loses(({ issued }) => issued !== undefined);
+  const pending = wanted.find(({ acme }) => acme?.domains.some((domain) => losesTls || loses((one) => isIssuedFor(one, domain))));
+  if (pending === undefined) return [];
+  return [{ field: "certificates", message: `${pending.name} has not been issued yet; until it is, list the old certificate after it` }];
 }
 
 function validateListeners(balancer: Spec, view: View): Violation[] {

@@ -17,6 +17,7 @@ const LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory";
 export const ORDER_TIMEOUT_MS = 180_000;
 /** It takes milliseconds, but a busy host may need seconds to start the thread. */
 const PARSE_TIMEOUT_MS = 10_000;
+const CLOCK_SKEW_MS = 300_000;
 
 /**
  * Refuses what would stop HAProxy from loading, and encodes the rest again, so that HAProxy never parses a tenant's text.
@@ -31,6 +32,15 @@ export async function parseCertificate({ chain, key }: Complete["upload"], nowMs
   };
   const limitError = (): RoostError => invalid("key", "the key and its chain took too long to parse", "try again, or use another key");
   return await callWorker("certificate", input, { timeoutMs: PARSE_TIMEOUT_MS, limitError });
+}
+
+/** An upload is served at once, so it must be valid already. What a CA has just issued is, whatever this node's clock says. */
+export async function parseUpload(upload: Complete["upload"], nowMs: number): Promise<ParsedCertificate> {
+  const parsed = await parseCertificate(upload, nowMs);
+  const { startsAtMs } = parsed.issued;
+  if (startsAtMs <= nowMs + CLOCK_SKEW_MS) return parsed;
+  const start = new Date(startsAtMs).toISOString();
+  throw invalid("chain", `the certificate is not valid before ${start}`, "upload it then, or check the nodes' clocks");
 }
 
 /** The thumbprint is that of RFC 7638. */
