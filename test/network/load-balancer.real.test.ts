@@ -74,6 +74,7 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     t.same(await lb.listAnswers(), ["web1"], "also right after it was added");
     await lb.update({ drainTimeoutMs: 200_000 });
     t.same(await lb.listAnswers(), ["web1"], "and right after a reload");
+    await lb.waitForHealth({ web1: "healthy", web2: "unhealthy" });
     await lb.update({ vms: ["nobody"] });
     await lb.update({ vms: ["web2"] });
     t.not((await edge.service.readStatus()).members["web2"], "healthy", "it is not called healthy for being the only member");
