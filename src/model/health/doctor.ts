@@ -12,6 +12,7 @@ import { formatPoolSpace, getSpaceLevel, hasInheritedVolumes, type Pool } from "
 import { isCopySinceRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
 import { findAttachedVolume, locateDisk, mustExist, volumeName, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
+import { listOpenAlerts } from "./alert.ts";
 import { taskFindings } from "./tasks.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
@@ -65,8 +66,8 @@ export interface Leftover {
   bytes: number;
 }
 
-/** States in which a VM's disk files must exist. */
-const STATES_WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped", "suspended"]);
+/** States in which a node may be creating or moving a VM's disk files. */
+const STATES_IN_TRANSIT: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["prolog", "boot", "migrating", "unknown"]);
 const STATES_WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
 
 /** Returns findings in the order an operator should address them: per node first, then cluster-wide. */
@@ -400,6 +401,9 @@ function findExpectedFile(view: View, vm: Vm, disk: DiskDefinition): string | un
   // UEFI and TPM state need not have a row.
   if (isNvram(disk)) return mustExist(view, vm, disk) ? locateDisk(view, vm.id, disk).file : undefined;
   const volume = findAttachedVolume(view, vm.id, disk);
+  const hasRun = vm.claim !== null || vm.history.some(({ state }) => state === "running");
+  // A VM that was restored, cloned or imported has data before its first start.
+  if (!hasRun && !(volume?.state === "ready" && mustExist(view, vm, disk))) return undefined;
   return volume?.state === "planned" || vm.givenUp?.includes(disk.target) === true ? undefined : volume?.file;
 }
 
@@ -428,11 +432,13 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
     const place = view.pools.get(poolId)?.shared === true ? poolId : `${nodeId ?? ""} ${poolId}`;
     return listed.has(place) && !there.has(`${place} ${name}`);
   };
+  const alerted = new Set(listOpenAlerts(view).flatMap(({ code, about }) => (code === "lost-volume" ? [about?.name] : [])));
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
   for (const vm of view.vms.values()) {
     // These have findings of their own, which say how to keep the data.
     if (detached.has(vm.id) || view.diskReplicas.get(vm.id)?.sourceLost !== undefined) continue;
-    if (!STATES_WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
+    // Skipping a disk that is known to be lost would resolve its alert.
+    if (vm.desired.deleted || (STATES_IN_TRANSIT.has(vm.state) && !alerted.has(vm.definition.name))) continue;
     for (const disk of [...vm.definition.disks, ...listNvramDisks(vm.definition)]) {
       const poolId = view.poolIdByName.get(disk.pool);
       const name = findExpectedFile(view, vm, disk);

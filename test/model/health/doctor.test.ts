@@ -2,6 +2,7 @@ import t from "tap";
 import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
 import { buildVmVolumes } from "../../../src/model/volume/volume.ts";
 import { clockFindings, medianOffsetMs } from "../../../src/model/health/clock-skew.ts";
+import type { Alert } from "../../../src/model/health/alert.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { quote } from "../../../src/model/messages/message.ts";
@@ -103,6 +104,24 @@ t.test("orphaned and lost volumes are found, but not in a pool that could not be
     `orphan-volume: pool local on n2: volume ${name}`,
     `lost-volume: pool local on n1: vm ${ID}`,
   ]);
+});
+
+t.test("a lost disk is found while its VM cannot start, and before the first start of a copy", async (t) => {
+  for (const state of ["stopped", "pending", "recovering", "failed"] as const) {
+    const find = (changes: Partial<Vm>) => codes([withDisk("images", { state, claim: null, ...changes })], [inspection("n1")]);
+    t.same(find({}), [`lost-volume: pool images: vm ${ID}`], state);
+    t.same(find({ history: [], written: { vda: 0 } }), [`lost-volume: pool images: vm ${ID}`], state);
+    t.same(find({ history: [] }), [], state);
+  }
+});
+
+t.test("a disk that is known to be lost is still reported while its VM is starting", async (t) => {
+  const vm = withDisk("images", { state: "prolog" });
+  const volumes = new Map(buildVmVolumes(vm, 0, 0).map((row) => [row.id, row]));
+  const view = { ...testView(nodes, [vm], [shared]), volumes };
+  t.same(finishSteps(diagnose(view, [inspection("n1")])), []);
+  const alerts = new Map([["a", { code: "lost-volume", about: { kind: "vm", name: ID } } as Alert]]);
+  t.match(finishSteps(diagnose({ ...view, alerts }, [inspection("n1")])), [{ code: "lost-volume" }]);
 });
 
 t.test("a network that a node could not create is reported", async (t) => {
