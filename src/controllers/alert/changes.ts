@@ -87,7 +87,11 @@ export class AlertTracker {
 /** The alerts whose problem would be among `found` if it still existed. */
 export function listCheckedAlerts(alerts: readonly Alert[], found: readonly Problem[]): Alert[] {
   const obstacles = found.filter(({ code }) => BLIND_NODE.has(code) || BLIND_STORAGE.has(code) || code === "pool");
-  return alerts.filter((alert) => !obstacles.some((obstacle) => hides(obstacle, alert)));
+  // `findOrphanedFiles` then looks on no node.
+  const skipsOrphans = found.some(({ code }) => ["unchecked", "detached-disk", "unreadable-disk"].includes(code));
+  return alerts
+    .filter(({ code }) => !skipsOrphans || (code !== "orphan-volume" && code !== "newer-data"))
+    .filter((alert) => !obstacles.some((obstacle) => hides(obstacle, alert)));
 }
 
 /** True if nobody could tell, because of `obstacle`, whether the alert's problem still exists. */
@@ -115,7 +119,7 @@ function limitKinds(problems: readonly Problem[], open: readonly Alert[]): Probl
 /** They may quote a node, which must not be able to fill the state, or to make the command invalid. */
 function limitTexts(problem: ScopedProblem): ScopedProblem {
   const limit = (text: string, length = MAX_NAME_LENGTH): string => text.slice(0, length).toWellFormed();
-  const { where, subject, what, about, item } = problem;
+  const { where, subject, what, about, item, storedIn } = problem;
   return {
     ...problem,
     where: limit(where),
@@ -124,6 +128,7 @@ function limitTexts(problem: ScopedProblem): ScopedProblem {
     do: limit(problem.do, MAX_TEXT_LENGTH),
     ...(about && { about: { ...about, name: limit(about.name) } }),
     ...(item !== undefined && { item: limit(item) }),
+    ...(storedIn && { storedIn: { ...storedIn, pool: limit(storedIn.pool) } }),
   };
 }
 

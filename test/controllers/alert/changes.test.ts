@@ -43,3 +43,12 @@ for (const [code, obstacle, isResolved] of [
     tracker.check(found, [alert]);
     t.same(tracker.check(found, [alert]).ended, isResolved ? ["a"] : []);
   });
+
+for (const code of ["unchecked", "detached-disk", "unreadable-disk"])
+  t.test(`newer data is not resolved while another node has the problem ${code}`, async (t) => {
+    const alert: Alert = { ...PROBLEM, code: "newer-data", storedIn: LOCAL, id: "a", beganAtMs: 0, told: {}, revision: 1 };
+    const found = [{ ...PROBLEM, code, where: "n2" }];
+    const tracker = new AlertTracker();
+    tracker.check(found, [alert]);
+    t.same(tracker.check(found, [alert]).ended, []);
+  });

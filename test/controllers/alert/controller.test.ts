@@ -205,3 +205,14 @@ t.test("an alert that ends while its delivery fails is still sent", async (t) =>
   breaks(null);
   t.strictSame(await look(45), ["ops: ended pool a"]);
 });
+
+t.test("no text from a node keeps out other alerts", async (t) => {
+  const { found, look, propose } = await world();
+  await propose(webhook("ops"));
+  const huge = "x".repeat(2 ** 20 + 1);
+  const texts = { where: huge, subject: huge, what: huge, do: huge, item: huge };
+  const about = { kind: "pool", name: huge };
+  const hostile: Required<Problem> = { ...texts, code: "orphan-volume", severity: "error", about, storedIn: { pool: huge } };
+  found.now = [problem("pool a"), hostile];
+  t.match(await look(2), [/began pool a/]);
+});
