@@ -4,6 +4,7 @@ import { formatCount, spellKind } from "../../base/text/words.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import type { Component__Output, PoolUsage__Output, StateCount__Output } from "../../gen/roost/v1/status.ts";
 import { type Alert, listOpenAlerts } from "../../model/health/alert.ts";
+import { isStranded } from "../../model/vm/lifecycle.ts";
 import { assessStorage, type StorageHealth } from "../../model/health/ceph.ts";
 import type { Node } from "../../model/node/node.ts";
 import { isNodeDown } from "../../model/placement/tolerance.ts";
@@ -206,7 +207,7 @@ function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources 
     ...(hasQuorum ? [] : ["no quorum"]),
     ...count(nodes, "node", " down", isNodeDown),
     ...count(nodes, "node", " not ready", ({ state }) => state === "not-ready"),
-    ...count(vms, "VM", " down", ({ state }) => state === "failed" || state === "unknown" || state === "recovering"),
+    ...count(vms, "VM", " down", (vm) => ["failed", "unknown", "recovering"].includes(vm.state) || isStranded(vm)),
     ...countResources(" not working", "error"),
     ...count(findings, "storage error", "", ({ severity }) => severity === "error"),
     ...count(alerts, "error alert", "", ({ severity }) => severity === "error"),

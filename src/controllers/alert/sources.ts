@@ -23,7 +23,7 @@ import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { getQuorumStatus } from "../../model/cluster/membership.ts";
 import { listAlarms } from "../../model/health/alarms.ts";
-import { failedFindings, guardianFindings } from "../health/state-findings.ts";
+import { failedFindings, strandedFindings, guardianFindings } from "../health/state-findings.ts";
 import { diagnoseCluster, type Inspector } from "../health/inspection.ts";
 import { NOT_INSPECTED } from "./changes.ts";
 
@@ -48,6 +48,7 @@ export function* listProblemsInSteps(view: View, nowMs: number, leftOut: number 
     ...ofResources,
     ...guardianFindings(view),
     ...failedFindings(view),
+    ...strandedFindings(view),
     ...certificateFindings(view, nowMs),
     ...secretsFindings(view),
     ...recoveryKeyFindings(view),

@@ -17,6 +17,7 @@ import {
   guardianFindings,
   cpuShareFindings,
   failedFindings,
+  strandedFindings,
   unprotectedFindings,
 } from "./state-findings.ts";
 import { ignoredLimitFindings } from "../../model/task/ignored-limits.ts";
@@ -130,6 +131,7 @@ function listCertainFindings(inspector: Inspector, { view, clocks }: ClusterInsp
     ...guardianFindings(view),
     ...cpuShareFindings(view),
     ...failedFindings(view),
+    ...strandedFindings(view),
     ...certificateFindings(view, inspector.nowMs() + medianOffsetMs(clocks)),
     ...commandFindings(inspector.store.eventsSince(0)),
   ];
@@ -150,9 +152,10 @@ export async function inspectCluster(inspector: Inspector): Promise<ClusterInspe
     if (found.status === "rejected") return void unasked.push({ node: node.name, why: asRoostError(found.reason).message });
     const noClock = clock.status === "rejected" ? [{ what: "the clock", problem: asRoostError(clock.reason).message }] : [];
     const { unchecked = [], detachedDisks = [] } = found.value;
-    // A node speaks only for itself, and for the VMs that it runs.
+    // A node speaks only for itself, for the VMs that it runs, and once for each pool.
     const ownDisks = detachedDisks.filter(({ vmId }) => view.claimsByNode.get(node.id)?.has(vmId) === true);
-    reports.push({ ...found.value, nodeId: node.id, detachedDisks: ownDisks, unchecked: [...unchecked, ...noClock] });
+    const missingPools = [...view.pools.keys()].flatMap((id) => found.value.missingPools.find(({ poolId }) => poolId === id) ?? []);
+    reports.push({ ...found.value, nodeId: node.id, missingPools, detachedDisks: ownDisks, unchecked: [...unchecked, ...noClock] });
   });
   const order = (nodeId: string): number => view.nodes.get(nodeId)?.peerId ?? 0;
   clocks.sort((a, b) => (a.node < b.node ? -1 : 1));

@@ -6,6 +6,7 @@ import type { View } from "../../model/view.ts";
 import type { Event } from "../../state/outcome.ts";
 import { type Finding, findingSubject, toScope } from "../../model/health/finding.ts";
 import { formatText } from "../../model/messages/format.ts";
+import { isStranded } from "../../model/vm/lifecycle.ts";
 
 /** One finding per node and command type, until the event is pruned. */
 export function commandFindings(events: readonly Event[]): Finding[] {
@@ -105,6 +106,18 @@ export function failedFindings(view: View): Finding[] {
         do: todo,
       },
     ];
+  });
+}
+
+/** VMs that wait for a node to restart on, outside a failover. */
+export function strandedFindings(view: View): Finding[] {
+  return [...view.vms.values()].filter(isStranded).flatMap(({ definition: { name }, homeNodeId, pendingReasons }): Finding | [] => {
+    const home = view.nodes.get(homeNodeId ?? "");
+    // `downFindings` has one finding for all of these.
+    if (home?.state === "unreachable" || home?.state === "fenced") return [];
+    const what = `no node can run it: ${pendingReasons.map(({ detail }) => formatText(detail)).join("; ")}`;
+    const todo = `see what it needs with \`roost explain ${name}\`; if it may stay off, run \`roost vm stop ${name}\``;
+    return { code: "vm-stranded", severity: "error", where: "cluster", ...findingSubject("vm", name), what, do: todo };
   });
 }
 

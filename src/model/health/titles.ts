@@ -130,6 +130,7 @@ const TITLES = {
   "undo-fails": ({ subject }) => `Rollback is failing in ${subject}`,
   "vm-failed": ({ name }) => `VM ${name} failed`,
   "vm-sigstop": ({ name }) => `VM ${name} is frozen`,
+  "vm-stranded": ({ name }) => `VM ${name} cannot restart`,
   web: ({ where }) => `The web UI is down on ${where}`,
 } satisfies Record<string, (values: TitleValues) => string>;
 

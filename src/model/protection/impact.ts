@@ -141,6 +141,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "unreadable-disk": disks("unreadable"),
   "vm-failed": disks("cannot start"),
   "vm-sigstop": NOT_DATA,
+  "vm-stranded": HAS_OTHER_FINDING,
   web: NOT_DATA,
 };
 

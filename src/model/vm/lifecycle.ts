@@ -113,3 +113,8 @@ export function parseVmState(text: string): string {
 export function hasRunSinceStop({ history }: Pick<Vm, "history">): boolean {
   return history.findLast(({ state }) => ["running", "stopped", "suspended", "failed"].includes(state))?.state === "running";
 }
+
+/** True if no node can restart a VM that went down without being stopped by a user, for example in a crash. */
+export function isStranded(vm: Vm): boolean {
+  return vm.state === "pending" && vm.pendingReasons.length > 0 && (hasRunSinceStop(vm) || vm.desired.isReturning === true);
+}

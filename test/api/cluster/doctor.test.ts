@@ -108,3 +108,11 @@ t.test("the doctor does not call an alert resolved that it could not check", asy
   cluster.inspections.set(nodeIds[0]!, { ...inspection, hypervisorProblem: "timed out" });
   t.same((await doctorService.Diagnose({}, cluster.as())).resolvedAlerts, []);
 });
+
+t.test("a node cannot break the inspection with a flood of pools", async (t) => {
+  const cluster = await testCluster();
+  await cluster.store.propose(createPool({ id: "p", name: "vms", shared: false }), { actor: "test" });
+  const missingPools = Array.from({ length: 200_000 }, (_, i) => ({ ...poolStatus("vms", false), poolId: i % 2 === 0 ? "p" : `p${i}` }));
+  cluster.inspections.set(cluster.nodeIds[0]!, { ...(await cluster.server.subsystems.vms.inspect()), missingPools });
+  t.match((await doctorService.Diagnose({}, cluster.as())).findings, { length: 1, 0: { subject: "pool vms" } });
+});

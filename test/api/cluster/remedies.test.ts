@@ -3,6 +3,7 @@ import t from "tap";
 import { listProblems } from "../../../src/controllers/alert/sources.ts";
 import { toFinding } from "../../../src/api/cluster/doctor.ts";
 import { listRemedies } from "../../../src/model/health/remedy.ts";
+import { statusService } from "../../../src/api/cluster/status.ts";
 import { seedCluster } from "../../support/web/sample-resources.ts";
 import { autoCluster } from "../../support/cluster/live-cluster.ts";
 
@@ -22,6 +23,18 @@ function found(code: string): string[] {
       return `${problem.about?.kind} ${problem.about?.name}: ${lines.join(", ")}`;
     });
 }
+
+t.test("a VM that no node can restart is down, but one that waits for its first start is not", async (t) => {
+  const vm = shop1();
+  const pendingReasons = [{ code: "memory" as const, nodes: 3, detail: "not enough memory" }];
+  for (const history of [vm.history, []]) {
+    state.write({ table: "vms", key: vm.id, row: { ...vm, state: "pending", claim: null, pendingReasons, history } });
+    t.equal(found("vm-stranded").length > 0, history.length > 0);
+    const { problems } = await statusService.GetStatus({ consistency: "CONSISTENCY_STALE" }, cluster.as());
+    t.equal(problems?.includes("1 VM down"), history.length > 0);
+  }
+  state.write({ table: "vms", key: vm.id, row: vm });
+});
 
 t.test("the remedy for a full pool empties only the trash that is stored in it", async (t) => {
   const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 0 }];
