@@ -4,6 +4,7 @@
  */
 import { EXIT } from "../../src/cli/exit.ts";
 import { getOrderMs } from "../../src/model/backup/backup.ts";
+import { findPoolByName } from "../../src/model/pool/pool.ts";
 import type { Aspect } from "../../src/model/protection/aspects.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
@@ -54,7 +55,11 @@ async function readFindings(run: Run): Promise<Finding[]> {
 /** The step `check-protection`. It needs a cluster without lasting faults. */
 export async function checkProtection(run: Run): Promise<void> {
   await run.waitUntilIdle(SETTLE_LIMIT_MS);
+  const broken = listBrokenVms(run);
   const earlier = await readFindings(run);
+  for (const name of listBrokenVms(run).filter((one) => broken.includes(one)))
+    if (!earlier.some(({ code, subject }) => code === "pool" || subject === `vm ${name}`))
+      run.fail(`false green: the doctor does not report VM ${name}`);
   const knownBefore = describeBackups(run.view);
   const rows = await readRows(run);
   const isUnchanged = describeBackups(run.view) === knownBefore;
@@ -70,6 +75,21 @@ export async function checkProtection(run: Run): Promise<void> {
         (isOfBackup && isUnchanged && describeBackups(run.view) === knownBefore ? findContradiction(run, row.vm, cell) : null);
       if (objection !== null) run.fail(`false green: ${cell.aspect} of VM ${row.vm.definition.name} is ok, although ${objection}`);
     }
+}
+
+/** VMs that no node can restart, and those that are off and have lost a file in the shared directory. */
+function listBrokenVms({ view, testbed, areNodesUp }: Run): string[] {
+  if (!areNodesUp) return [];
+  const files = findPoolByName(view, "shared")?.kind === "dir" ? testbed.listPoolFiles("n1", "shared") : null;
+  const isStuck = ({ state, pendingReasons, history }: Vm): boolean =>
+    state === "pending" && pendingReasons.length > 0 && history.at(-2)?.state === "running";
+  const hasLostFile = ({ id, state, written = {} }: Vm): boolean =>
+    state === "stopped" &&
+    [...listVmVolumes(view, id)].some(([target, volumeId]) => {
+      const volume = target.startsWith("vd") && target in written ? view.volumes.get(volumeId) : undefined;
+      return volume?.pool === "shared" && volume.state === "ready" && files?.includes(volume.file) === false;
+    });
+  return [...view.vms.values()].filter((vm) => isStuck(vm) || hasLostFile(vm)).map(({ definition }) => definition.name);
 }
 
 function describeBackups({ vmBackups, backupStores }: View): string {
