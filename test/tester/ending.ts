@@ -124,9 +124,9 @@ async function endFaults(run: Run): Promise<void> {
     if (open !== pending) run.fail(`schedule: run ${id} waits for ${pending} tasks, but has ${open}`);
   }
   await deleteRows(run, ["schedules", "backupSchedules", "policies"]);
-  for (const { name, state, drain } of run.view.nodes.values()) {
+  for (const { name, disabled, drain } of run.view.nodes.values()) {
     if (drain !== undefined) await run.roost(`node undrain ${name}`);
-    if (state === "disabled") await run.roost(`node enable ${name}`);
+    if (disabled === true) await run.roost(`node enable ${name}`);
   }
   // A disk that has been replaced is empty. Its node refuses to take it over until it has reported that.
   for (const name of NODES) {
