@@ -499,3 +499,18 @@ export function requireFreeSpace(pool: Pool, space: PoolSpace, bytes: number): v
     "free up space (see `roost trash list` and `roost trash empty`), or add disks",
   );
 }
+
+const SPACE_POLL_MS = 500;
+
+/** Aborts work that is about to fill the pool, which would stall all of its VMs. Then it throws `exhausted`. */
+export async function whileSpaceLasts(
+  storage: Pick<StoragePool, "pool" | "status">,
+  { signal }: CallOptions,
+  work: (signal: AbortSignal) => Promise<void>,
+): Promise<void> {
+  const full = new AbortController();
+  const check = (status: PoolStatus): unknown => status.available && requireFreeSpace(storage.pool, status, 0);
+  const abort = (error: unknown): void => full.abort(error);
+  using _ = setInterval(() => void storage.status().then(check).catch(abort), SPACE_POLL_MS);
+  await work(AbortSignal.any([full.signal, signal ?? full.signal])).finally(() => full.signal.throwIfAborted());
+}

@@ -29,6 +29,7 @@ import {
   type VolumeHolder,
   type VolumeInfo,
   type VolumeLocation,
+  whileSpaceLasts,
 } from "../pool.ts";
 import { createAdoption, endLoans, endWrittenLoans, giveBack } from "./adoption.ts";
 import type { BlockVolume, Catalog, DeviceUser } from "./catalog.ts";
@@ -161,7 +162,8 @@ class BlockPool implements StoragePool {
         options,
       );
       const copy = { ...options, ...limit, dataBytes: measured.dataBytes, isTargetZero: true };
-      await this.#whileSpaceLasts(options, (signal) => copyVolume(source, this.#locate(volume), { ...copy, signal }));
+      if (this.#store.thin === undefined) await copyVolume(source, this.#locate(volume), copy);
+      else await whileSpaceLasts(this, options, (signal) => copyVolume(source, this.#locate(volume), { ...copy, signal }));
       await flushDevice(devices.toPath(device));
       return volume;
     });
@@ -382,16 +384,6 @@ class BlockPool implements StoragePool {
       await flushDevice(path);
     }
     return volume;
-  }
-
-  /** Aborts work that is about to fill a thin pool, which would pause all of its VMs. */
-  async #whileSpaceLasts({ signal }: CallOptions, work: (signal: AbortSignal | undefined) => Promise<void>): Promise<void> {
-    if (this.#store.thin === undefined) return await work(signal);
-    const full = new AbortController();
-    const check = (status: PoolStatus): unknown => status.available && requireFreeSpace(this.pool, status, 0);
-    const abort = (error: unknown): void => full.abort(error);
-    using _ = setInterval(() => void this.status().then(check).catch(abort), CHECK_TTL_MS.min / 4);
-    await work(AbortSignal.any([full.signal, signal ?? full.signal])).finally(() => full.signal.throwIfAborted());
   }
 
   /** A qcow2 image never reads what it has not written. */

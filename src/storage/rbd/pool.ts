@@ -30,6 +30,7 @@ import {
   type VolumeInfo,
   type VolumeLocation,
   type VolumeSnapshot,
+  whileSpaceLasts,
 } from "../pool.ts";
 import { tagIndexSchema, updateTagIndex } from "../tag-index.ts";
 import { RbdClients } from "./clients.ts";
@@ -141,7 +142,9 @@ class RbdPool implements StoragePool {
       const { sizeBytes, dataBytes } = await measureVolume(source, limit);
       await this.#createEmpty(temporary, chooseSize(sizeBytes), source.kind === "network" ? 0 : dataBytes, layout, options);
       const target = await this.#ceph.locate(this.#ceph.toImage(temporary));
-      await copyVolume(source, target, { ...limit, dataBytes, progress: options.progress, isTargetZero: true });
+      const copy = { ...limit, dataBytes, progress: options.progress, isTargetZero: true };
+      // In a full pool, the copy would not fail. It would wait, and keep the space that the guests are waiting for.
+      await whileSpaceLasts(this, options, (signal) => copyVolume(source, target, { ...copy, signal }));
       if (options.compare === true) await compareVolumes(source, target, limit);
       return 0;
     });
@@ -287,6 +290,7 @@ class RbdPool implements StoragePool {
   async #allocate(name: string, fromBytes: number, toBytes: number, { signal, progress }: ProgressOptions): Promise<void> {
     for (let offset = fromBytes; offset < toBytes; offset += ALLOCATION_BYTES) {
       progress?.(offset, toBytes);
+      await this.#requireSpace(0);
       const args = { name: this.#ceph.toImage(name), offset, length: Math.min(ALLOCATION_BYTES, toBytes - offset) };
       await this.#ceph.call("allocate_image", args, { signal, timeoutMs: this.#ceph.options.limits.copyMs });
     }

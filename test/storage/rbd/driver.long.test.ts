@@ -76,6 +76,23 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     await ceph.admin.command({ prefix: "osd pool set-quota", pool: "small", field: "max_objects", val: "0" });
   });
 
+  await t.test("a copy that does not fit fails, and frees its space", async (t) => {
+    await ceph.createPool("tight");
+    await ceph.admin.command({ prefix: "osd pool set-quota", pool: "tight", field: "max_bytes", val: String(16 * MIB) });
+    const { a: from } = await openOnTwoNodes(t, ceph);
+    const { a: to } = await openOnTwoNodes(t, ceph, { settings: { pool: "tight" } });
+    await from.create("disk", { format: "raw", sizeBytes: 128 * MIB }, { confirm: null });
+    const source = await locate(from, "disk");
+    await qemuIo(source, "write -P 7 0 128M");
+    // Ceph takes some seconds to notice that a pool is full.
+    await rbd("config", "image", "set", `roost.${from.pool.id}.disk`, "rbd_qos_read_bps_limit", String(4 * MIB));
+    const waitForSpace = () => waitFor("free space", async () => (await to.status()).freeBytes > 12 * MIB, 30_000);
+    await waitForSpace();
+    t.match(await faultOf(to.clone(source, "copy", SAME, { confirm: null, signal: AbortSignal.timeout(40_000) })), { code: "pool-full" });
+    await t.resolves(waitForSpace());
+    t.same(await to.list(), []);
+  });
+
   await t.test("other images in the Ceph pool are left alone", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph);
     const { a: other } = await openOnTwoNodes(t, ceph);
