@@ -1,8 +1,9 @@
 /** Users, their roles and their API tokens. */
 import { alreadyExists, denied, exhausted, notFound, precondition } from "../../base/errors.ts";
-import { applyGrantChanges, hasRole, hasSameGrants } from "../../model/access/rbac.ts";
+import { applyGrantChanges, hasRole, hasSameGrants, listVdcsWithRole } from "../../model/access/rbac.ts";
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
+import { hasFairShare } from "./fair-share.ts";
 import { requireVdcs } from "./vdcs.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -61,9 +62,8 @@ export function create(tx: Transaction, command: Command<"user.create">): Comman
   }
   if (passwordHash !== undefined) requireSealedText(tx, passwordHash);
   if (former !== undefined) tx.put("users", former.id, null);
-  const creator = tx.get("users", tx.state.users.idByName.get(tx.envelope.actor.replace(/^user:/, "")) ?? "")?.grants ?? {};
-  const adminVdcs = Object.keys(creator.vdcs ?? {}).filter((vdc) => creator.vdcs?.[vdc] === "admin");
-  const [createdIn] = hasRole(creator, "admin", null) ? [] : adminVdcs.toSorted();
+  // Every request of a vdc admin has this limit, even without a password. The actor's own roles may exceed those of their credential.
+  const [createdIn] = passwordVdcs === undefined ? [] : listVdcsWithRole(grants, "viewer").filter(hasFairShare);
   tx.put("users", id, {
     id,
     name,

@@ -210,3 +210,14 @@ await t.test("a credential from the admin of a deleted vdc does not work in a ne
   for (const [name, by] of Object.entries(credentials)) t.match(await listVms(by), { kind: "denied" }, name);
   t.equal(await listVms(await certified("ci", second.admin)), null);
 });
+
+await t.test("a user counts toward the share of their vdc, whichever credential has created them", async (t) => {
+  const tokens = {
+    tenant: await withToken({ user: "ann" }),
+    limited: await withToken({ user: "boss", vdcs: { web: "admin" } }),
+  };
+  for (const [name, by] of Object.entries(tokens)) {
+    await by.call("UserService", "CreateUser", { name, grants: { vdcs: { web: "viewer" } } }, LIMITS);
+    t.equal(state.users.get(state.userIdByName.get(name)!)?.createdIn, "web", name);
+  }
+});
