@@ -19,6 +19,7 @@ import { followSnapshotVolume, followVmRename, followVolumeRename } from "./snap
 import { moveBackgroundJobs } from "./task/background.ts";
 import { abandonNodeTasks, endTask, followTask } from "./task/hooks.ts";
 import { releaseNodeSlots } from "./task/slots.ts";
+import { resizePlannedCopies } from "./task/vm-volumes.ts";
 import { discardStaleImage } from "./vm/suspend.ts";
 import { collectDeletedVm } from "./vm/trash.ts";
 import { deleteUnusedUserData, releaseUserData } from "./vm/user-data.ts";
@@ -55,6 +56,7 @@ export const REACTIONS: Reactions = {
     discardStaleImage: (tx, { before }) => discardStaleImage(tx, findOwnerId(before, "memory") ?? before?.vmId ?? ""),
     followVolumeRename,
     followSnapshotVolume,
+    resizePlannedCopies,
     updateReplica: (tx, { before, after }) => updateReplica(tx, after?.vmId ?? findOwnerId(before, "replica") ?? ""),
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },

@@ -3,8 +3,10 @@ import { NVRAM_TARGETS } from "../../model/volume/nvram.ts";
 import { deriveVolumeId, implicitVolumeId } from "../../model/volume/names.ts";
 import { diskVolumeId, volumeName, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/volume/volume.ts";
 import { isWritten } from "../../model/volume/written-disks.ts";
-import { listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
+import type { Change } from "../settle.ts";
+import { findVmsByFile } from "../volume/file-owners.ts";
 import { takeFromTrash } from "../volume/volumes.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -37,10 +39,26 @@ function retainRemovedDisk(tx: Transaction, reference: string): void {
 /** New disk sizes apply at the next start, but count immediately so that the space is available then. */
 export function resizeVolumes(tx: Transaction, vm: Vm): void {
   for (const disk of vm.definition.disks) {
-    const { sizeBytes } = disk;
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
+    const sizeBytes = disk.sizeBytes ?? (volume?.state === "planned" ? findSourceSize(tx, disk) : null);
     if (volume === undefined || volume.vmId !== vm.id || sizeBytes === null || volume.sizeBytes === sizeBytes) continue;
     tx.put("volumes", volume.id, { ...volume, sizeBytes, revision: tx.index });
+  }
+}
+
+function findSourceSize(tx: Transaction, { source }: DiskDefinition): number | null {
+  const sizes = tx.find("volumes", "byFile", source ?? "").flatMap(({ sizeBytes }) => sizeBytes ?? []);
+  return sizes.length === 0 ? null : Math.max(...sizes);
+}
+
+/** A disk without a size gets the one that its source has when it is copied, so that is what must count toward the quota. */
+export function resizePlannedCopies(tx: Transaction, { before, after }: Change<Volume>): void {
+  if (after === undefined || (before?.sizeBytes ?? after.sizeBytes) === after.sizeBytes) return;
+  const reference = volumeReference(after);
+  for (const vm of findVmsByFile(tx, reference)) {
+    const wanted = vm.nextDefinition ?? vm.definition;
+    const disks = wanted.disks.filter(({ source, sizeBytes }) => source === reference && sizeBytes === null);
+    resizeVolumes(tx, { ...vm, definition: { ...wanted, disks } });
   }
 }
 

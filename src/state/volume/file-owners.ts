@@ -4,8 +4,9 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
 import { listVmsWithTrashed, type Volume, volumeReference, isInternalVolume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { Table } from "../table.ts";
+import type { Transaction } from "../transaction.ts";
 import { isForeignSource } from "../../model/pool/pool.ts";
 
 /** The vdcs whose VMs write to a file in place (as imported VMs do) or save a disk to it, by `POOL/FILE`. Such a file holds their data and is not public. */
@@ -14,12 +15,17 @@ export type Writers = ReadonlyMap<string, readonly string[]>;
 export function indexWriters(view: View): Writers {
   const writers = new Map<string, string[]>();
   for (const vm of listVmsWithTrashed(view))
-    for (const definition of listDefinitions(vm))
-      for (const disk of definition.disks) {
-        const file = findWrittenFile(disk);
-        if (file !== null) writers.set(file, [...(writers.get(file) ?? []), getVdcName(definition)]);
-      }
+    for (const file of listWrittenFiles(vm)) writers.set(file, [...(writers.get(file) ?? []), getVdcName(vm.definition)]);
   return writers;
+}
+
+export function listWrittenFiles(vm: Vm): string[] {
+  return listDefinitions(vm).flatMap(({ disks }) => disks.flatMap((disk) => findWrittenFile(disk) ?? []));
+}
+
+/** The VMs whose definitions name `POOL/FILE`, including those in the trash. */
+export function findVmsByFile(tx: Transaction, reference: string): Vm[] {
+  return [...tx.find("vms", "bySourceFile", reference), ...tx.find("trash", "bySourceFile", reference).map(({ vm }) => vm)];
 }
 
 function findWrittenFile(disk: DiskDefinition): string | null {

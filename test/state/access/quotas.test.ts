@@ -74,6 +74,21 @@ t.test("with a disk quota, the size of each disk must be known", (t) => {
   t.end();
 });
 
+t.test("a disk that has yet to be copied counts with the present size of its source", (t) => {
+  const log = withVdc({ diskBytes: 25 * GIB });
+  const setDisk = (vmId: string, changes: object): Command => {
+    const { definition } = log.state.vms.get(vmId)!;
+    return { type: "vm.set", vmId, definition: { ...definition, disks: [{ ...definition.disks[0]!, ...changes }] } };
+  };
+  log.ok(inShop("a"));
+  const source = `shared/${[...log.state.volumes.values()][0]!.file}`;
+  log.ok(inShop("b", { disks: [disk({ sizeBytes: GIB })] }));
+  log.ok(setDisk("b", { source, sizeBytes: null }));
+  t.equal(log.state.vdcUsage("shop").diskBytes, 20 * GIB, "another source");
+  t.match(log.refused(setDisk("a", { sizeBytes: 13 * GIB })), { code: "quota-exceeded" }, "a source that grows");
+  t.end();
+});
+
 t.test("a vdc must exist before its VMs, and cannot be deleted while it has any", (t) => {
   const log = withVdc({});
   t.match(log.refused(inShop("a", { vdc: "shpo" })), {
@@ -142,13 +157,21 @@ t.test("a vdc gets its share of users and volumes", (t) => {
     for (let i = 0; i < count; i++)
       log.state.write({ table, key: `k${i}`, row: { id: `k${i}`, name: `k${i}`, file: `k${i}`, ...row } } as never);
   };
-  const createUser = (name: string, grants: object): Command => ({ type: "user.create", id: name, name, description: "", grants });
+  const createUser = (name: string, grants: object): Command<"user.create"> => ({
+    type: "user.create",
+    id: name,
+    name,
+    description: "",
+    grants,
+  });
+  const createAsTenant = (name: string) => ({ ...createUser(name, { vdcs: { shop: "viewer" } }), passwordVdcs: ["shop"] });
   log.ok(createUser("boss", { role: "admin" }));
   log.ok(createUser("ann", { vdcs: { shop: "admin" } }), { actor: "user:boss" });
-  log.ok(createUser("bob", {}), { actor: "user:ann" });
+  log.ok(createAsTenant("bob"), { actor: "user:ann" });
   log.ok({ type: "user.delete", userId: "bob" });
   fill("users", USER_LIMITS.users / 4 - 1, log.state.users.get("bob")!);
-  t.match(log.refused(createUser("eve", {}), { actor: "user:ann" }), { code: "fair-share", reason: mentions("users") });
+  for (const actor of ["user:ann", "user:ann/token"])
+    t.match(log.refused(createAsTenant("eve"), { actor }), { code: "fair-share", reason: mentions("users") }, actor);
   log.ok(createUser("eve", {}), { actor: "user:boss" });
   log.ok(inShop("a"));
   fill("volumes", 24_999, { ...[...log.state.volumes.values()][0], vmId: null });
