@@ -1,4 +1,5 @@
 /** Promises that hold after every command. The data itself is judged by data-model.ts. */
+import { getVdcName } from "../../src/model/access/vdc.ts";
 import { isDeepStrictEqual } from "node:util";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
@@ -247,7 +248,21 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
+/** No VM reads, or has yet to copy, a file that another vdc's VM writes to in place. The tester never shares one on purpose. */
+function watchPrivateFiles(view: View, fail: Fail): Watcher {
+  return () => () => {
+    const disks = [...view.vms.values()].flatMap((vm) =>
+      vm.definition.disks.map((disk) => ({ ...disk, vm, vdc: getVdcName(vm.definition) })),
+    );
+    for (const written of disks.filter(({ clone, readonly, source }) => source !== null && !clone && !readonly))
+      for (const { source, vdc, clone, volumeId = "", vm } of disks)
+        if (source === written.source && vdc !== written.vdc && (!clone || view.volumes.get(volumeId)?.state === "planned"))
+          fail(`tenants: ${vm.definition.name} can read ${source}, which belongs to ${written.vdc}`);
+  };
+}
+
 export const INVARIANTS = [
+  watchPrivateFiles,
   watchTenants,
   watchProtection,
   watchServices,

@@ -294,16 +294,20 @@ function listReferencingVms(view: VolumeView, volume: Volume): Vm[] {
   // Any node can get an image from the one that has it.
   const onlyOn = volume.image === undefined ? volume.nodeId : null;
   const needs = (vm: Vm): boolean =>
-    (onlyOn === null || vm.homeNodeId === null || vm.homeNodeId === onlyOn) &&
-    listDefinitions(vm).some(
-      ({ boot, disks }) =>
-        boot?.kernel === reference ||
-        boot?.initrd === reference ||
-        disks.some((disk) => disk.save === reference || (disk.source === reference && needsSource(view, vm, disk))),
-    );
+    (onlyOn === null || vm.homeNodeId === null || vm.homeNodeId === onlyOn) && needsFile(view, vm, reference);
   return listVmsWithTrashed(view)
     .filter((vm) => listNamedFiles(vm).includes(reference) && needs(vm))
     .toSorted((a, b) => a.number - b.number);
+}
+
+/** True if the VM boots `POOL/FILE`, uses it in place, has yet to copy it, or will save a disk to it. */
+export function needsFile(view: Pick<View, "volumes">, vm: Vm, reference: string): boolean {
+  return listDefinitions(vm).some(
+    ({ boot, disks }) =>
+      boot?.kernel === reference ||
+      boot?.initrd === reference ||
+      disks.some((disk) => disk.save === reference || (disk.source === reference && needsSource(view, vm, disk))),
+  );
 }
 
 /** Lists ask about each pair of a volume and a VM, and rows never change. */

@@ -4,9 +4,11 @@
  */
 import { precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { belongsToOtherVdc, indexWriters, isPublicImage, type Writers } from "../volume/file-owners.ts";
+import { belongsToOtherVdc, findVmsByFile, indexWriters, isPublicImage, listWrittenFiles, type Writers } from "../volume/file-owners.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
-import { listSourceFiles, type Volume, volumeReference } from "../../model/volume/volume.ts";
+import { listSourceFiles, needsFile, type Volume, volumeReference } from "../../model/volume/volume.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import type { Task } from "../../model/task/task.ts";
 import { splitReference } from "../../model/vm/validator.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { IndexName, Rows, TableName } from "../tables.ts";
@@ -24,6 +26,7 @@ const ROW_VDCS: { readonly [T in DefinitionTable]: (row: Rows[T]) => string } = 
 
 export function requireFilesStayInVdc(tx: Transaction): void {
   for (const volume of tx.writtenRows("volumes")) if (takesPrivateName(tx, volume)) requireUnreferenced(tx, volume);
+  for (const vm of tx.writtenRows("vms")) for (const file of listNewlyWritten(tx, vm)) requireNoOtherReaders(tx, vm, file);
   requireOwnFiles(
     tx,
     tx.writtenRows("vms").filter(({ id, member }) => member !== undefined && !tx.state.vms.has(id)),
@@ -43,6 +46,30 @@ function requireUnreferenced(tx: Transaction, volume: Volume): void {
     tx.find(table, "bySourceFile" as IndexName<T>, reference).map(ROW_VDCS[table]);
   if ((Object.keys(ROW_VDCS) as DefinitionTable[]).flatMap(listVdcs).some((vdc) => vdc !== volume.vdc))
     throw precondition("used-by-other-vdc", `another vdc uses ${reference} as a disk source`, "choose another name");
+}
+
+function listNewlyWritten({ state }: Transaction, vm: Vm): string[] {
+  const before = state.vms.get(vm.id) ?? state.trash.get(vm.id)?.vm;
+  const had = before === undefined ? [] : listWrittenFiles(before);
+  return listWrittenFiles(vm).filter((file) => !had.includes(file));
+}
+
+/** A file that a VM writes to becomes its vdc's. A VM that got it while it was public would read that data at its next start. */
+function requireNoOtherReaders(tx: Transaction, { definition }: Vm, reference: string): void {
+  const isOtherReader = (vm: Vm): boolean =>
+    getVdcName(vm.definition) !== getVdcName(definition) && needsFile(tx.state, vm, reference) && !listWrittenFiles(vm).includes(reference);
+  // A rollback, restore or clone gives its VM the disks only when it ends.
+  const addsOtherReader = ({ vdc, endedAtMs, copy }: Task): boolean =>
+    endedAtMs === null &&
+    vdc !== getVdcName(definition) &&
+    copy?.destination.kind === "vm" &&
+    copy.destination.disks.some((disk) => disk.source === reference && !isOwnDisk(disk));
+  if (!findVmsByFile(tx, reference).some(isOtherReader) && tx.rows("tasks", addsOtherReader).length === 0) return;
+  throw precondition(
+    "used-by-other-vdc",
+    `VM ${definition.name} cannot write to ${reference}, because a VM of another vdc reads it or has yet to copy it`,
+    "give this VM a copy of the file, or first remove it from the other VMs that `roost volume list` shows",
+  );
 }
 
 /** No user asks for a service's new member, so nobody's role can vouch for another vdc's file. */

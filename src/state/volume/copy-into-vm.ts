@@ -22,6 +22,7 @@ import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 import { findReattachable } from "./attachments.ts";
+import { belongsToOtherVdc, findVmsByFile, listWrittenFiles } from "./file-owners.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkDisksDeletable } from "./volumes.ts";
@@ -129,7 +130,9 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
   const { request, before, vdc, available } = plan;
   const { vmId, source } = request;
   const current = before?.definition.disks.find(({ target }) => target === disk.target);
-  const hasSource = disk.source === null || current?.source === disk.source || isImageVisible(tx, disk.source, vdc);
+  // A copy that was made long ago gives no right to what the file holds now.
+  const isKept = current?.source === disk.source && (isOwnDisk(disk) || !isOwnDisk(current));
+  const hasSource = disk.source === null || isKept || isImageVisible(tx, disk.source, vdc);
   // An ISO that was deleted in the meantime must not keep the VM from starting.
   if (!isOwnDisk(disk)) return disk.device === "cdrom" && !hasSource ? null : disk;
   const from = available.find(({ target }) => target === disk.target);
@@ -211,9 +214,12 @@ function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: r
 
 /** Another tenant may have reused the name of a deleted image. */
 function isImageVisible(tx: Transaction, reference: string, vdc: string): boolean {
-  return tx.state.volumes
-    .find("byFile", reference)
-    .some((row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && [vdc, DEFAULT_VDC].includes(row.vdc));
+  const rows = tx.state.volumes.find("byFile", reference);
+  const writers = findVmsByFile(tx, reference).flatMap((vm) => (listWrittenFiles(vm).includes(reference) ? getVdcName(vm.definition) : []));
+  if (belongsToOtherVdc(vdc, rows, writers)) return false;
+  return rows.some(
+    (row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && [vdc, DEFAULT_VDC].includes(row.vdc),
+  );
 }
 
 /** Returns the VM as it will be once it has stopped, which applies its pending changes. */

@@ -527,3 +527,30 @@ t.test("no image is made of a disk that a rollback is replacing", async (t) => {
   const volume = { id: "i", pool: "shared", file: "image-x", image: "x", vdc: "shop", source: `volume:shared/${log.volume("v").file} vda` };
   t.match(log.refused({ type: "volume.import", volume, nodeId: "n2" }), { code: "volume-being-replaced" });
 });
+
+t.test("a tenant keeps no way into a public file once another vdc writes to it", (t) => {
+  const log = cluster("shared");
+  const volume = { id: "f", pool: "shared", file: "db.raw", source: "/srv/db.raw", vdc: "default" };
+  log.ok({ type: "volume.import", volume, nodeId: "n1" });
+  log.done("f", "copy-image");
+  const file = { ...diskIn("shared"), source: "shared/db.raw", sizeBytes: null, clone: false, target: "vdb" };
+  log.create("db", { disks: [] }, "off");
+  const write: Command = { type: "vm.set", vmId: "db", definition: { ...log.vm("db").definition, disks: [file] } };
+  stop(log);
+  const { disks } = log.vm("v").definition;
+  change(log, { disks: [...disks, { ...file, clone: true }] });
+  t.match(log.refused(write), { code: "used-by-other-vdc" }, "a copy that has not been made");
+  change(log, { disks: [...disks, { ...file, device: "cdrom", bus: "ide", target: "hda", readonly: true }] });
+  t.match(log.refused(write), { code: "used-by-other-vdc" }, "a CD");
+  run(log, snapshot("s1"));
+  change(log, { disks });
+  const pending = request(log, rollback("s1"));
+  t.match(log.refused(write), { code: "used-by-other-vdc" }, "a CD that a rollback is about to bring back");
+  dispatch(log, pending);
+  answer(log, pending);
+  change(log, { disks });
+  log.ok(write);
+  run(log, rollback("s1"));
+  t.equal(log.vm("v").definition.disks.length, 1, "a rollback leaves the CD out");
+  t.end();
+});
