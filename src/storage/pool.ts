@@ -381,6 +381,8 @@ export interface PoolMembers {
   isRemoved(nodeId: string): boolean;
   /** Whether its claim has been released, or ended by a proof. Like a removal, that is final. */
   hasEnded(holder: VolumeHolder): boolean;
+  /** Whether the holder is a VM that still has this claim. One that the state does not know has neither ended nor a claim. */
+  hasClaim?(holder: VolumeHolder): boolean;
   /** The IDs of the tasks and VMs that may be about to open a volume on this node. */
   listWork(): string[];
   /** True if the holder is a VM that no longer has this volume, so that its node is about to release it. Absent: nobody waits for that. */

@@ -5,7 +5,7 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import { isPoolAllowedOn } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import type { PoolMembers } from "../../storage/pool.ts";
+import type { PoolMembers, VolumeHolder } from "../../storage/pool.ts";
 import { vmOwner } from "../vm/disks/disks.ts";
 
 const READ_TIMEOUT_MS = 5_000;
@@ -21,6 +21,11 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
     isPoolAllowedOn(view().pools.get(poolId) ?? {}, id) &&
     info?.pools.some((status) => status.poolId === poolId && !status.available) !== true;
   const isSettled = (vm: Vm | undefined): boolean => (vm?.state === "running" || vm?.state === "paused") && !vm.migration && !vm.plugging;
+  const findVm = ({ owner }: VolumeHolder): Vm | undefined => view().vms.get(owner.slice(vmOwner("").length));
+  const hasClaim = (holder: VolumeHolder): boolean => {
+    const vm = findVm(holder);
+    return [vm?.claim, vm?.migration?.claim].some((claim) => claim?.generation === holder.generation);
+  };
   return {
     ownNumber: view().nodes.get(nodeId)?.peerId ?? 0,
     listFailed: () => [...view().nodes.values()].filter((node) => !isResponsive(node) || !hasPool(node)).map(({ id }) => id),
@@ -30,11 +35,10 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
       if (!forgotten.has(id)) store.read({ timeoutMs: READ_TIMEOUT_MS }).then(() => forgotten.add(id), ignore(ANY_OPERATIONAL));
       return forgotten.has(id);
     },
-    hasEnded({ owner, generation }) {
-      const vm = view().vms.get(owner.slice(vmOwner("").length));
-      return (
-        vm !== undefined && generation <= vm.generation && ![vm.claim, vm.migration?.claim].some((one) => one?.generation === generation)
-      );
+    hasClaim,
+    hasEnded(holder) {
+      const vm = findVm(holder);
+      return vm !== undefined && holder.generation <= vm.generation && !hasClaim(holder);
     },
     listWork: () => [
       ...(view().tasksByNode.get(nodeId) ?? []),

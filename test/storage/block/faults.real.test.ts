@@ -140,3 +140,15 @@ await t.test("a node whose agent has stopped is not evicted for its leftovers", 
   t.notOk(storage.isEvicted("a"));
   await t.rejects(a.marks.add("vm-2", 1), /stopping/, "it takes the lock no more");
 });
+
+await t.test("a node is not evicted for a volume that its guest is still reading", { skip }, async (t) => {
+  const { storage, members, openOn, a } = await setUp(t, true);
+  const b = await openOn("b");
+  await a.create("cd.raw", { format: "raw", sizeBytes: MIB }, { confirm: null });
+  await a.attach("cd.raw", { format: "raw", exclusive: false, readonly: true, holder });
+  Object.assign(members, { listFailed: () => ["a"], hasClaim: () => true });
+  await t.rejects(b.attach("cd.raw", { format: "raw", exclusive: true }), /in use on node a/);
+  t.notOk(storage.isEvicted("a"));
+  members.hasClaim = () => false;
+  await t.resolves(b.attach("cd.raw", { format: "raw", exclusive: true }));
+});
