@@ -115,8 +115,10 @@ export function chooseFormat<Format extends string | null>(pool: Pick<Pool, "kin
  * a full thin pool fails too late to be repeated.
  * @param pool undefined for a device of the host
  */
-export function getCacheMode(disk: Pick<DiskDefinition, "cache">, pool: Pool | undefined): DiskDefinition["cache"] {
+export function getCacheMode(disk: Pick<DiskDefinition, "cache" | "shareable">, pool: Pool | undefined): DiskDefinition["cache"] {
   if (getPoolDriver(pool).source !== undefined) return "none";
+  // Any cache would hide what the other VMs write. Over iSCSI, QEMU may remember which blocks were unallocated.
+  if (disk.shareable === true && pool?.shared === true) return "none";
   const isLocalFile = pool?.shared === false && hasFiles(pool);
   return disk.cache === "default" && !isLocalFile ? "none" : disk.cache;
 }

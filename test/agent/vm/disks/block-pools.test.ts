@@ -18,6 +18,11 @@ t.test("of the local pools, only a directory uses the host's cache", async (t) =
   t.same(modes, ["default", "none", "none"]);
 });
 
+t.test("a disk that VMs on several nodes write to is never cached", async (t) => {
+  for (const kind of ["iscsi", "iscsi-san", "rbd", "dir"])
+    t.equal(getCacheMode({ cache: "writethrough", shareable: true }, { kind, shared: true } as Pool), "none", kind);
+});
+
 t.test("only a disk that has paused its guest for lack of space is extended", async (t) => {
   const log = CommandLog.withNodes(2, {
     pools: [{ poolId: "p-san", available: true, problem: "", freeBytes: 2 ** 40, totalBytes: 2 ** 40 }],
