@@ -24,6 +24,8 @@ export interface PoolDriver {
    * and new disks never default to the pool.
    */
   hasForeignVolumes: boolean;
+  /** A guest locks the volumes that it writes to, and keeps them while it reconnects. Otherwise the state allows each volume only one writer. */
+  hasLocks?: true;
   /** A volume takes all its space when it is created, so guests can still write when the pool is full. */
   isThick?: true;
   /** Written zeros take space, so the copy of a running VM's disk takes its full size. */

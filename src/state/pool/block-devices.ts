@@ -9,11 +9,10 @@ import { getPoolDriver } from "../../model/pool/drivers.ts";
 
 /** Call it wherever a VM gets disks. */
 export function requireBlockDevicesFree(tx: Transaction, vmId: string, disks: readonly DiskDefinition[]): void {
-  const lacksLock = ({ source }: DiskDefinition): boolean => {
-    const driver = getPoolDriver(findPoolByName(tx.state, source?.split("/")[0] ?? ""));
-    return driver.hasForeignVolumes || driver.source !== undefined;
-  };
+  const lacksLock = ({ source }: DiskDefinition): boolean =>
+    getPoolDriver(findPoolByName(tx.state, source?.split("/")[0] ?? "")).hasLocks !== true;
   for (const disk of disks.filter((one) => isHostDisk(one) || lacksLock(one))) {
+    if (!isExistingCopy(tx, vmId, disk)) requireUnattached(tx, disk.source ?? "");
     const isConflict = (other: DiskDefinition): boolean =>
       other.source === disk.source &&
       [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
@@ -32,5 +31,24 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, disks: re
         `the ${isHostDisk(disk) ? "host block device" : isForeignSource(tx.state, disk.source) ? "LUN" : "volume"} ${disk.source} is already used by VM ${user.definition.name}`,
         `remove the disk from that VM${isHostDisk(disk) ? "" : ", or make it shareable in both if the guests use a cluster file system"}`,
       );
+  }
+}
+
+/** Such a disk keeps naming its source, which may have been attached to a VM since. A definition need not repeat its volume's ID. */
+function isExistingCopy(tx: Transaction, vmId: string, disk: DiskDefinition): boolean {
+  const vm = tx.get("vms", vmId);
+  const present = vm === undefined ? [] : listDefinitions(vm).flatMap(({ disks }) => disks);
+  const isBound = ({ target, source, volumeId }: DiskDefinition): boolean =>
+    target === disk.target && source === disk.source && volumeId !== undefined;
+  return disk.clone && [disk, ...present].some(isBound);
+}
+
+/** A VM writes to its own disks without naming them as a source. */
+function requireUnattached(tx: Transaction, source: string): void {
+  for (const { vmId, role } of tx.state.volumes.find("byFile", source)) {
+    const owner = tx.get("vms", vmId ?? "") ?? tx.get("trash", vmId ?? "")?.vm;
+    if (owner === undefined || role.kind === "in-place") continue;
+    const hint = "detach the volume first, or clone it and attach the clone";
+    throw precondition("device-in-use", `the volume ${source} is already used by VM ${owner.definition.name}`, hint);
   }
 }

@@ -15,6 +15,7 @@ export const DIR_DRIVER: PoolDriver = {
   hasFiles: true,
   hasQcow2: true,
   isRemote: false,
+  hasLocks: true,
   fencesWrites: false,
   hasForeignVolumes: false,
   hasLunId: false,
