@@ -4,7 +4,7 @@ import { notFound, RoostError } from "../../base/errors.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import type { DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
-import { diskFileName, diskVolumeId, listAttachedVolumes, type Volume, volumeNodeId } from "../../model/volume/volume.ts";
+import { diskFileName, diskVolumeId, listAttachedVolumes, type Volume, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -15,7 +15,7 @@ import { InterruptedError, type JobContext, type JobHandler, requireVm } from ".
 import { exportAddress } from "../backup/exports.ts";
 import { fillVolume, readBackupDisk } from "../backup/finish-restore.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
-import { copyIntoFile, type FileWriter, toCreateOptions } from "./new-file.ts";
+import { copyIntoFile, type FileWriter, rejectEmptyFile, toCreateOptions } from "./new-file.ts";
 
 interface Target extends DiskCopy {
   volume: Volume;
@@ -72,7 +72,7 @@ function listNvramFiles(view: View, vm: Vm, nodeId: string | null): Pick<Volume,
 
 async function fillTargets(
   context: JobContext,
-  { origin }: VolumeCopy,
+  { origin, destination }: VolumeCopy,
   targets: readonly Target[],
 ): Promise<Omit<JobResult<"copy-volumes">, "sizes">> {
   const { signal, step } = context;
@@ -95,6 +95,8 @@ async function fillTargets(
         if ((volume.nodeId ?? context.job.nodeId) === context.job.nodeId) await fillVolume(context, volume.id);
         const source = await context.openVolume(volume, signal);
         await using _ = deferAsync(() => source.close());
+        const isSwap = destination.kind === "vm" && destination.disks.some((disk) => disk.target === target.target && disk.type === "swap");
+        if (!isSwap) rejectEmptyFile(volumeReference(volume), source);
         await fill(context, target, source);
       }
       return { consistency: "stopped" };

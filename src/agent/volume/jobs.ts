@@ -37,7 +37,7 @@ import { vmOwner, volumeMarkOwner } from "../vm/disks/disks.ts";
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { chooseFormat, hasFiles } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
-import { copyIntoFile, createBlankFile, type FileWriter, reportBytes, stampInMark, toCreateOptions } from "./new-file.ts";
+import { copyIntoFile, createBlankFile, type FileWriter, rejectEmptyFile, reportBytes, stampInMark, toCreateOptions } from "./new-file.ts";
 
 type Call = JobContext;
 
@@ -66,6 +66,7 @@ export const resizeVolumeJob: JobHandler<"resize-volume"> = {
   async run(call) {
     const [volume, pool] = findVolume(call);
     await pool.marks.check(volumeMarkOwner(volume), volume.generation ?? GENERATION, "none above");
+    rejectEmptyFile(volumeReference(volume), await pool.stat(volume.file));
     const { sizeBytes } = await pool.resize(volume.file, volume.sizeBytes ?? 0, call);
     call.step(STEPS.diskGrown, `${volumeReference(volume)}, ${formatBytes(sizeBytes)}`);
     return {};
@@ -172,6 +173,7 @@ async function requireUnusedVolume(reference: string, call: Call): Promise<Volum
   const { pool: name, file } = parseVolumeReference(reference);
   const pool = call.pools.get(name);
   if (pool === undefined) throw notFound("pool", name);
+  rejectEmptyFile(reference, await pool.stat(file));
   return await pool.attach(file, { format: null, exclusive: true }, call);
 }
 

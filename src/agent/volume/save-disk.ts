@@ -15,7 +15,7 @@ import { requirePool } from "../vm/disks/disks.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { formatFromName } from "./jobs.ts";
 import { compareVolumes } from "../../storage/copy/copy-volume.ts";
-import { toCreateOptions } from "./new-file.ts";
+import { rejectEmptyFile, toCreateOptions } from "./new-file.ts";
 
 const COMPARE_TIMEOUT_MS = 24 * 3_600_000;
 
@@ -29,6 +29,7 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
     const pool = requirePool(pools, poolName, to);
     const source = await openDisk(context, vm, disk);
     await using _ = deferAsync(() => source.close());
+    rejectEmptyFile(`disk ${target}`, source);
     const from = source.location;
     const old = await pool.stat(file);
     const replace = old !== null && to === disk.source;
@@ -70,14 +71,15 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
 };
 
 /** A VM that has migrated has left the file to replace behind, so its local disk is read over the network. */
-async function openDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<Pick<OpenDisk, "location" | "close">> {
+async function openDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<OpenDisk> {
   const view = context.view();
   const volume = findAttachedVolume(view, vm.id, disk);
   if (volume !== undefined && (volumeNodeId(view, volume) ?? context.job.nodeId) !== context.job.nodeId)
     return await context.openVolume(volume, context.signal);
   const pool = requirePool(context.pools, disk.pool, disk.target);
-  const location = await pool.attach(diskFileName(view, vm.id, disk), { format: disk.format, exclusive: true }, context);
-  return { location, close: () => Promise.resolve() };
+  const file = diskFileName(view, vm.id, disk);
+  const location = await pool.attach(file, { format: disk.format, exclusive: true }, context);
+  return { location, sizeBytes: (await pool.stat(file))?.sizeBytes ?? 0, close: () => Promise.resolve() };
 }
 
 /** The cluster compares names. Only this node sees that a symbolic link gives the file a second one, under which it may be another VM's disk. */

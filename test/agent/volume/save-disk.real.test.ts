@@ -99,3 +99,11 @@ t.test("no VM can begin to write to a file that will be overwritten", async (t) 
     t.match(JSON.stringify(log.refused({ type: "vm.create", vms: [vm] })), "will overwrite it");
   });
 });
+
+t.test("an emptied disk does not overwrite its source", async (t) => {
+  const { context, inPool, read, run } = await setUp(t, "shared/images/disk.img");
+  const view = context.view();
+  await writeFile(inPool(diskFileName(view, "v", view.vms.get("v")!.definition.disks[0]!)), "");
+  await t.rejects(run(), /is an empty file/);
+  t.equal(await read("images/disk.img"), "old");
+});

@@ -41,7 +41,7 @@ import { withNewSwap } from "./swap.ts";
 import { describeDisk } from "../../../model/volume/data-loss.ts";
 import { checkNewerFiles } from "./newer-files.ts";
 import { RESCUE_FIRST } from "../../../model/volume/detached-disks.ts";
-import { copyIntoFile, createBlankFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
+import { copyIntoFile, createBlankFile, rejectEmptyFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
 import { pick } from "../../../base/pick.ts";
 
 /** Opened pools by name. */
@@ -374,6 +374,7 @@ async function planDisk(
     (await pool.stat(name)) === null && options?.isIrreplaceable?.(disk) !== true
       ? await sourcePool.attach(reference.file, want, options)
       : null;
+  if (source?.kind === "file" && source.format === "raw") rejectEmptyFile(disk.source, await sourcePool.stat(reference.file));
   return { disk, field, pool, name, own: true, source };
 }
 
@@ -413,7 +414,7 @@ type DiskFile = Pick<DiskPlan, "disk" | "pool" | "name">;
 /** A file system repair or a failed copy can leave an empty file. As a raw disk it is valid, and would grow into zeros that overwrite the replica. */
 export function requireNotEmptied(view: Rows, vm: Vm, file: DiskFile, sizeBytes: number): void {
   const { disk } = file;
-  if (sizeBytes > 0 || disk.format !== "raw" || disk.type === "swap" || isNvram(disk)) return;
+  if (sizeBytes > 0 || disk.format !== "raw" || disk.type === "swap") return;
   if (mustExist(view, vm, disk)) throw diskLostError(vm, file, "is an empty file");
 }
 
