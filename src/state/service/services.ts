@@ -237,7 +237,8 @@ export function interruptRollouts(tx: Transaction, why: Message): void {
   }
 }
 
-const DELETIONS: readonly CommandType[] = ["snapshot.delete", "image.delete", "volume.delete", "volume.trash"];
+/** A rollback gives a volume another file, and moves the old one to the trash. */
+const DELETIONS: readonly CommandType[] = ["snapshot.delete", "snapshot.rollback", "image.delete", "volume.delete", "volume.trash"];
 
 /** A service needs its images and templates for as long as it may create members. */
 export function requireSourcesKept(tx: Transaction, command: Command): void {
@@ -245,6 +246,8 @@ export function requireSourcesKept(tx: Transaction, command: Command): void {
   const isGone = ({ id, role }: Volume): boolean => {
     const row = tx.get("volumes", id);
     if (command.type === "snapshot.delete") return role.kind === "snapshot" && role.ownerId === command.snapshotId;
+    if (command.type === "snapshot.rollback")
+      return tx.writtenRows("tasks").some(({ copy }) => copy?.disks.some(({ replaces }) => replaces === id) === true);
     return row !== tx.state.volumes.get(id) && (row === undefined || row.state === "deleting" || row.removed !== undefined);
   };
   for (const { name, roles } of tx.rows("services", ({ power }) => power !== "deleted"))

@@ -26,6 +26,7 @@ import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkDisksDeletable } from "./volumes.ts";
 import { findKeptLocalDisk, requireRestartable, requireStoppable } from "./switch.ts";
+import { listUsedFiles } from "./file-owners.ts";
 
 interface VmCopyRequest extends Placement {
   action: CopyAction;
@@ -67,6 +68,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
   requireBlockDevicesFree(tx, vmId, disks);
+  if (before !== null) rejectReplacedFiles(tx, before, definition);
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   // A clone is another machine.
@@ -91,6 +93,20 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const subject = source.origin.kind === "vm" ? null : { vm };
   const cause = subject === null ? msg("to-vm", { vm: vm.definition.name }) : msg("from-source", { source: source.label });
   return { ids: [vmId], taskIds: [startCopy(tx, action, source, destination, copies, { subject, cause, nodeId, near: vm.homeNodeId })] };
+}
+
+/** A file that the VM once used in place may since have been replaced by its volume's rollback. It would be deleted with that rollback's undo. */
+function rejectReplacedFiles(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  const present = listUsedFiles(vm.definition);
+  for (const file of listUsedFiles(wanted).filter((one) => !present.includes(one))) {
+    const rows = tx.state.volumes.find("byFile", file).filter(({ nodeId }) => nodeId === null || nodeId === vm.homeNodeId);
+    if (rows.some(({ role }) => role.kind === "snapshot"))
+      throw precondition(
+        "volume-of-snapshot",
+        `VM ${vm.definition.name} would use ${file} in place, but a rollback or restore has moved that file to the trash`,
+        "nothing was changed; copy the disks that you need with `roost snapshot copy`",
+      );
+  }
 }
 
 /**

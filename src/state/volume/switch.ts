@@ -28,6 +28,7 @@ import { listRejections } from "../../model/placement/rejections.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { listUsedFiles } from "./file-owners.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 
 /** In these, the switch waits for the VM's next state. */
 const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot", "migrating", "unknown"]);
@@ -68,9 +69,10 @@ export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefini
   throw precondition("no-suitable-node", `no node could start VM ${name} again: ${why}`, hint);
 }
 
-/** A kernel or a disk in place that the VM has stopped using may have been deleted since, or given to another VM. */
+/** A kernel or a disk in place that the VM has stopped using may have been deleted since, or given to another VM. Another node lacks its local ones. */
 function findUnavailableFile(tx: Transaction, vm: Vm, { definition, homeNodeId }: Vm): string | undefined {
-  const present = listUsedFiles(vm.definition);
+  const isReachable = (file: string): boolean => homeNodeId === vm.homeNodeId || !isLocalPool(tx.state, file.split("/")[0] ?? "");
+  const present = listUsedFiles(vm.definition).filter(isReachable);
   const isUsable = ({ state, vmId, image, nodeId }: Volume): boolean =>
     state === "ready" && vmId === null && (image !== undefined || (nodeId ?? homeNodeId) === homeNodeId);
   const added = listUsedFiles(definition).filter((file) => !present.includes(file) && !isHostDisk({ source: file }));

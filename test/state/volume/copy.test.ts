@@ -527,3 +527,36 @@ t.test("no image is made of a disk that a rollback is replacing", async (t) => {
   const volume = { id: "i", pool: "shared", file: "image-x", image: "x", vdc: "shop", source: `volume:shared/${log.volume("v").file} vda` };
   t.match(log.refused({ type: "volume.import", volume, nodeId: "n2" }), { code: "volume-being-replaced" });
 });
+
+t.test("no VM loses a file that it uses in place to the rollback of that volume", async (t) => {
+  const log = cluster("shared");
+  stop(log);
+  run(log, snapshot("s"));
+  const volumeId = task(log, run(log, { type: "snapshot.copy", snapshotId: "s", name: "data" })).object.id;
+  run(log, { type: "snapshot.create", id: "sv", name: "sv", kind: "volume", description: "", sourceId: volumeId });
+  const source = `shared/${log.state.volumes.get(volumeId)?.file}`;
+  const vdb = { ...diskIn("shared"), target: "vdb", source, clone: false, sizeBytes: null };
+  const { disks } = log.vm("v").definition;
+  const id = request(log, rollback("sv"));
+  change(log, { disks: [...disks, vdb] });
+  run(log, snapshot("with-vdb"));
+  dispatch(log, id);
+  answer(log, id);
+  const purge: Command = { type: "snapshot.delete", snapshotId: [...log.state.snapshots.values()].find(({ inTrash }) => inTrash)!.id };
+  t.match(log.apply(purge).outcome, { fault: { code: "volume-in-use" } });
+  change(log, { disks });
+  t.match(log.apply(rollback("with-vdb")).outcome, { fault: { code: "volume-of-snapshot" } });
+  log.ok(purge);
+});
+
+t.test("a rollback does not move a running VM away from its kernel", async (t) => {
+  const log = cluster("local", { boot: { kernel: "local/vmlinuz", initrd: null, cmdline: "" } });
+  run(log, snapshot("s"));
+  const node = log.state.nodes.get("n2")!;
+  const pools = POOLS.map((status) => ({ ...status, totalBytes: 2 ** 30, freeBytes: 0 }));
+  log.state.write({ table: "nodes", key: "n2", row: { ...node, info: { ...node.info!, pools } } });
+  const id = request(log, rollback("s"));
+  dispatch(log, id);
+  answer(log, id);
+  t.match(worded(task(log, id)), { state: "failed", error: { message: /vmlinuz/ } });
+});
