@@ -90,3 +90,13 @@ t.test("templates", async (t) => {
   ]);
   golden(t, "templates", text);
 });
+
+t.test("the rollback of a volume without a name can be undone", async (t) => {
+  const { run } = await hostWithVm(t);
+  const text = await run([
+    "volume import default/data.raw https://example.org/data.raw --wait",
+    "snapshot create --volume default/data.raw old --wait",
+    "snapshot rollback --volume default/data.raw old --yes --wait",
+  ]);
+  t.match(text, "To undo it");
+});

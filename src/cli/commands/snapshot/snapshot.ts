@@ -135,7 +135,8 @@ async function rollBack(session: Session, reference: string, { volume = "", forc
   if (wait) await followTask(session, { id: taskId, name: source }, { onward: true });
   if (session.isStructured) return await session.print(session.json("RollbackSnapshotResponse")(response));
   io.out(`${source}: ${wait ? `rolled back to ${name}` : `rolling back to ${name}; follow it with \`roost task watch ${taskId}\``}\n`);
-  await printUndo(session, vm === null ? { volume: source } : { vm: vm.name }, taskId, wait);
+  // A volume without a name goes by its file, which the rollback replaces.
+  await printUndo(session, vm === null ? { volume: source.includes("/") ? snapshot.sourceId : source } : { vm: vm.name }, taskId, wait);
 }
 
 /** Says how to undo a rollback or restore. That is known only once it is done: disks that were already lost cannot be brought back. */
