@@ -11,6 +11,7 @@ import { watchEvictions, watchReplicas, watchRestarts } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
+import { matchesSelector } from "../../src/model/vm/selector.ts";
 
 type Fail = (violation: string) => void;
 
@@ -247,7 +248,22 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
+/** A copy does not join a load balancer by the labels that it has inherited. */
+function watchCopies(view: View, fail: Fail): Watcher {
+  return ({ command }) => {
+    if (command.type !== "vm.clone") return;
+    const original = view.snapshots.get(command.from.id)?.config?.definition.name;
+    const copies = command.vms.map(({ definition }) => definition).filter(({ name }) => name !== original);
+    return () => {
+      for (const copy of copies.filter(({ labels }) => labels["load-balancer"] !== "none"))
+        for (const balancer of view.loadBalancers.values())
+          if (!balancer.vms.includes(copy.name) && matchesSelector(balancer, copy)) fail(`copies: ${copy.name} joined ${balancer.name}`);
+    };
+  };
+}
+
 export const INVARIANTS = [
+  watchCopies,
   watchTenants,
   watchProtection,
   watchServices,

@@ -71,8 +71,12 @@ function sanitizeDefinition(
 ): { input: DefinitionInput; ignored: string[] } {
   const hardware = pick(received, [...TEMPLATE_FIELDS, ...listVmFieldNames("uploaded template")]);
   const own = received.disks.filter(({ source, image, volumeId }) => source + image + volumeId === "");
-  // The real size is known once the disk has been imported.
-  const disks = own.map((disk) => ({ ...pick(disk, ["target", "bus", "format", "cache", "readonly", "serial"]), pool, sizeBytes: 512 }));
+  // The real size is known once the disk has been imported. This one is valid for swap and for a floppy.
+  const disks = own.map((disk) => ({
+    ...pick(disk, ["target", "bus", "device", "type", "format", "cache", "readonly", "serial"]),
+    pool,
+    sizeBytes: 2 ** 20,
+  }));
   const network = findDefaultNetwork(view, vdc);
   const nics = network === null ? [] : received.nics.map(({ model, slot }) => ({ network, model, slot }));
   const bootOrder = received.bootOrder.filter((entry) => own.some(({ target }) => target === entry));

@@ -11,7 +11,7 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
 import { inheritDefinition, withoutIdentity } from "../../model/vm/inherit.ts";
-import type { DiskDefinition, VmDefinition } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type DiskDefinition, type VmDefinition } from "../../model/vm/vm.ts";
 import { requireRole } from "../auth/authorize.ts";
 import type { CallContext } from "../context.ts";
 import { findVm } from "../lookup.ts";
@@ -20,6 +20,7 @@ import { findTemplate } from "../snapshot/template.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
+import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
 
 interface Origin {
   kind: "template" | "snapshot" | "vm";
@@ -65,7 +66,14 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
     );
   if (request.hold) throw invalid("hold", "is not supported for a copy of a VM or snapshot", "create the VM stopped instead");
   const copied = [...volumes.values()].filter((volume) => volume !== undefined);
-  return { definitions, copyFrom: { kind, id }, warnings: [...warnings, ...warnFullCopy(view, copied)] };
+  const copies = definitions.map((copy) => {
+    // Under the original's name, it takes the original's place.
+    if (copy.name === origin.definition.name) return copy;
+    const excluded = excludeFromTraffic(view, { name: copy.name, vdc: copy.vdc || DEFAULT_VDC, labels: copy.labels });
+    warnings.push(...excluded.warnings);
+    return { ...copy, labels: excluded.labels };
+  });
+  return { definitions: copies, copyFrom: { kind, id }, warnings: [...new Set(warnings), ...warnFullCopy(view, copied)] };
 }
 
 function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequest__Output): Origin | null {
@@ -101,7 +109,7 @@ function buildBase(view: View, { kind, definition, volumes, isDefinition }: Orig
       ? volumes.has(disk.target)
         ? null
         : `the ${kind} does not contain it`
-      : checkShareable(disk, references);
+      : checkShareable(kind, disk, references);
     if (obstacle !== null) {
       warnings.push(`disk ${disk.target} is left out, because ${obstacle}`);
       return [];
@@ -117,9 +125,16 @@ function buildBase(view: View, { kind, definition, volumes, isDefinition }: Orig
 }
 
 /** Why a second VM cannot use this file in place, or null if it can. */
-function checkShareable({ source, device, readonly, shareable }: DiskDefinition, references: ReadonlySet<string>): string | null {
+function checkShareable(
+  kind: Origin["kind"],
+  { source, device, readonly, shareable }: DiskDefinition,
+  references: ReadonlySet<string>,
+): string | null {
   if (device === "cdrom" && !references.has(source ?? "")) return `${source ?? ""} no longer exists`;
-  return readonly || shareable === true ? null : `only one VM can write to ${source ?? ""}`;
+  if (readonly) return null;
+  if (shareable !== true) return `only one VM can write to ${source ?? ""}`;
+  // Only a template's guest has been prepared to join a cluster file system as a new member.
+  return kind === "template" ? null : `the copy would write to the original's data in ${source ?? ""}`;
 }
 
 function requireCopyable({ kind, volumes }: Origin, disk: ReceivedDefinition["disks"][number], field: string): void {

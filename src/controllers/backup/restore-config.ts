@@ -30,9 +30,7 @@ import { listUsedFiles, isPrivateFile } from "../../state/volume/file-owners.ts"
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
 import type { Command } from "../../state/commands.ts";
-import { EXCLUSION_LABEL } from "../../model/edge/load-balancer.ts";
-import { matchesSelector, type VmSelector } from "../../model/vm/selector.ts";
-import { SHARED_IP_LABEL } from "../../model/edge/nat.ts";
+import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
 
 export interface ConfigRequest {
   /** With what a tenant's view leaves out. Addresses and identities must be unique in the whole cluster. */
@@ -130,23 +128,12 @@ class Adapter {
     };
   }
 
-  /** A copy with old data must not serve the original's clients. It keeps its labels, because its firewalls depend on them. */
   #adaptLabels({ labels }: VmDefinition, vdc: string): VmDefinition["labels"] {
     const { name, backup } = this.#request;
     if (this.#current !== undefined || name === backup.vmName) return labels;
-    const selectsByLabel = (selector: VmSelector): boolean =>
-      !selector.vms.includes(name) && matchesSelector(selector, { name, vdc, labels });
-    const balancers = [...this.#view.loadBalancers.values()].filter(selectsByLabel);
-    const sharedIps = [...this.#view.floatingIps.values()].filter(selectsByLabel);
-    for (const balancer of balancers)
-      this.warnings.add(`load balancer ${balancer.name} sends it no traffic until you remove its label ${EXCLUSION_LABEL}=none`);
-    for (const ip of sharedIps)
-      this.warnings.add(`it cannot use floating IP ${ip.name} until you remove its label ${SHARED_IP_LABEL}=none`);
-    return {
-      ...labels,
-      ...(balancers.length > 0 && { [EXCLUSION_LABEL]: "none" }),
-      ...(sharedIps.length > 0 && { [SHARED_IP_LABEL]: "none" }),
-    };
+    const excluded = excludeFromTraffic(this.#view, { name, vdc, labels });
+    for (const warning of excluded.warnings) this.warnings.add(warning);
+    return excluded.labels;
   }
 
   /** A tenant may not name a node outside the VM's partition, and a node that has gone since must not block their restore. */

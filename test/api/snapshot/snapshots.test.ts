@@ -365,3 +365,40 @@ t.test("an image of a disk in place is shared only on request, and is read on it
   const { taskId } = await root("ImageService", "CaptureImage", { ...request, allVdcs: true });
   t.equal(store.state.tasks.get(taskId as string)?.targetNodeId, vm("old").homeNodeId);
 });
+
+t.test("a copy gets neither the original's clients nor its shared disk", async (t) => {
+  const { root, vm } = await setUp(t);
+  const disks = [
+    { pool: "shared", sizeBytes: GIB },
+    { source: "shared/gfs.raw", clone: false, format: "raw", shareable: true },
+  ];
+  await root("VmService", "CreateVm", { definitions: [{ name: "shop", cpus: 1, memoryMib: 64, labels: { role: "web" }, disks }] });
+  await root("ResourceService", "CreateLoadBalancer", { name: "site", port: 80, labels: { role: "web" } });
+  await root("SnapshotService", "CreateSnapshot", { vm: "shop", name: "old" });
+  for (const [name, origin] of Object.entries({ past: { fromSnapshot: "shop/old" }, twin: { fromVm: "shop" } })) {
+    const { warnings } = await root("VmService", "CreateVm", { definitions: [{ name }], ...origin });
+    t.match(warnings, [/vdb is left out/, /site sends it no traffic/]);
+    t.same([vm(name).definition.labels, vm(name).definition.disks.length], [{ role: "web", "load-balancer": "none" }, 1]);
+  }
+});
+
+t.test("a volume is not rolled back while a service copies it", async (t) => {
+  const { root } = await setUp(t);
+  const volume = "shared/base.raw";
+  await root("VolumeService", "ImportVolume", { name: volume, path: "https://example.org/base.raw" });
+  await root("SnapshotService", "CreateSnapshot", { volume, name: "old" });
+  const roles = [{ name: "web", vm: { cpus: 1, memoryMib: 64, disks: [{ source: volume }] } }];
+  await root("ServiceService", "ApplyService", { definition: { name: "shop", roles } });
+  t.match(await catchError(root("SnapshotService", "RollbackSnapshot", { volume, snapshot: "old" })), { code: "used-by-service" });
+});
+
+t.test("an uploaded template keeps its swap and its floppy", async (t) => {
+  const { root, snapshots } = await setUp(t);
+  const disks = [
+    { target: "vda", type: "swap" },
+    { target: "fda", bus: "fdc", device: "floppy" },
+  ];
+  const uploads = disks.map(({ target }) => ({ target, source: `upload:${target}/1` }));
+  await root("TemplateService", "ImportTemplate", { name: "dos", definition: { cpus: 1, memoryMib: 64, disks }, uploads });
+  t.match(snapshots()[0]?.config?.definition.disks, disks);
+});
