@@ -15,7 +15,7 @@ const DELETING_CALLS = [
   // Files.
   /(?<!function )\b(?:rm|rmSync|rmdir|unlink|unlinkSync|unlinkIfExists)\(/,
   // Drivers. Unlike a Map or a Set, they are awaited, or go by these names.
-  /(?:\bawait [\w.#!?]+|\b(?:backend|store|target|pool|rbd|dir|driver|checkpoints|increments|marks)!?)\.(?:delete|remove|merge|discard)\(|\bdriver\.terminate\(/,
+  /(?:\bawait [\w.#!?]+|\b(?:backend|store|target|pool|rbd|dir|driver|checkpoints|increments|marks)!?)\.(?:delete|remove|merge|discard)\(|\bdriver\.terminate\(|\bawait discard\(pass\b/,
 ];
 
 /** `requested`: a user has named the item. `primitive`: it deletes what its caller names, and its callers are listed. */
@@ -32,6 +32,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
   "disks of deleted templates": { "state/snapshot/snapshots.ts": 1 },
   "disks of replaced service members": { "state/service/members.ts": 1 },
   "sources of live migrations": { "state/volume/copy-rows.ts": 1, "state/volume/disk-transfer.ts": 1 },
+  "unused cloud addresses": { "cloud/ec2/devices.ts": 3 },
   "incomplete replicas": { "state/replica/replicas.ts": 2 },
   "superseded replicas": { "agent/replica/receiver.ts": 1, "state/replica/replicas.ts": 1 },
   "unfinished work": {

@@ -54,7 +54,7 @@ export interface CloudDriver {
   /** Recent CPU load by instance id, where 1 is one busy vCPU. Absent: the cloud does not report it. */
   readCpuLoad?(ids: readonly string[]): Promise<Map<string, number>>;
   /** Creates, updates and deletes the cloud's own network devices until they match. `wanted` covers all of the cluster's instances. */
-  syncDevices?(wanted: readonly VmDevices[]): Promise<DeviceReport>;
+  syncDevices?(wanted: readonly VmDevices[], options: DeviceOptions): Promise<DeviceReport>;
   /** These three are for a cloud with the trait `hypervisor`. This one resizes a stopped instance, and lifts the bar of a failed move home. */
   prepareStart?(id: string, claim: InstanceRef, size: Partial<InstanceSize>): Promise<void>;
   readonly snapshots?: CloudSnapshots;
@@ -92,6 +92,11 @@ export interface Instance extends InstanceRef {
   state: InstanceState;
   /** The `HOST:PORT` that leads to its `tunnelPort`. Null while it has none. It can change at each start. */
   tunnelEndpoint: string | null;
+}
+
+export interface DeviceOptions {
+  /** False during a hold. A public address or DNS name that is released is lost for good. */
+  mayRelease: boolean;
 }
 
 export interface DeviceReport {

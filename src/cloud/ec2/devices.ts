@@ -2,7 +2,7 @@
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import type { CloudBalancer, VmDevices } from "../../model/cloud/devices.ts";
 import type { DeviceKind } from "../../model/task/device-jobs.ts";
-import type { DeviceReport } from "../driver.ts";
+import type { DeviceOptions, DeviceReport } from "../driver.ts";
 import { type Account, readTag } from "./account.ts";
 import { type Element, ignore, type Parameters } from "./client.ts";
 import { listImages, listSnapshots } from "./images.ts";
@@ -15,17 +15,21 @@ const TCP = "6";
 /** `instance` is undefined if it is not listed yet. */
 type Target = VmDevices & { instance: Element | undefined };
 
-interface Pass extends DeviceReport {
+interface Pass extends DeviceReport, DeviceOptions {
   account: Account;
   targets: Target[];
+  /** The ids of the instances that belong to no VM. */
+  strays: string[];
 }
 
-export async function syncDevices(account: Account, wanted: readonly VmDevices[]): Promise<DeviceReport> {
+export async function syncDevices(account: Account, wanted: readonly VmDevices[], options: DeviceOptions): Promise<DeviceReport> {
   const instances = new Map((await describeInstances(account)).map((instance) => [instance.id("instanceId"), instance]));
   const targets = wanted
     .map((vm) => ({ ...vm, instance: instances.get(vm.instanceId) }))
     .filter(({ instance }) => instance === undefined || !readState(instance).startsWith("terminat"));
-  const pass: Pass = { account, targets, resources: [], failures: [], isSettled: true };
+  const known = new Set(wanted.map(({ instanceId }) => instanceId));
+  const strays = [...instances].flatMap(([id, instance]) => (known.has(id) || readState(instance).startsWith("terminat") ? [] : id));
+  const pass: Pass = { ...options, account, targets, strays, resources: [], failures: [], isSettled: true };
   await syncGroups(pass);
   await syncAddresses(pass);
   await syncBalancers(pass);
@@ -42,11 +46,17 @@ async function attempt(pass: Pass, device: DeviceKind, vms: readonly Target[], w
 
 /** What is still in use is deleted by a later pass, and listed until then. */
 async function discard(pass: Pass, device: DeviceKind, what: string, remove: () => Promise<unknown>): Promise<void> {
+  if (!pass.mayRelease && device !== "firewall") return keep(pass, `${what} (on hold)`);
   pass.resources.push(`${what} (unused)`);
   await attempt(pass, device, [], async () => {
     if ((await remove().catch(ignore(/^DependencyViolation|InUse|NotFound/))) === null) pass.isSettled = false;
     else pass.resources.pop();
   });
+}
+
+function keep(pass: Pass, description: string): void {
+  pass.resources.push(description);
+  pass.isSettled = false;
 }
 
 function requireListed({ instance, instanceId }: Target): Element {
@@ -98,12 +108,18 @@ async function syncAddresses(pass: Pass): Promise<void> {
       await account.call("AssociateAddress", { AllocationId: address.id("allocationId"), InstanceId: requireListed(vm).id("instanceId") });
     });
   }
-  for (const address of unused)
-    await discard(pass, "nat", `elastic IP ${address.id("publicIp")}`, async () => {
+  for (const address of unused) {
+    const what = `elastic IP ${address.id("publicIp")}`;
+    if (pass.strays.includes(address.text("instanceId"))) {
+      keep(pass, `${what} (stray ${address.id("instanceId")})`);
+      continue;
+    }
+    await discard(pass, "nat", what, async () => {
       const AssociationId = address.text("associationId");
       if (AssociationId !== "") await account.call("DisassociateAddress", { AssociationId });
       await account.call("ReleaseAddress", { AllocationId: address.id("allocationId") });
     });
+  }
 }
 
 /** These cannot be listed by tag. Their names, which are unique, are derived from the cloud's tags and from their settings instead. */

@@ -2,7 +2,16 @@
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { invalid, precondition, unavailable } from "../../base/errors.ts";
 import type { VmDevices } from "../../model/cloud/devices.ts";
-import type { CloudContext, CloudDriver, CloudImages, DeviceReport, Instance, InstanceSpec, InstanceState } from "../driver.ts";
+import type {
+  CloudContext,
+  CloudDriver,
+  CloudImages,
+  DeviceOptions,
+  DeviceReport,
+  Instance,
+  InstanceSpec,
+  InstanceState,
+} from "../driver.ts";
 import { Account } from "./account.ts";
 import { ignore, type Parameters } from "./client.ts";
 import { syncDevices } from "./devices.ts";
@@ -88,15 +97,15 @@ export class Ec2Driver implements CloudDriver {
     return instance !== undefined && readState(instance, "currentState") === "terminated" ? "terminated" : "terminating";
   }
 
-  syncDevices(wanted: readonly VmDevices[]): Promise<DeviceReport> {
-    return syncDevices(this.#account, wanted);
+  syncDevices(wanted: readonly VmDevices[], options: DeviceOptions): Promise<DeviceReport> {
+    return syncDevices(this.#account, wanted, options);
   }
 
   async release(): Promise<void> {
     const ids = (await this.list()).flatMap(({ id, state }) => (state === "terminated" ? [] : id));
     if (ids.length > 0) throw precondition("cloud-has-vms", `the cloud still has instances of this cluster: ${ids.join(", ")}`);
     this.#interfaces.clear();
-    const { failures, isSettled } = await this.syncDevices([]);
+    const { failures, isSettled } = await this.syncDevices([], { mayRelease: true });
     if (failures[0] !== undefined) throw failures[0].error;
     if (!isSettled) throw unavailable("cloud-not-ready", "the cloud is still deleting devices");
     await deleteVpcs(this.#account);

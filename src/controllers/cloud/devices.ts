@@ -4,6 +4,7 @@ import { asRoostError } from "../../base/errors.ts";
 import type { DeviceReport } from "../../cloud/driver.ts";
 import { CLOUD_TRAITS, listCloudVms } from "../../model/cloud/cloud.ts";
 import { computeVmDevices, type VmDevices } from "../../model/cloud/devices.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { type CloudSession, POLL_MS } from "./session.ts";
 
@@ -45,9 +46,11 @@ export class DeviceReconciler {
     return (this.#next ??= this.#queue.run(async () => {
       const wanted = this.#listWanted();
       [this.#next, this.#key, this.#dueAtMs] = [null, toKey(wanted), Infinity];
+      const mayRelease = mayDelete(this.#session.effects.store.view().cluster, "unused cloud addresses");
       let report: DeviceReport;
       try {
-        report = (await (await this.#session.getDriver()).syncDevices?.(wanted)) ?? { resources: [], failures: [], isSettled: true };
+        const driver = await this.#session.getDriver();
+        report = (await driver.syncDevices?.(wanted, { mayRelease })) ?? { resources: [], failures: [], isSettled: true };
       } catch (thrown) {
         await this.#record(null, asRoostError(thrown).message);
         throw thrown;

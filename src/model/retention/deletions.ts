@@ -38,6 +38,10 @@ export const AUTOMATIC_DELETIONS = {
     evidence: "The role scales between `min` and `max`, which declares that its members hold no data. During a hold, they go to the trash.",
   },
   "sources of live migrations": { fate: "final", evidence: "The guest is running on the copy. During a hold, they go to the trash." },
+  "unused cloud addresses": {
+    fate: "final",
+    evidence: "roost has created the elastic IP or load balancer, and no VM needs it. A stray instance keeps its elastic IP.",
+  },
   "incomplete replicas": {
     fate: "trash",
     evidence: "A file of the replica is missing, or its source was lost or replaced.",

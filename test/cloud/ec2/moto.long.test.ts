@@ -114,9 +114,9 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
       const targets = await elb("DescribeTargetHealth", "TargetHealthDescriptions", { TargetGroupArn: group?.id("TargetGroupArn") });
       return targets.map((one) => one.id("Target", "Id"));
     };
-    const sync = async (wanted: VmDevices[]) => {
+    const sync = async (wanted: VmDevices[], mayRelease = true) => {
       const before = front.requests.length;
-      const { resources, failures } = await driver.syncDevices(wanted);
+      const { resources, failures } = await driver.syncDevices(wanted, { mayRelease });
       const changes = front.requests.slice(before).flatMap(({ action }) => (action.startsWith("Describe") ? [] : action));
       return { resources, changes, failures: failures.map(({ device, error }) => `${device}: ${error.message}`) };
     };
@@ -141,6 +141,10 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
     t.same(await find("DescribeAddresses", "addressesSet"), []);
 
     await sync([vm]);
+    const held = await sync([{ ...vm, hasAddress: false, balancers: [] }], false);
+    t.same(held.changes, ["RevokeSecurityGroupIngress"], "a hold keeps addresses, but not rules");
+    t.match((await sync([])).resources.join(), `(stray ${instanceId})`);
+    t.equal((await find("DescribeAddresses", "addressesSet")).length, 1);
     await driver.terminate(instanceId);
     t.hasStrict(await sync([vm]), { resources: [], failures: [] });
     t.same(await elb("DescribeLoadBalancers", "LoadBalancers"), []);
@@ -170,11 +174,11 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
     t.equal(await other.images.upload(upload), id);
     t.equal((await find("DescribeImages", "imagesSet")).length, 1);
     t.match(
-      (await driver.syncDevices([])).resources.join("; "),
+      (await driver.syncDevices([], { mayRelease: true })).resources.join("; "),
       /^machine image ami-\w+ \(image debian\); snapshot snap-\w+ \(image debian\)$/,
     );
     await driver.terminate((await driver.launch(newSpec({ image: id }))).id);
     await driver.images.discard("t1");
-    t.same((await driver.syncDevices([])).resources, []);
+    t.same((await driver.syncDevices([], { mayRelease: true })).resources, []);
   });
 });

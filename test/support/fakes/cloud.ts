@@ -29,6 +29,7 @@ export class FakeCloud {
   /** What the last pass over its devices was given, and what the next ones report. */
   devices: readonly VmDevices[] = [];
   deviceReport: DeviceReport = { resources: [], failures: [], isSettled: true };
+  mayRelease = true;
   isReleased = false;
   readonly #clock: Clock;
   #starts = 0;
@@ -99,7 +100,8 @@ export class FakeCloud {
       stop: async (id) => void (await change("stop", id, ["running"], "stopping")),
       reboot: async (id) => void (await request("reboot", () => this.#get(id).reboots++)),
       terminate: (id) => change("terminate", id, ["pending", "running", "stopping", "stopped"], "terminating"),
-      syncDevices: async (wanted) => {
+      syncDevices: async (wanted, { mayRelease }) => {
+        this.mayRelease = mayRelease;
         await request("devices", () => (this.devices = wanted));
         return this.deviceReport;
       },
