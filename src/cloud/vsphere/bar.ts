@@ -47,24 +47,26 @@ export async function liftBar(session: SoapSession, vm: Ref, config: Element, cl
   const found = readBar(config, claim);
   if (found === null) return;
   if (claim.generation <= found.generation) throw precondition("original-barred", "the VM is moving home, or has moved");
-  if (toClusterGeneration(claim.generation) !== toClusterGeneration(found.generation))
-    throw precondition(
-      "original-barred",
-      "it may have moved home after the restored state was saved",
-      "see `roost doctor` for its newer disks; to run the original, remove its CPU reservation in vSphere",
-    );
   await reconfigure(session, vm, config, { ...found, annotation: withoutNote(config) || " " }, "");
 }
 
-function readBar(config: Element, { vmId }: InstanceRef): Infer<typeof barSchema> | null {
+/** @throws RoostError `precondition` for a bar whose move may have succeeded, because the original is then out of date */
+function readBar(config: Element, { vmId, generation }: InstanceRef): Infer<typeof barSchema> | null {
   if (!isBarred(config.get("cpuAllocation"))) return null;
   const found = readJsonOption(config.list("extraConfig"), KEY, barSchema);
-  if (found?.vmId === vmId) return found;
-  throw precondition(
-    "original-barred",
-    "it is the original of another VM that has moved home",
-    "if that VM is gone, remove the CPU reservation in vSphere",
-  );
+  if (found?.vmId !== vmId)
+    throw precondition(
+      "original-barred",
+      "it is the original of another VM that has moved home",
+      "if that VM is gone, remove the CPU reservation in vSphere",
+    );
+  if (toClusterGeneration(generation) !== toClusterGeneration(found.generation))
+    throw precondition(
+      "original-barred",
+      "it may have moved home after the restored state was saved",
+      "see `roost doctor` for its newer disks; to use the original, remove its CPU reservation in vSphere",
+    );
+  return found;
 }
 
 function withoutNote(config: Element): string {

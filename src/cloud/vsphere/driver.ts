@@ -67,8 +67,10 @@ export class VsphereDriver implements CloudDriver {
   readonly snapshots: CloudSnapshots = {
     create: async (id, key, name) => {
       const { vm, snapshot } = await this.#findSnapshot(id, key);
+      if (snapshot !== undefined) return;
+      requireNoIndependentDisk((await this.#session.read(vm, ["config"])).get("config"));
       const args = formatArguments({ name, description: describeSnapshot(key), memory: false, quiesce: false });
-      if (snapshot === undefined) await this.#session.runTask("CreateSnapshot_Task", vm, args);
+      await this.#session.runTask("CreateSnapshot_Task", vm, args);
     },
     revert: async (id, key) => {
       const { snapshot } = await this.#findSnapshot(id, key);
@@ -239,6 +241,14 @@ function findAddress(properties: Element): string | undefined {
     .list("GuestNicInfo")
     .filter((nic) => nic.number("deviceConfigId") > 0);
   return nics.flatMap((nic) => nic.list("ipAddress").map((ip) => ip.text())).find((ip) => isIPv4(ip) && !ip.startsWith("169.254."));
+}
+
+/** vSphere leaves such a disk out without a word, and a rollback would mix two points in time. A non-persistent one keeps no changes anyway. */
+function requireNoIndependentDisk(config: Element): void {
+  const disk = listDisks(config).find(({ device }) => device.text("backing", "diskMode") === "independent_persistent");
+  if (disk === undefined) return;
+  const hint = "change its mode to dependent in vSphere, or take the snapshot there";
+  throw precondition("vsphere-failed", `disk ${disk.address} is independent, so a snapshot would not include it`, hint);
 }
 
 function describeSnapshot(key: string): string {

@@ -157,6 +157,9 @@ for (const kind of ["esx", "vcenter"] as const)
       for (const _ of [1, 2]) await admin.snapshots.delete(instanceId, "key-b");
       t.same(await readTree(), ["a"]);
       await t.rejects(admin.snapshots.revert(instanceId, "key-b"), { message: /has been deleted in vSphere/ });
+      host.rewrite = (xml) => xml.replace("<diskMode>persistent", "<diskMode>independent_persistent");
+      await t.rejects(admin.snapshots.create(instanceId, "key-c", "c"), { message: /disk scsi0:1 is independent/ });
+      host.rewrite = (xml) => xml;
     });
 
     await t.test("only a later claim of the same VM lifts a bar", async (t) => {
@@ -172,6 +175,8 @@ for (const kind of ["esx", "vcenter"] as const)
       await t.rejects(admin.prepareStart(instanceId, claim, {}), { message: /is moving home, or has moved/ });
       await t.rejects(admin.prepareStart(instanceId, { vmId: "other", generation: 9 }, {}), { message: /original of another VM/ });
       await t.rejects(admin.prepareStart(instanceId, { ...claim, generation: 2 * 2 ** 32 + 1 }, {}), { message: /may have moved home/ });
+      const moveAgain = host.asAdmin((session) => bar(session, toRef(foreign.id), { ...claim, generation: 2 * 2 ** 32 }));
+      await t.rejects(moveAgain, { message: /may have moved home/ });
       await admin.prepareStart(instanceId, { ...claim, generation: 5 }, {});
       await admin.start(instanceId);
       t.notMatch((await readConfig(instanceId)).text("annotation"), "roost");
