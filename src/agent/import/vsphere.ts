@@ -1,5 +1,6 @@
 /** Shuts down a VM in vSphere, and copies its disks (docs/design/import.md). */
 import { asRoostError, notFound, precondition, RoostError } from "../../base/errors.ts";
+import { requireTaskSinceRecovery } from "../../model/cloud/cloud.ts";
 import type { ImportSource } from "../../model/import/source.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { STEPS } from "../../model/task/definitions.ts";
@@ -19,6 +20,7 @@ type Original = Extract<ImportSource, { kind: "vsphere" }>;
 
 export async function openVsphereVm(context: JobContext, original: Original, targets: readonly ImportTarget[]): Promise<DiskSource> {
   const { view, signal, step } = context;
+  requireTaskSinceRecovery(view(), context.task, "see `roost doctor` for newer disks before you copy the VM again");
   const row = view().clouds.get(original.cloudId);
   if (row === undefined) throw notFound("cloud", original.cloudId);
   const session = new SoapSession(await context.decryptCloud(row), signal);
@@ -35,8 +37,7 @@ export async function openVsphereVm(context: JobContext, original: Original, tar
     const { fault, hint = "import the VM again" } = asRoostError(thrown);
     throw new RoostError(fault, `${hint}; to return to the original, start it in vSphere`, { cause: thrown });
   };
-  try {
-    // The task may have been queued for hours.
+  const requireSameDisks = async (): Promise<void> => {
     const config = (await retry(signal, () => session.read(vm, ["config"]))).get("config");
     const expected = targets.map(({ address, volume }) => `${address} ${volume.sizeBytes}`);
     const found = listDisks(config).map(({ address, sizeBytes }) => `${address} ${sizeBytes}`);
@@ -44,6 +45,10 @@ export async function openVsphereVm(context: JobContext, original: Original, tar
       const hint = "import it again";
       throw precondition("import-source-changed", `VM ${vm.id} in cloud ${row.name} has been replaced, or its disks have changed`, hint);
     }
+  };
+  try {
+    // The task may have been queued for hours.
+    await requireSameDisks();
     if (original.shutsDown) {
       await shutDown(session, vm, getSettings(view())["vm.shutdownTimeoutMs"]);
       step(STEPS.originalOff, `${vm.id} in cloud ${row.name}`);
@@ -53,6 +58,8 @@ export async function openVsphereVm(context: JobContext, original: Original, tar
       step("original barred from starting", `${vm.id} in cloud ${row.name}`);
     }
     const copy = await ColdCopy.start(session, vm).catch(addRestartHint);
+    // The shutdown may have taken minutes, and the copy notices only later changes.
+    await requireSameDisks().catch(addRestartHint);
     if (original.movesHome && !copy.isBarred) throw precondition("vsphere-failed", `vSphere has not barred VM ${vm.id} from starting`);
     const copyDisk = async ({ address, pool, volume }: ImportTarget): Promise<number> => {
       const { format, sizeBytes, stream } = await copy.openDisk(address);

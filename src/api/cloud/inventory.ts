@@ -7,8 +7,9 @@ import type { CloudInventory } from "../../cloud/driver.ts";
 import { decryptCloud } from "../../cluster/secrets/resource-secrets.ts";
 import type { AdoptInstancesRequest__Output, DiscoverCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
 import type { VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
-import { type Cloud, listCloudVms } from "../../model/cloud/cloud.ts";
+import { type Cloud, indexInstanceOwners, parseInstanceUuid } from "../../model/cloud/cloud.ts";
 import { toVmName } from "../../model/import/plan.ts";
+import { listGuestUuids } from "../../model/import/vmware.ts";
 import type { ResourceKind } from "../../model/resource.ts";
 import { CLOUD } from "../../model/resources/cloud.ts";
 import type { View } from "../../model/view.ts";
@@ -41,8 +42,8 @@ export async function useInventory<T>(
 
 export async function readInventory(context: CallContext, view: View, cloud: Cloud): Promise<DiscoverCloudResponse__Output> {
   const inventory = await useInventory(context, view, cloud, (one) => one.read());
-  const names = new Map(listCloudVms(view, cloud.id).map(({ instance, definition }) => [instance.id, definition.name]));
-  return { ...inventory, vms: inventory.vms.map((vm) => ({ ...vm, managedAs: names.get(vm.instanceId) ?? "" })) };
+  const findOwner = indexInstanceOwners(view, cloud.id);
+  return { ...inventory, vms: inventory.vms.map((vm) => ({ ...vm, managedAs: findOwner(vm.instanceId)?.definition.name ?? "" })) };
 }
 
 export async function planAdoption(
@@ -51,7 +52,7 @@ export async function planAdoption(
   request: AdoptInstancesRequest__Output,
 ): Promise<Command<"cloud.adopt">> {
   const cloud = findCloudByName(view, request.name);
-  const found = selectVms((await readInventory(context, view, cloud)).vms, request);
+  const found = selectVms(view, (await readInventory(context, view, cloud)).vms, request);
   const violations: Violation[] = [];
   const names = new Set(view.vmIdByName.keys());
   const vms = found.flatMap(({ name: original, cpus, memoryMib, instanceId, state }) => {
@@ -71,26 +72,33 @@ export async function planAdoption(
 }
 
 function selectVms(
+  view: View,
   inventory: readonly InventoryVm__Output[],
   { name, vms, all, vmName }: AdoptInstancesRequest__Output,
 ): InventoryVm__Output[] {
   const hint = `list them with \`roost cloud discover ${name}\``;
   if (all === vms.length > 0) throw invalid("vms", "expected either VMs or `--all`", hint);
   if (vmName !== "" && vms.length !== 1) throw invalid("vmName", "can be used with only one VM");
-  if (all) return inventory.filter((vm) => checkAdoptable(vm) === null).slice(0, VM_LIMITS.batch);
+  const namesByUuid = new Map([...view.vms.values()].map(({ definition }) => [definition.smbiosUuid, definition.name]));
+  if (all) return inventory.filter((vm) => checkAdoptable(vm, namesByUuid) === null).slice(0, VM_LIMITS.batch);
   return vms.map((text) => {
     const [vm, ...others] = inventory.filter((one) => one.id === text || one.name === text);
     if (vm === undefined) throw notFound(`VM in cloud ${name}`, text, hint);
     if (others.length > 0) throw invalid("vms", `cloud ${name} has several VMs named ${text}`, `use an ID; ${hint}`);
-    const obstacle = checkAdoptable(vm);
+    const obstacle = checkAdoptable(vm, namesByUuid);
     if (obstacle !== null) throw precondition("cannot-adopt", `cannot adopt ${vm.name}: ${obstacle}`, "nothing was adopted");
     return vm;
   });
 }
 
-function checkAdoptable({ state, managedAs, instanceId }: InventoryVm__Output): string | null {
+function checkAdoptable(
+  { state, managedAs, instanceId }: InventoryVm__Output,
+  namesByUuid: ReadonlyMap<string | undefined, string>,
+): string | null {
   if (managedAs !== "") return `it is already VM ${managedAs}`;
   if (state === "moved") return "it has been moved home, and must not run again";
+  const [copy] = listGuestUuids(parseInstanceUuid(instanceId)).flatMap((uuid) => namesByUuid.get(uuid) ?? []);
+  if (copy !== undefined) return `VM ${copy} has its SMBIOS UUID, so it has been imported, and both must not run`;
   if (state === "template") return "it is a template";
   return instanceId === "" ? "vSphere cannot read its configuration" : null;
 }

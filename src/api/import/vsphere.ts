@@ -1,7 +1,7 @@
 /** Finds the VMs of an import from vSphere, or of a move home. */
 import { invalid, precondition } from "../../base/errors.ts";
 import type { ImportVmRequest__Output } from "../../gen/roost/v1/import.ts";
-import { type Cloud, findCloud, isInHypervisor } from "../../model/cloud/cloud.ts";
+import { type Cloud, findCloud, indexInstanceOwners, isInHypervisor } from "../../model/cloud/cloud.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { findCloudByName, useInventory } from "../cloud/inventory.ts";
@@ -27,8 +27,9 @@ export async function listVsphereCandidates(
     subject: `Snapshot ${name}`,
     detail: "It stays with the original, and leaves roost's list.",
   }));
+  const findOwner = indexInstanceOwners(view, cloud.id);
   return found.map(({ instanceId, vm, isRunning, blockers, moveBlockers }) => {
-    const owner = moving === null ? findOwner(view, cloud.id, instanceId) : undefined;
+    const owner = moving === null ? findOwner(instanceId) : undefined;
     const name = owner?.definition.name;
     const managed = { subject: "VM", detail: `It is VM ${name} of this cluster. Move it with \`roost vm move-home ${name}\`.` };
     const power = { subject: "Power", detail: "The original is shut down before the copy, and stays off." };
@@ -54,12 +55,4 @@ export function findMovingVm(view: View, { vms, source, name, vdc }: ImportVmReq
   if (isInHypervisor(view, vm) && vm.instance?.id !== undefined) return vm;
   const where = vm.instance === undefined ? "is not in a cloud" : "is in a cloud whose disks roost cannot read, or is still being created";
   throw precondition("cannot-move-home", `VM ${vm.definition.name} ${where}`, "only VMs in vSphere can move home");
-}
-
-/** A vCenter and its hosts have different references for one VM. Only the UUID at the end of its id is the same. */
-function findOwner({ vms }: View, cloudId: string, instanceId: string): Vm | undefined {
-  const [, uuid] = instanceId.split("/");
-  return [...vms.values()].find(({ instance }) =>
-    instance?.cloudId === cloudId ? instance.id === instanceId : uuid !== undefined && instance?.id?.endsWith(`/${uuid}`) === true,
-  );
 }

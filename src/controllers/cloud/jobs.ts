@@ -4,7 +4,7 @@ import { asRoostError, isRetryable, precondition, RoostError } from "../../base/
 import { formatDuration } from "../../base/units.ts";
 import type { CloudDriver, CloudSnapshots, Instance, InstanceSpec } from "../../cloud/driver.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, getInstanceSize } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, getInstanceSize, requireTaskSinceRecovery } from "../../model/cloud/cloud.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { getSnapshotParams } from "../../model/task/cloud-tasks.ts";
 import type { InstanceSize } from "../../model/vm/records.ts";
@@ -51,9 +51,7 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   reboot: { run: reboot },
   unconfigure: { run: terminate },
   "create-snapshot": { run: createSnapshot },
-  "revert-to-snapshot": {
-    run: (run) => run.call((driver) => getSnapshots(driver).revert(run.instanceId, getSnapshotParams(run.job).rollback!.snapshotId)),
-  },
+  "revert-to-snapshot": { run: revertToSnapshot },
   "delete-snapshot": {
     run: (run) => run.call((driver) => getSnapshots(driver).delete(run.instanceId, getSnapshotParams(run.job).snapshotId)),
   },
@@ -168,6 +166,18 @@ async function createSnapshot(run: CloudJob): Promise<void> {
   if (rollback !== undefined && run.vm.state === "running")
     throw precondition("shutdown-failed", "the VM did not shut down", "nothing was changed; pass `--force` to force stop it");
   await run.call((driver) => getSnapshots(driver).create(run.instanceId, snapshotId, name));
+}
+
+/** The snapshot that undoes the rollback lacks whatever the guest has written since it was taken. */
+async function revertToSnapshot(run: CloudJob): Promise<void> {
+  const { session, task, job } = run;
+  const hint = "check the guest's data, and roll it back again if you still need to";
+  requireTaskSinceRecovery(session.effects.store.view(), task, hint);
+  await run.call(async (driver) => {
+    if ((await session.list()).some(({ id, state }) => id === run.instanceId && state === "running"))
+      throw precondition("vm-state", "the VM was started in its cloud during the rollback", hint);
+    await getSnapshots(driver).revert(run.instanceId, getSnapshotParams(job).rollback!.snapshotId);
+  });
 }
 
 function getSnapshots({ snapshots }: CloudDriver): CloudSnapshots {

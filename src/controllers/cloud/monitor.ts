@@ -1,9 +1,10 @@
 /** Compares a cloud's instances with the state, to notice what happens there without a job. */
 import { asRoostError } from "../../base/errors.ts";
 import type { Instance } from "../../cloud/driver.ts";
-import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, listCloudVms, MAX_UNWANTED } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, listCloudVms, MAX_UNWANTED, parseInstanceUuid } from "../../model/cloud/cloud.ts";
 import { isMessage } from "../../model/messages/message.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
+import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { CloudSession } from "./session.ts";
 import type { View } from "../../model/view.ts";
 
@@ -89,7 +90,8 @@ export class CloudMonitor {
     if (!this.#confirm(`${instance.id} ${generation} ${instance.state}`, "change")) return;
     if (claim !== null) return await session.observe(vm, { kind: "stopped", claimGeneration: generation });
     const { hypervisor, restarts } = CLOUD_TRAITS[session.cloud.driver];
-    if (hypervisor || (restarts && isMessage(vm.history.at(-1)?.why, "guest-shut-down")))
+    const mayHaveLostStart = predatesRecovery(session.effects.store.view().cluster, vm.stateSinceMs);
+    if (hypervisor || mayHaveLostStart || (restarts && isMessage(vm.history.at(-1)?.why, "guest-shut-down")))
       return await session.observe(vm, { kind: "started", vmGeneration: generation });
     // As on a host, nothing may run without a claim. It would also cost more than the cap allows.
     await (await session.getDriver()).stop(instance.id, "graceful");
@@ -107,10 +109,15 @@ export class CloudMonitor {
 function listStrays({ vms }: View, instances: readonly Instance[]): Instance[] {
   const owned = new Set(
     [...vms.values()].flatMap(({ id, instance }) =>
-      instance === undefined ? [] : [instance.id, formatLaunchKey({ vmId: id, generation: instance.generation })],
+      instance === undefined
+        ? []
+        : [parseInstanceUuid(instance.id) ?? instance.id, formatLaunchKey({ vmId: id, generation: instance.generation })],
     ),
   );
   return instances.filter(
-    (one) => !["terminating", "terminated"].includes(one.state) && !owned.has(one.id) && !owned.has(formatLaunchKey(one)),
+    (one) =>
+      !["terminating", "terminated"].includes(one.state) &&
+      !owned.has(parseInstanceUuid(one.id) ?? one.id) &&
+      !owned.has(formatLaunchKey(one)),
   );
 }

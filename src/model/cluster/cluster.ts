@@ -52,6 +52,8 @@ export interface Cluster {
   recoveredAtMs?: number;
   /** For each recovery or restore, the revisions that the old cluster may have reached without this state knowing. */
   lostRevisions?: { after: number; before: number }[];
+  /** The number of the first task since the last recovery. */
+  firstTaskSinceRecovery?: number;
   /** While it is present, roost deletes no recovery point and no trash by itself. */
   deletionHold?: DeletionHold;
   nextPeerId: number;

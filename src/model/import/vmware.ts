@@ -14,6 +14,11 @@ export function convertVmwareUuid(text: string | undefined, hardwareVersion: num
     .join("-");
 }
 
+/** What the guest may read, if the hardware version is unknown. */
+export function listGuestUuids(text: string | undefined): string[] {
+  return [0, Infinity].flatMap((hardwareVersion) => convertVmwareUuid(text, hardwareVersion) ?? []);
+}
+
 /** After a snapshot, the VM writes to a file such as `web-000001.vmdk`. */
 export function isDeltaFile(file: string): boolean {
   return /-\d{6}\.vmdk$/i.test(file);

@@ -46,6 +46,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     ...cluster,
     generation,
     recoveredAtMs: findLatestTime(tx),
+    firstTaskSinceRecovery: cluster.nextTaskNumber,
     lostRevisions: [...(cluster.lostRevisions ?? []), { after: command.lastRevision ?? tx.index, before: tx.index }],
     nextPeerId: cluster.nextPeerId + (isNew ? 1 : 0),
   });

@@ -101,6 +101,12 @@ t.test("imports from vCenter", { timeout: 800_000 }, async (t) => {
   vcenter.onHalfway = (response) => ((vcenter.onHalfway = () => {}), void response.destroy());
   t.match(await importVms(third.name, "--wait"), { code: 0, out: /imported/ });
   t.same(await matchVolumes([...disks, ...vcenter.guest(third.id).disks]), [0, 1, 2, 3, 4, 5]);
+  t.match((await n1.roost("cloud", "adopt", "vc", first.id, "--name", "twin")).err, /it has been imported/);
+
+  // A disk is added while the guest is shutting down.
+  const { id } = vms[3]!;
+  vcenter.rewrite = (xml) => (vcenter.guest(id).isRunning ? xml.replace(/<device [^>]*"VirtualDisk">.*?<\/device>/s, "") : xml);
+  t.match((await importVms(id, "--wait")).err, /its disks have changed/);
   t.ok(vcenter.sessions.size <= 3, "only the killed agent and the leader have left sessions");
   t.notMatch(n1.log, CREDENTIALS.password);
 });

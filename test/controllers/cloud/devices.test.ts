@@ -94,3 +94,16 @@ t.test("an export goes to a voter, keeps its cloud, and leaves the image alone w
   store.state.write({ table: "volumes", key: "debian", row: { ...store.state.volumes.get("debian")!, vdc: "acme" } });
   t.match((await run("image export debian --cloud aws")).err, /image debian is private/);
 });
+
+t.test("a restored state neither stops an instance that was started since, nor releases addresses", async (t) => {
+  const { roost, createVm, pass, cloud, recover, changeLeader, vm } = await setUp(t);
+  await createVm("web1");
+  await pass(10);
+  await roost("vm stop web1");
+  await pass(10);
+  cloud.setState(cloud.instances[0]!, "running");
+  await recover();
+  changeLeader();
+  await pass(20);
+  t.same([vm("web1").state, cloud.instances[0]?.state, cloud.mayRelease], ["running", "running", false]);
+});

@@ -1,6 +1,8 @@
 /** What the cluster does with the VMs of a vSphere cloud. test/cloud/vsphere has the driver. */
 // @slow
 import t from "tap";
+import { openVsphereVm } from "../../../src/agent/import/vsphere.ts";
+import type { JobContext } from "../../../src/agent/jobs/handler.ts";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 import { listDueVms } from "../../../src/model/schedule/schedule.ts";
 
@@ -213,4 +215,53 @@ await t.test("a snapshot schedule includes VMs in vSphere", async (t) => {
   await roost("cloud adopt vc erp");
   await roost("schedule create hourly --action snapshot --vms erp --cron @hourly");
   t.equal(listDueVms(store.state, [...store.state.schedules.values()][0]!).length, 1);
+});
+
+for (const event of ["a state restore", "a start in vSphere"])
+  await t.test(`a rollback does not continue after ${event}`, async (t) => {
+    const { addHypervisor, changeLeader, pass, recover, roost } = await cloudCluster(t);
+    const vc = await addHypervisor("vc");
+    const erp = vc.addForeignVm("erp", "stopped");
+    await roost("cloud adopt vc erp");
+    await roost("snapshot create erp clean");
+    await pass(4);
+    vc.fault = () => (vc.snapshots.get(erp.id)?.length === 2 ? "throttled" : null);
+    await roost("snapshot rollback erp clean --yes");
+    await pass(4);
+    if (event === "a start in vSphere") vc.setState(erp, "running");
+    else await recover().then(changeLeader);
+    await pass(1);
+    vc.fault = () => null;
+    await pass(40);
+    t.same([vc.reverts.length, vc.snapshots.get(erp.id)?.length], [0, 2]);
+    await roost("snapshot rollback erp clean --yes");
+    await pass(20);
+    t.equal(vc.reverts.length, 1, "a new one works");
+  });
+
+await t.test("a VM that was adopted through vCenter is neither a stray nor adoptable on its host", async (t) => {
+  const { addHypervisor, pass, roost, run, store } = await cloudCluster(t);
+  const uuid = "4201aabb-ccdd-eeff-0011-223344556677";
+  // It has the tag of a VM that a restored state has lost.
+  const erp = Object.assign((await addHypervisor("vc")).addForeignVm("erp", "running"), { id: `vm-1/${uuid}`, generation: 1 });
+  (await addHypervisor("esx1")).instances.push({ ...erp, id: `7/${uuid}` });
+  await roost("cloud adopt vc erp");
+  await pass(75);
+  t.same(
+    [...store.state.clouds.values()].flatMap(({ strays = [] }) => strays),
+    [],
+  );
+  t.match((await run("cloud adopt esx1 erp --name twice")).err, "it is already VM erp");
+});
+
+await t.test("a move that was unfinished in a restored state does not touch the original", async (t) => {
+  const { addHypervisor, recover, roost, store, vm } = await cloudCluster(t);
+  const { id: instanceId } = (await addHypervisor("vc")).addForeignVm("erp", "running");
+  await roost("cloud adopt vc erp");
+  await roost(`vm move-home erp ${HOME}`);
+  await recover();
+  const task = [...store.state.tasks.values()].find(({ action }) => action === "import");
+  const context = { view: () => store.view(), task } as JobContext;
+  const original = { kind: "vsphere", cloudId: vm("erp").instance!.cloudId, instanceId, shutsDown: true, movesHome: true } as const;
+  await t.rejects(openVsphereVm(context, original, []), /may have ended after the restored state/);
 });

@@ -141,6 +141,12 @@ export async function cloudCluster(t: Test) {
     pass: async (seconds: number): Promise<void> => {
       for (let ms = 0; ms < seconds * 1_000; ms += STEP_MS) await step();
     },
+    /** As if the present state had been restored. */
+    recover: () =>
+      store.propose(
+        { type: "cluster.recover", generation: 2, keepNodeId: store.origin, node: null, off: [], why: "restore" },
+        { actor: "test" },
+      ),
     /** The old leader's requests are still in flight. */
     changeLeader: (): void => {
       store.leads = { ...store.leads, term: ++store.term };
