@@ -73,11 +73,9 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
   let last = "";
   for (;;) {
     signal.throwIfAborted();
-    const leftMs = endMs - clock.monotonicMs();
     // Query at least once, with enough time to respond, even if the command used up the timeout.
-    const askMs = Math.max(STATUS_MIN_MS, Math.min(leftMs, STATUS_MAX_MS));
     try {
-      if ((await withAbortTimeout(clock, askMs, fence.name, signal, (inner) => fence.status(inner))) === "off") return;
+      if ((await readPowerState(fence, endMs - clock.monotonicMs(), clock, signal)) === "off") return;
       last = "it still reports that the power is on";
     } catch (error) {
       if (signal.aborted) throw error;
@@ -92,6 +90,12 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     "power-off-unconfirmed",
     `${fence.name} did not confirm within ${formatDurationExact(timeoutMs)} that the power is off: ${last}${detail}`,
   );
+}
+
+/** One query. `timeoutMs` is kept within the limits for a query. */
+export function readPowerState(fence: PowerFence, timeoutMs: number, clock: Clock, signal: AbortSignal): Promise<PowerState> {
+  const limitMs = Math.max(STATUS_MIN_MS, Math.min(timeoutMs, STATUS_MAX_MS));
+  return withAbortTimeout(clock, limitMs, fence.name, signal, (inner) => fence.status(inner));
 }
 
 /** Runs the work with a timeout that also aborts it. */

@@ -123,6 +123,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "node.fence": node.fence,
   "fencing.set": fencing.set,
   "fencing.delete": fencing.unset,
+  "fencing.tested": fencing.recordTest,
   "fence.begin": fencing.begin,
   "fence.try": fencing.startTry,
   "fence.report": fencing.report,

@@ -104,6 +104,11 @@ export class FenceExecutor {
     const fencing = await this.#confirm(nodeId, run);
     const reasons: string[] = [];
     for (const level of groupByLevel(fencing)) {
+      const wrong = fencing.failures?.find(({ device, isWrongMachine }) => isWrongMachine && level.some(({ name }) => name === device));
+      if (wrong !== undefined) {
+        reasons.push(`device ${wrong.device} proves nothing, because it reported that the power was off while the node was responding`);
+        continue;
+      }
       try {
         const steps = await Promise.all(
           level.map(async (device) => ({ fence: await this.#deps.open(nodeId, device), timeoutMs: device.timeoutMs })),

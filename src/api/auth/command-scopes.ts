@@ -195,6 +195,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "fence.try": CLUSTER,
   "fencing.set": CLUSTER,
   "fencing.delete": CLUSTER,
+  "fencing.tested": CLUSTER,
   "guest.addresses": CLUSTER,
   "guest.lease": CLUSTER,
   "guest.quiesce-own": CLUSTER,

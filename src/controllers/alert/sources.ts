@@ -23,7 +23,7 @@ import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { getQuorumStatus } from "../../model/cluster/membership.ts";
 import { listAlarms } from "../../model/health/alarms.ts";
-import { failedFindings, guardianFindings } from "../health/state-findings.ts";
+import { failedFindings, fenceDeviceFindings, guardianFindings } from "../health/state-findings.ts";
 import { diagnoseCluster, type Inspector } from "../health/inspection.ts";
 import { NOT_INSPECTED } from "./changes.ts";
 
@@ -47,6 +47,7 @@ export function* listProblemsInSteps(view: View, nowMs: number, leftOut: number 
     ...diagnosed,
     ...ofResources,
     ...guardianFindings(view),
+    ...fenceDeviceFindings(view),
     ...failedFindings(view),
     ...certificateFindings(view, nowMs),
     ...secretsFindings(view),

@@ -2,6 +2,7 @@
 import { parseImageName } from "../../model/image/catalog.ts";
 import { formatDuration } from "../../base/units.ts";
 import { needsDeadline } from "../../model/ha/claim.ts";
+import { hasWorkingLevel } from "../../model/ha/fencing.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { findLocalPool, parsePoolName, getSettings } from "../../model/placement/constraints.ts";
 import { listDisplacedVms, isAtRisk } from "../../model/placement/tolerance.ts";
@@ -175,6 +176,8 @@ export function failoverObstacles(
       const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node, "its node"));
       const canFence = (view.fencing.get(nodeId)?.devices.length ?? 0) > 0 && getSettings(view)["ha.fence"] !== "never";
       if (noProof !== null && (!canFence || node?.leftOut !== undefined)) return { code: "no-proof", fate: "waits", why: noProof };
+      if (noProof !== null && !hasWorkingLevel(view.fencing.get(nodeId)))
+        return { code: "no-proof", fate: "waits", why: "its failover requires its node's fence device, which is failing" };
       const server = listSingleNodePools(view, vm).find(({ nodeId }) => gone.has(nodeId));
       if (server !== undefined) return { code: "local-disk", fate: "waits", why: server.why };
       const image = findLostImage(vm);

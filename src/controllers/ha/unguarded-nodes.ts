@@ -2,6 +2,7 @@
 import { getSettings } from "../../model/placement/constraints.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
+import { hasWorkingLevel } from "../../model/ha/fencing.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 
 export interface UnguardedReason {
@@ -14,8 +15,9 @@ export interface UnguardedReason {
 export function checkGuarded(view: View, node: Node): UnguardedReason | null {
   const why = checkExpirable(node);
   if (why === null) return null;
-  const devices = view.fencing.get(node.id)?.devices.length ?? 0;
-  if (devices > 0 && getSettings(view)["ha.fence"] !== "never") return { why, todo: "" };
+  const fencing = view.fencing.get(node.id);
+  if (fencing !== undefined && getSettings(view)["ha.fence"] !== "never")
+    return { why, todo: hasWorkingLevel(fencing) ? "" : `repair its fence device; see \`roost node fencing test ${node.name}\`` };
   const { name, info, leftOut } = node;
   if (info?.keeperCannotKill === true && leftOut === undefined)
     return { why, todo: `run \`roost node fencing set ${name}\` to add a fence device that can stop its VMs` };

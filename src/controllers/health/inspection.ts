@@ -14,6 +14,7 @@ import { fanOut, type Dialing, listClusterNodes } from "../../cluster/node-calls
 import {
   commandFindings,
   downFindings,
+  fenceDeviceFindings,
   guardianFindings,
   cpuShareFindings,
   failedFindings,
@@ -128,6 +129,7 @@ function listCertainFindings(inspector: Inspector, { view, clocks }: ClusterInsp
     ...downFindings(view),
     ...storageFindings(view, inspector.nowMs()),
     ...guardianFindings(view),
+    ...fenceDeviceFindings(view),
     ...cpuShareFindings(view),
     ...failedFindings(view),
     ...certificateFindings(view, inspector.nowMs() + medianOffsetMs(clocks)),

@@ -5,6 +5,7 @@ import { countHosts, suggestSharedStorage } from "../../model/ceph/capacity.ts";
 import type { View } from "../../model/view.ts";
 import type { Event } from "../../state/outcome.ts";
 import { type Finding, findingSubject, toScope } from "../../model/health/finding.ts";
+import { nodeName } from "../../model/node/name.ts";
 import { formatText } from "../../model/messages/format.ts";
 
 /** One finding per node and command type, until the event is pruned. */
@@ -75,6 +76,22 @@ export function guardianFindings(view: View): Finding[] {
         do: found.todo,
       },
     ];
+  });
+}
+
+/** Fence devices that have failed their periodic test, even if another level still works. */
+export function fenceDeviceFindings(view: View): Finding[] {
+  return [...view.fencing.values()].flatMap(({ nodeId, failures = [] }) => {
+    const name = nodeName(view, nodeId);
+    return failures.map(({ device, reason }): Finding => ({
+      code: "fence-device",
+      severity: "warning",
+      where: name,
+      subject: `fence device ${device}`,
+      about: { kind: "node", name },
+      what: reason,
+      do: `repair the device, or correct it with \`roost node fencing set ${name}\`; roost tests it again within 5 minutes`,
+    }));
   });
 }
 

@@ -1,5 +1,5 @@
 /** Power fencing configuration and progress. Stored apart from the node row, which is copied into histories and exports. */
-import { type Infer, number, object, record, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, number, object, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import type { Text } from "../messages/message.ts";
@@ -21,10 +21,21 @@ export const fenceDeviceSchema = object({
   timeoutMs: number,
 });
 
+/** A device that has failed its periodic test (src/agent/ha/fence-monitor.ts). */
+export type FenceFailure = Infer<typeof fenceFailureSchema>;
+export const fenceFailureSchema = object({
+  device: text,
+  /** May contain the device's address, so it is not for tenants. */
+  reason: text,
+  /** It reported that the power was off while its node was responding, so that report proves nothing. */
+  isWrongMachine: flag,
+});
+
 export interface Fencing {
   nodeId: string;
   /** By level, then name. */
   devices: FenceDevice[];
+  failures?: FenceFailure[];
   /** The current or most recent attempt. */
   attempt: FenceAttempt | null;
   /** Raft index of the last change of this row. */
@@ -137,6 +148,17 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
       });
   }
   return violations;
+}
+
+/** True if the node has a level on which no device is known to fail. */
+export function hasWorkingLevel(fencing: Fencing | undefined): boolean {
+  const { devices = [], failures = [] } = fencing ?? {};
+  const failing = devices.filter(({ name }) => failures.some(({ device }) => device === name));
+  return devices.some(({ level }) => failing.every((device) => device.level !== level));
+}
+
+export function describeWrongMachine(nodeName: string): string {
+  return `the device reports that the power is off, but node ${nodeName} is responding, so the device must control a different machine`;
 }
 
 /** A fencing attempt that may still switch the node off. */

@@ -53,6 +53,7 @@ const TITLES = {
   "disk-trouble": ({ name }) => `VM ${name} was paused because of a disk error`,
   edge: ({ subject }) => `${capitalize(subject)} is not working`,
   emulation: ({ where }) => `VMs on ${where} are running without KVM`,
+  "fence-device": ({ subject, where }) => `${capitalize(subject)} of ${where} is failing`,
   "guest-quiesced": ({ name }) => `VM ${name} was left quiesced`,
   "deletion-held": () => "Automatic deletion is on hold",
   "hold-filling-store": ({ subject }) => `${capitalize(subject)} is filling up, because nothing expires`,

@@ -63,6 +63,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "disk-trouble": disks("I/O error"),
   edge: NOT_DATA,
   emulation: NOT_DATA,
+  "fence-device": IN_HA_VERDICT,
   "guest-quiesced": disks("frozen"),
   "held-trash": "It concerns what has been deleted, and keeps that for longer.",
   "hold-filling-store": backups("store filling up"),

@@ -5,7 +5,7 @@
  */
 import { conflict, denied, exhausted, notFound, precondition, throwIfInvalid } from "../../base/errors.ts";
 import { validateFenceDevice, type FenceAttempt, FENCING_LIMITS, type FenceStep, type Fencing } from "../../model/ha/fencing.ts";
-import type { Node } from "../../model/node/node.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
 import { type Message, msg, quote, type Text, truncateText } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -24,7 +24,7 @@ export function set(tx: Transaction, command: Command<"fencing.set">): CommandRe
   if (others.length >= FENCING_LIMITS.devices)
     throw exhausted("too-many-fence-devices", `node ${node.name} has reached the limit of ${FENCING_LIMITS.devices} fence devices`);
   const devices = [...others, device].toSorted((a, b) => a.level - b.level || (a.name < b.name ? -1 : 1));
-  put(tx, { nodeId: node.id, devices, attempt: before?.attempt ?? null, revision: 0 });
+  put(tx, { nodeId: node.id, attempt: null, revision: 0, ...(before && withoutFailure(before, device.name)), devices });
   tx.emit(
     "fencing.changed",
     node.id,
@@ -46,7 +46,7 @@ export function unset(tx: Transaction, command: Command<"fencing.delete">): Comm
     throw notFound(`fence device of ${node.name}`, command.device ?? "", "list fence devices with `roost node fencing list`");
   }
   if (devices.length === 0) tx.put("fencing", node.id, null);
-  else put(tx, { ...before, devices });
+  else put(tx, { ...withoutFailure(before, command.device), devices });
   tx.emit(
     "fencing.changed",
     node.id,
@@ -55,6 +55,18 @@ export function unset(tx: Transaction, command: Command<"fencing.delete">): Comm
     node.id,
   );
   return { ids: [node.id] };
+}
+
+function withoutFailure(fencing: Fencing, name: string | null): Fencing {
+  return { ...fencing, ...(fencing.failures && { failures: fencing.failures.filter(({ device }) => device !== name) }) };
+}
+
+export function recordTest(tx: Transaction, { nodeId, revision, failures }: Command<"fencing.tested">): CommandResult {
+  const node = tx.requireNode(nodeId);
+  const fencing = tx.get("fencing", nodeId);
+  // The result is out of date otherwise. A node that has failed meanwhile may really be off.
+  if (fencing?.revision === revision && isResponsive(node)) put(tx, { ...fencing, failures });
+  return { ids: [nodeId] };
 }
 
 export function begin(tx: Transaction, command: Command<"fence.begin">): CommandResult {

@@ -1,6 +1,6 @@
 /** Commands for nodes: joining, reports, failure, fencing, drains and removal. */
 import { either, flag, type Infer, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
-import { fenceDeviceSchema } from "../../model/ha/fencing.ts";
+import { fenceDeviceSchema, fenceFailureSchema } from "../../model/ha/fencing.ts";
 import { expiryProofSchema, operatorProofSchema } from "../../model/ha/proof.ts";
 import { acceptedSchema } from "../../model/disruption/cost.ts";
 import { drainBlockSchema, nodeInfoSchema } from "../../model/node/node.ts";
@@ -132,6 +132,8 @@ export const FENCING_COMMANDS = {
   "fencing.set": command({ nodeId: text, device: fenceDeviceSchema }),
   /** Removes one device, or with null all of them. */
   "fencing.delete": command({ nodeId: text, device: nullable(text) }),
+  /** A voter has tested all devices that the row had at `revision`. */
+  "fencing.tested": command({ nodeId: text, revision: wholeNumber, failures: list(fenceFailureSchema) }),
   /** Records the intent to power off a node, before any action. Returns the id of the new or already open attempt. */
   "fence.begin": command({
     nodeId: text,

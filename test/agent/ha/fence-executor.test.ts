@@ -122,6 +122,14 @@ t.test("the next level's fence device is used if the first one is broken", async
   t.match(log.vm("kept").failover?.proof, { device: "d2" });
 });
 
+t.test("a device that controls another machine is skipped, but one that has only failed its test is tried", async (t) => {
+  const { world, until, attempt, log } = setUp(t, [1, 2]);
+  const failures = ["d1", "d2"].map((device) => ({ device, reason: "test", isWrongMachine: device === "d1" }));
+  log.state.write({ table: "fencing", key: "n3", row: { ...log.state.fencing.get("n3")!, failures } });
+  await until("done", () => attempt()?.state === "done");
+  t.strictSame(world.asked, ["n1 d2"]);
+});
+
 t.test("no node is powered off unless a quorum confirms the attempt right before the order", async (t) => {
   const { world, until, attempt, log } = setUp(t);
   world.reads = () => {

@@ -197,7 +197,8 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
     const readOption = (name: string): string | undefined => new RegExp(`^${name}=(.*)$`, "m").exec(input)?.[1];
     if (readOption("action") === "metadata")
       return '<resource-agent><parameters><parameter name="plug"/></parameters><actions><action name="off"/></actions></resource-agent>';
-    const machine = currentProcess().simulation.machines.find(({ name }) => name === readOption("plug"))!;
+    const machine = currentProcess().simulation.machines.find(({ name }) => name === readOption("plug"));
+    if (machine === undefined) throw new Exit(1, "Failed: no such plug");
     if (readOption("action") === "off") machine.powerOff();
     if (readOption("action") === "status" && !machine.isOn) throw new Exit(2, "Status: OFF");
   },
