@@ -356,8 +356,7 @@ await t.test("a volume is not opened while its newest data is in an external sna
   const reading = a.get(disk().pool)!.attach(`vm-${ID}-vda.raw`, { format: "raw", exclusive: false });
   await t.rejects(reading, /the latest data is not in/, "a reader does not have to ask for the check");
   await utimes(snapshot, 999, 999);
-  await prepareDisks(NO_ROWS, vm(3, [disk()]), b);
-  t.pass("one that was merged and left behind is in nobody's way");
+  await t.resolves(prepareDisks(NO_ROWS, vm(3, [disk()]), b), "one that was merged and left behind is ignored");
 });
 
 /** What a qcow2 image on top of another file begins with. */
