@@ -79,7 +79,7 @@ export async function fillVolume(context: JobContext, volumeId: string, skipDama
     });
   await readBackupDisk(context, backupId, disk, async (source) => {
     if (!skipDamaged) return await fill(exportAddress(source));
-    const isDamage = async (): Promise<boolean> => asRoostError(await source.lastError()).fault.kind === "damaged";
+    const isDamage = async (): Promise<boolean> => asRoostError(await source.lastError({ skipTrace: true })).fault.kind === "damaged";
     const lostBytes = await withDamageMasked(exportAddress(source), { isDamage, signal }, fill);
     if (lostBytes > 0) context.step("damaged data skipped", `up to ${formatBytes(lostBytes)} of ${disk} was replaced with zeros`);
   });

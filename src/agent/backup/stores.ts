@@ -25,7 +25,10 @@ export interface BackupStoresOptions {
   newSocketPath: () => Promise<string>;
 }
 
-export type BackupDiskExport = OpenDisk & { lastError(): Promise<Error | null> };
+export type BackupDiskExport = OpenDisk & {
+  /** Tracing damage reads all indexes in the store. `skipTrace` leaves that to a later call, or to `close`. */
+  lastError(options?: { skipTrace?: boolean }): Promise<Error | null>;
+};
 
 export class BackupStores {
   readonly #options: BackupStoresOptions;
@@ -74,8 +77,8 @@ export class BackupStores {
       let reporting: Promise<void> | undefined;
       // The export keeps its last error after the store has recovered.
       let reportedMessage = "";
-      const lastError = async (): Promise<Error | null> => {
-        await (reporting ??= this.#reportDamage(storeId, store.traceDamage()).finally(() => (reporting = undefined)));
+      const lastError = async ({ skipTrace = false } = {}): Promise<Error | null> => {
+        if (!skipTrace) await (reporting ??= this.#reportDamage(storeId, store.traceDamage()).finally(() => (reporting = undefined)));
         const error = await disk.lastError();
         if (error !== null && error.message !== reportedMessage && asRoostError(error).fault.kind === "unavailable") {
           reportedMessage = error.message;

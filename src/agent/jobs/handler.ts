@@ -1,5 +1,5 @@
 /** The contract between the worker and the handler of a job. */
-import type { BackupStores } from "../backup/stores.ts";
+import type { BackupDiskExport, BackupStores } from "../backup/stores.ts";
 import type { CaptureVm } from "../capture/contract.ts";
 import type { CloudDriver } from "../../cloud/driver.ts";
 import type { Cloud, CloudSpec } from "../../model/cloud/cloud.ts";
@@ -42,7 +42,7 @@ export interface NodeServices {
   /** Fetches the password of a source that this node is importing from. */
   decryptCloud: (cloud: Cloud) => Promise<CloudSpec>;
   /** Opens one disk of a backup. `lastError` explains a failed read. */
-  openBackupDisk: (backupId: string, target: string) => Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
+  openBackupDisk: (backupId: string, target: string) => Promise<BackupDiskExport>;
   backupStores: Pick<BackupStores, "use" | "readManifest">;
   restores: {
     exports: Pick<BackupExports, "open" | "openAttached">;

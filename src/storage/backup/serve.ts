@@ -6,7 +6,7 @@ import { free } from "./codec.ts";
 import { countChunks, getChunkLength, readPage, readPageIds } from "./disk-index.ts";
 import { CHUNK_BYTES, type ChunkId, CHUNKS_PER_PAGE, type StoredDisk, ZERO_ID } from "./format.ts";
 import { Lease } from "./leases.ts";
-import type { Repository } from "./repository.ts";
+import { nullIfDamaged, type Repository } from "./repository.ts";
 
 const READ_AHEAD_CHUNKS = 6;
 
@@ -108,6 +108,7 @@ class BackupSource implements BlockSource {
   readonly #cachePrefix = `${nextExport++}/`;
   /** The chunks that were read last. A read that follows one of them is sequential, even if a guest reads elsewhere in between. */
   readonly #recent: number[] = [];
+  readonly #damagedPages = new Set<number>();
   #readsAhead = 0;
 
   constructor(repository: Repository, sizeBytes: number, pageIds: readonly ChunkId[]) {
@@ -116,8 +117,13 @@ class BackupSource implements BlockSource {
     this.#pageIds = pageIds;
   }
 
+  /** The chunks of a damaged page count as data, so that only reading them fails, and the rest of the disk can be rescued. */
   async isZero(chunk: number): Promise<boolean> {
-    return (await this.#recordError(this.#findId(chunk))) === ZERO_ID;
+    const page = Math.floor(chunk / CHUNKS_PER_PAGE);
+    if (this.#damagedPages.has(page)) return false;
+    const id = await this.#recordError(nullIfDamaged(this.#findId(chunk)));
+    if (id === null) this.#damagedPages.add(page);
+    return id === ZERO_ID;
   }
 
   async withBlock(chunk: number, use: (data: Buffer | null) => Promise<void>): Promise<void> {

@@ -1,14 +1,19 @@
 /** The NBD client and server against QEMU's: a qcow2 image with a dirty bitmap is backed up twice, and restored with qemu-img. */
 import { randomUUID } from "node:crypto";
 import { execFile } from "node:child_process";
-import { stat } from "node:fs/promises";
+import { rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import t from "tap";
-import { formatDiskAddress } from "../../../src/model/volume/disk.ts";
+import { formatDiskAddress, type NbdAddress } from "../../../src/model/volume/disk.ts";
 import type { BackupManifest, DiskToStore } from "../../../src/storage/backup/contract.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
 import { exportVolume } from "../../../src/storage/copy/export.ts";
+import { withDamageMasked } from "../../../src/storage/copy/mask-damage.ts";
+import { DirBackend } from "../../../src/storage/backup/backends/dir.ts";
+import { readPageIds } from "../../../src/storage/backup/disk-index.ts";
+import { toChunkKey } from "../../../src/storage/backup/format.ts";
+import { isDamage, Repository } from "../../../src/storage/backup/repository.ts";
 import { backUp, createTempDir, MIB } from "./support.ts";
 
 const run = promisify(execFile);
@@ -61,4 +66,28 @@ await t.test("full and incremental backups of a qcow2 image restore byte for byt
   t.match(await store.collectGarbage([], {}), { deletedChunks: 2 }, "the first backup's root and first page");
   await compare("second");
   t.match(await store.verify(null, {}), { damagedChunks: 0, damaged: [] });
+});
+
+await t.test("a damaged index page costs only its own part of the disk", async (t) => {
+  const dir = await createTempDir(t);
+  const path = join(dir, "disk.qcow2");
+  const root = join(dir, "store");
+  const options = { nodeId: "n1", mayInitialize: true };
+  const store = await openBackupStore({ location: { kind: "dir", path: root }, key: null }, options);
+  t.teardown(() => store.close());
+  await run("qemu-img", ["create", "-f", "qcow2", path, "1026M"]);
+  await run("qemu-io", ["-c", "write -P 1 1023M 2M", path]);
+  const source = await exportVolume({ kind: "file", path, format: "qcow2" }, { socketPath: join(dir, "source") });
+  t.teardown(() => source.close());
+  await backUp(store, "b1", { target: "vda", volumeId: "v1", sizeBytes: 1_026 * MIB, address: source.address, base: null });
+  const repository = await Repository.open(new DirBackend(root), null, options);
+  const pageIds = await readPageIds(repository, (await repository.readManifest("b1"))!.disks[0]!);
+  await rm(join(root, toChunkKey(pageIds[1]!)));
+
+  const disk = await store.serve("b1", "vda", join(dir, "restore"));
+  const mask = { isDamage: async () => isDamage(await disk.lastError()), signal: new AbortController().signal };
+  const lostBytes = await withDamageMasked(disk.location as NbdAddress, mask, async (masked) => {
+    await run("qemu-io", ["-r", "-f", "raw", "-c", "read -P 1 1023M 1M", "-c", "read -P 0 1G 2M", formatDiskAddress(masked)]);
+  });
+  t.equal(lostBytes, 2 * MIB);
 });
