@@ -152,6 +152,15 @@ export function recordBackup(tx: Transaction, store: BackupStoreRow, backup: VmB
   const others = listVmBackups(tx.state, backup.vmId).filter(({ id }) => id !== backup.id);
   if (others.some(({ storeId, damaged }) => storeId === store.id && damaged !== undefined))
     tryQueueStoreTask(tx, store, { action: "verify-backups", cause: msg("after-possible-repair"), params: { damaged: true } });
+  else if (followsDeletedDamage(tx, backup, others))
+    tryQueueStoreTask(tx, store, { action: "verify-backups", cause: msg("after-possible-repair"), params: { backupIds: [backup.id] } });
+}
+
+/** If the store was full or read-only when the damage was found, its chunks have no mark, and this backup has reused them. */
+function followsDeletedDamage(tx: Transaction, { vmId, storeId }: VmBackup, others: readonly VmBackup[]): boolean {
+  const trashed = tx.find("backupTrash", "byVm", vmId).map(({ backup }) => backup);
+  const [previous] = [...others, ...trashed].filter((backup) => backup.storeId === storeId).toSorted(compareBackups);
+  return previous?.damaged !== undefined;
 }
 
 /** Otherwise a hostile node or a forged manifest could create a row that can never be deleted. */

@@ -305,3 +305,14 @@ t.test("damage is recorded for a backup in the trash too", async (t) => {
   await store.propose({ type: "backup.report-damage", nodeId: cluster.nodeIds[0]!, storeId, damaged }, { actor: "test" });
   t.same(state.backupTrash.get("one")!.backup.damaged, ["vda"]);
 });
+
+t.test("the backup after a damaged one is verified, even if that is in the trash", async (t) => {
+  const { backUp, run, contents, state, storeId } = await setUp(t);
+  await backUp("one");
+  contents.damage.set("one", ["vda"]);
+  await run({ type: "backup.verify", storeId });
+  await run({ type: "backup.delete", backupIds: ["one"] });
+  contents.damage.set("two", ["vda"]);
+  await backUp("two");
+  t.same(state.vmBackups.get("two")?.damaged, ["vda"]);
+});
