@@ -109,8 +109,8 @@ export async function readDeletions(repository: Repository): Promise<Deletions> 
       });
     for (const id of ids ?? []) announced.add(id);
   }
-  // Read last, because a collector changes it before it withdraws its announcement.
-  const epoch = await repository.backend.get(COLLECTED_KEY, MAX_DOCUMENT_BYTES);
+  // Read last, because a collector changes it before it withdraws its announcement. If it is unreadable, it may have changed.
+  const epoch = await repository.backend.get(COLLECTED_KEY, MAX_DOCUMENT_BYTES).catch(ignore("damaged", randomUUID()));
   return { announced, epoch: epoch?.toString() ?? "" };
 }
 

@@ -4,7 +4,7 @@ import { HEADER_KEY } from "./backends/backend.ts";
 import type { DiskToStore } from "./contract.ts";
 import { diffIndexes, getChunkLength } from "./disk-index.ts";
 import { type StoredDisk, toChunkKey, ZERO_ID } from "./format.ts";
-import { nullIfDamaged, type Repository } from "./repository.ts";
+import { nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
 
 const LANES = 16;
 
@@ -23,7 +23,9 @@ export async function lockDisks(
   const untilMs = Math.ceil((nowMs + locks.durationMs) / stepMs) * stepMs;
   for (const disk of disks) {
     const base = disk.base && (await nullIfDamaged(repository.readManifest(disk.base.backupId)));
-    const lockedDisks = base !== null && (base.lockedUntilMs ?? 0) >= untilMs ? base.disks : [];
+    // A manifest keeps its date, but not its lock, when the store is copied to another bucket.
+    const isLocked = base !== null && (base.lockedUntilMs ?? 0) >= untilMs && (await locks.isLocked(toManifestKey(base.id), untilMs));
+    const lockedDisks = isLocked ? base.disks : [];
     const locked = lockedDisks.find(({ target, sizeBytes }) => target === disk.target && sizeBytes === disk.sizeBytes);
     for await (const { pageId, chunks } of diffIndexes(repository, disk, locked?.index ?? ZERO_ID)) {
       await forEachConcurrently(new Map(chunks.map(({ id, chunk }) => [id, chunk])), LANES, async ([id, chunk]) => {

@@ -27,8 +27,11 @@ export async function listDeleted(repository: Repository, backupIds: readonly st
   if (backupIds.length === 0) return [];
   const listed = new Set((await listAll(repository.backend, PREFIX.tombstones)).map(({ key }) => key));
   const deleted: string[] = [];
-  for (const id of backupIds.filter((one) => listed.has(PREFIX.tombstones + one)))
+  for (const id of backupIds.filter((one) => listed.has(PREFIX.tombstones + one))) {
+    // A locked backup cannot have been deleted, so its tombstone is forged.
+    if ((await repository.backend.locks?.isLocked(PREFIX.backups + id)) === true) continue;
     if ((await nullIfDamaged(repository.readDocument(PREFIX.tombstones + id, object({}), () => true))) !== null) deleted.push(id);
+  }
   return deleted;
 }
 

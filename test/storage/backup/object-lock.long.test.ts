@@ -2,6 +2,7 @@
 // @lane shared
 import { seaweedfsMissing, startSeaweedfs } from "../../support/real/seaweedfs.ts";
 import "../../support/real/private-network.ts";
+import { createHash } from "node:crypto";
 import { basename } from "node:path";
 import { AwsClient } from "aws4fetch";
 import t, { type Test } from "tap";
@@ -78,6 +79,40 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     t.teardown(() => paged.close());
     t.equal((await listAll(paged, "backups/")).length, 2);
     await t.resolves(backUp(await open(t, "attacked", SHORT_LOCK_MS), "b4", disk), "a shorter lock leaves the longer ones alone");
+  });
+
+  await t.test("backups outlast objects that the server has encrypted with the attacker's key", { timeout: 120_000 }, async (t) => {
+    const backup = await backUp(await open(t, "ransom", DAY_MS), "b1", disk);
+    const headers = {
+      "x-amz-server-side-encryption-customer-algorithm": "AES256",
+      "x-amz-server-side-encryption-customer-key": btoa(KEY),
+      "x-amz-server-side-encryption-customer-key-md5": createHash("md5").update(KEY).digest("base64"),
+    };
+    const added = ["ransom/backups/note", "ransom/tombstones/b1", "ransom/collected"];
+    for (const key of [...(await listVersions("ransom")).map((version) => version.key), ...added])
+      t.ok((await send("PUT", `/${key}`, { headers, body: "pay" })).ok);
+    const store = await open(t, "ransom", DAY_MS);
+    t.same(await store.list(), { backups: [backup], unreadable: ["note"] });
+    t.ok((await restore(store, dir, "b1")).equals(data));
+    t.same((await store.verify(["b1"], {})).damaged, []);
+    await t.resolves(backUp(store, "b2", disk));
+  });
+
+  await t.test("the tombstone of a locked backup does not count", async (t) => {
+    const store = await open(t, "buried", DAY_MS);
+    await backUp(store, "b1", disk);
+    await send("PUT", "/buried/tombstones/b1", { body: Buffer.concat(new Codec(KEY).encodeDocument("tombstones/b1", {})) });
+    t.same(await store.listDeleted(["b1"]), []);
+  });
+
+  await t.test("in a copy of a store, a new backup locks what it shares with its base", async (t) => {
+    await backUp(await open(t, "old", DAY_MS), "b1", disk);
+    for (const { key } of await listVersions("old"))
+      await send("PUT", key.replace("old", "/new"), { body: await (await send("GET", `/${key}`)).arrayBuffer() });
+    const store = await open(t, "new", DAY_MS);
+    await backUp(store, "b2", changeSince("b1"));
+    for (const { key, id } of await listVersions("new")) await send("DELETE", `/${key}?versionId=${id}`);
+    t.same((await store.verify(["b2"], {})).damaged, []);
   });
 
   await t.test("without a lock, the bucket keeps what is deleted until a rule expires it", async (t) => {

@@ -125,3 +125,9 @@ t.test("a header behind a delete marker is a hidden store", async (t) => {
   t.equal(await (await connect(t, [...withHeader, manifest])).hasHiddenStore(), true, "so are backups behind delete markers");
   t.equal(await (await connect(t, [...withHeader, list("")])).hasHiddenStore(), false);
 });
+
+t.test("a page of the longest keys can be listed", async (t) => {
+  const entry = `<Contents><Key>p/backups/${"&quot;".repeat(1_014)}</Key><Size>9</Size><LastModified>2027-01-01T00:00:00Z</LastModified></Contents>`;
+  const page = respond(200, `<ListBucketResult><IsTruncated>false</IsTruncated>${entry.repeat(1_000)}</ListBucketResult>`);
+  t.equal((await listAll(await connect(t, [page]), "backups/")).length, 1_000);
+});

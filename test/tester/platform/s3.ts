@@ -26,6 +26,8 @@ interface Version {
   etag: string;
   modifiedMs: number;
   lockedUntilMs: number;
+  /** It was written with SSE-C, so only its writer can read it. */
+  needsKey?: true;
 }
 
 /** Small, so that most listings have several pages. */
@@ -71,6 +73,7 @@ export class Bucket {
     }
     if (!version?.data) return toS3Error(404, versionId === null ? "NoSuchKey" : "NoSuchVersion");
     if (method === "PUT") return extendLock(version, body);
+    if (version.needsKey === true) return toS3Error(400, "InvalidRequest");
     const lock = { "x-amz-object-lock-mode": "COMPLIANCE", [UNTIL_HEADER]: new Date(version.lockedUntilMs).toISOString() };
     return {
       status: 200,

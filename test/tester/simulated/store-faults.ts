@@ -72,8 +72,9 @@ export class StoreFaults {
     const { bucket, prefix } = this.#findBucket(name)!;
     for (const key of bucket.listKeys(prefix)) for (const { id } of bucket.objects.get(key)!) bucket.delete(key, id);
     for (const [i, key] of bucket.listKeys(prefix).entries()) {
-      if (i % 3 !== 0) bucket.put(key, Buffer.from("forged"));
-      if (i % 3 !== 1) bucket.delete(key, null);
+      if (i % 4 !== 0) bucket.put(key, Buffer.from("forged"));
+      if (i % 4 === 1) bucket.objects.get(key)![0]!.needsKey = true;
+      if (i % 2 === 0) bucket.delete(key, null);
     }
   }
 

@@ -59,7 +59,9 @@ export interface ObjectLocks {
   put(key: string, content: readonly Buffer[], untilMs: number): Promise<void>;
   /** Never shortens a lock. Returns false if the object does not exist. */
   extend(key: string, untilMs: number): Promise<boolean>;
-  /** Yields each content that the object has had, oldest first. Null for one that is too long. */
+  /** Whether the object's first version is locked until then, or by default now. */
+  isLocked(key: string, untilMs?: number): Promise<boolean>;
+  /** Yields each content that the object has had, oldest first. Null for one that is too long. It then throws if the server has refused one. */
   readVersions(key: string, maxBytes: number): AsyncIterable<Buffer | null>;
 }
 

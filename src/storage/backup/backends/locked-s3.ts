@@ -1,10 +1,13 @@
 /**
  * A bucket with S3 Object Lock. A lock protects only one version of an object: whoever has the credentials can still hide it behind a delete
- * marker, or bury it under another version. So for all that a restore needs, this backend looks at the versions.
+ * marker, or bury it under another version, even one that the server refuses to return. So for all that a restore needs, this backend looks at
+ * the versions.
  */
-import { damaged, precondition } from "../../../base/errors.ts";
+import type { IncomingHttpHeaders } from "node:http";
+import { damaged, precondition, type RoostError } from "../../../base/errors.ts";
 import { isExpected } from "../../../base/failures.ts";
 import { PREFIX } from "../format.ts";
+import { MAX_HEADER_BYTES } from "../header.ts";
 import { HEADER_KEY, type ObjectInfo, type ObjectLocks } from "./backend.ts";
 import { parseXml, S3Backend, type S3Location } from "./s3.ts";
 
@@ -30,6 +33,10 @@ export class LockedS3Backend extends S3Backend {
         await this.request("PUT", this.toUrl(key), { content, headers });
       },
       extend: (key, untilMs) => this.#extend(key, untilMs),
+      isLocked: async (key, untilMs) => {
+        const first = (await this.#findVersions(key)).contents.at(-1);
+        return first !== undefined && (await this.#isLocked(first, untilMs));
+      },
       readVersions: (key, maxBytes) => this.#readVersions(key, maxBytes),
     };
   }
@@ -52,14 +59,32 @@ export class LockedS3Backend extends S3Backend {
   }
 
   override async get(key: string, maxBytes: number): Promise<Buffer | null> {
-    if (!isWrittenOnce(key)) return await super.get(key, maxBytes);
-    const first = await this.#readVersions(key, maxBytes).next();
-    if (first.value === null) throw damaged(`${key} in ${this.description}`);
-    return first.done === true ? null : first.value;
+    const urls = isWrittenOnce(key) ? (await this.#findVersions(key)).contents.toReversed() : [this.toUrl(key)];
+    for (const url of urls) {
+      const { status, body, refusal } = await this.request("GET", url, { maxBytes, mayRefuse: key !== HEADER_KEY });
+      if (refusal !== null) await this.#requireAccess();
+      if (refusal !== null || body === null) throw damaged(`${key} in ${this.description}`);
+      if (status !== 404) return body;
+    }
+    return null;
   }
 
   override async has(key: string): Promise<boolean> {
-    return isWrittenOnce(key) ? (await this.#findVersions(key)).contents.length > 0 : await super.has(key);
+    if (isWrittenOnce(key)) return (await this.#findVersions(key)).contents.length > 0;
+    const headers = await this.#readHeaders(this.toUrl(key));
+    return headers !== null && headers["content-length"] !== "0";
+  }
+
+  /** Tells a failure of the whole store from the refusal of one object, such as one that an attacker has encrypted with their own key (SSE-C). */
+  async #requireAccess(): Promise<void> {
+    await this.get(HEADER_KEY, MAX_HEADER_BYTES);
+  }
+
+  /** Null if the object is missing or refused. */
+  async #readHeaders(url: string): Promise<IncomingHttpHeaders | null> {
+    const { status, message, refusal } = await this.request("HEAD", url, { mayRefuse: true });
+    if (refusal !== null) await this.#requireAccess();
+    return status < 300 ? message.headers : null;
   }
 
   override async *list(prefix: string): AsyncGenerator<ObjectInfo> {
@@ -91,23 +116,27 @@ export class LockedS3Backend extends S3Backend {
     for (const url of contents)
       await this.request("PUT", `${url}&retention=`, { content }).catch(async (error: unknown) => {
         // Servers refuse to shorten a lock, each with an error of its own.
-        if (!isExpected(error, "RoostError")) throw error;
-        const { headers } = (await this.request("HEAD", url)).message;
-        if (!(headers[MODE_HEADER] === MODE && Date.parse(String(headers[UNTIL_HEADER])) >= untilMs)) throw error;
+        if (!isExpected(error, "RoostError") || !(await this.#isLocked(url, untilMs))) throw error;
       });
     return contents.length > 0;
   }
 
-  async #isLocked(url: string): Promise<boolean> {
-    const { headers } = (await this.request("HEAD", url)).message;
+  async #isLocked(url: string, untilMs?: number): Promise<boolean> {
+    const headers = await this.#readHeaders(url);
+    if (headers === null) return false;
+    if (untilMs !== undefined) return headers[MODE_HEADER] === MODE && Date.parse(String(headers[UNTIL_HEADER])) >= untilMs;
     return headers["x-amz-object-lock-legal-hold"] === "ON" || Date.parse(String(headers[UNTIL_HEADER])) >= Date.parse(headers.date ?? "");
   }
 
   async *#readVersions(key: string, maxBytes: number): AsyncGenerator<Buffer | null, undefined> {
+    let failure: RoostError | null = null;
     for (const url of (await this.#findVersions(key)).contents.toReversed()) {
-      const { status, body } = await this.request("GET", url, { maxBytes });
-      if (status !== 404) yield body;
+      const { status, body, refusal } = await this.request("GET", url, { maxBytes, mayRefuse: true });
+      failure ??= refusal;
+      if (status < 300) yield body;
     }
+    // That version may be the intact one, for example in an archive tier. So this is not damage.
+    if (failure !== null) throw failure;
   }
 
   /** Returns their URLs, newest first. */

@@ -23,7 +23,8 @@ const DEFAULT_TUNING = {
 };
 /** A mistyped endpoint should fail quickly. */
 const FIRST_CONTACT_ATTEMPTS = 3;
-const MAX_XML_BYTES = 4 * 2 ** 20;
+/** Enough for a page of the longest keys, in which each byte is escaped. */
+const MAX_XML_BYTES = 8 * 2 ** 20;
 const FULL_CODES = /^(?:QuotaExceeded|InsufficientCapacity|XMinioStorageFull|XMinioAdminBucketQuotaExceeded)$/;
 const HINTS = new Map([
   ["NoSuchBucket", "create the bucket first"],
@@ -55,6 +56,8 @@ interface RequestOptions {
   content?: Content;
   maxBytes?: number;
   headers?: Record<string, string>;
+  /** Returns a refusal instead of throwing it. */
+  mayRefuse?: boolean;
 }
 
 interface Reply {
@@ -204,10 +207,12 @@ export class S3Backend implements Backend {
         const isMissing = reply.status === 404 && (method === "HEAD" || (/^NoSuch(?:Key|Version)$/.test(reply.code) && method !== "PUT"));
         if (reply.status < 300 || isMissing) {
           this.#hasResponded = true;
-          return { ...reply, mayRecur };
+          return { ...reply, mayRecur, refusal: null };
         }
         failure = `HTTP ${reply.status} ${reply.code}`.trim();
-        if (!this.#correctClock(reply, signedOffsetMs)) this.#rejectPermanent(reply, failure);
+        const refusal = this.#correctClock(reply, signedOffsetMs) ? null : this.#checkPermanent(reply, failure);
+        if (refusal !== null && options.mayRefuse === true) return { ...reply, mayRecur, refusal };
+        if (refusal !== null) throw refusal;
         // A proxy may have given up on a server that is still working.
         mayRecur ||= reply.status >= 500 && reply.code !== "SlowDown";
       } catch (error) {
@@ -231,17 +236,18 @@ export class S3Backend implements Backend {
     return isSkewed;
   }
 
-  #rejectPermanent({ status, code }: Reply, failure: string): void {
+  /** Null if the request is worth repeating. */
+  #checkPermanent({ status, code }: Reply, failure: string): RoostError | null {
     if (status === 507 || FULL_CODES.test(code))
-      throw exhausted("store-full", `${this.description} is full`, "raise the bucket's quota, or delete backups");
+      return exhausted("store-full", `${this.description} is full`, "raise the bucket's quota, or delete backups");
     // 501 is a feature that the server lacks.
-    if ((status >= 500 && status !== 501) || status === 408 || status === 429 || code === "RequestTimeout") return;
+    if ((status >= 500 && status !== 501) || status === 408 || status === 429 || code === "RequestTimeout") return null;
     if (status === 401 || status === 403) {
       const hint = "check the access key, the secret key and the bucket's policy";
-      throw denied("store-denied", `${this.description} denied access: ${failure}`, hint);
+      return denied("store-denied", `${this.description} denied access: ${failure}`, hint);
     }
     const hint = HINTS.get(code) ?? "check the endpoint, the region and the bucket";
-    throw unavailable("store-unavailable", `${this.description} rejected a request: ${failure}`, hint);
+    return unavailable("store-unavailable", `${this.description} rejected a request: ${failure}`, hint);
   }
 
   async #send(
