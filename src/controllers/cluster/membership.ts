@@ -1,7 +1,9 @@
 /** Rolls back unconfirmed joins, completes removals, and reconciles Raft membership one step at a time. */
 import type { Clock } from "../../base/clock.ts";
+import { ignore } from "../../base/failures.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import { isPeer } from "../../model/cluster/membership.ts";
+import { listNodeEdges } from "../../model/edge/edge.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { nextMembershipStep } from "../../cluster/membership.ts";
 import type { RaftStore } from "../../cluster/raft-store.ts";
@@ -35,7 +37,9 @@ export function createMembershipController(store: RaftStore, vault: Pick<Vault, 
       for (const node of view.nodes.values()) {
         // A node that was excluded from a recovery is not removed until an operator accounts for it. Other removals continue.
         if (node.removing === undefined || node.leftOut !== undefined || node.state === "removed" || isPeer(peers, node.peerId)) continue;
-        await store.propose({ type: "node.removed", nodeId: node.id }, { actor: "leader", term });
+        // A node may never release its edges. That must hold up neither other removals nor the replacement of voters.
+        if (listNodeEdges(view, node.id).length > 0) continue;
+        await store.propose({ type: "node.removed", nodeId: node.id }, { actor: "leader", term }).catch(ignore("precondition"));
       }
       const heard = store.peerContact();
       const self = view.nodes.get(store.nodeId)?.peerId;

@@ -1,5 +1,6 @@
 /** The leader undoes joins that nobody confirms, and promotes voters. */
 import t from "tap";
+import { precondition } from "../../../src/base/errors.ts";
 import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { initialMembership } from "../../../src/model/cluster/membership.ts";
@@ -95,4 +96,20 @@ t.test("a node that a recovery excluded during its removal does not block the pr
       { kind: "learner", peerId: 3 },
     ],
   ]);
+});
+
+t.test("a removal that cannot finish does not block the promotion of voters", async (t) => {
+  const { store, nodeIds } = await testCluster(4);
+  await store.propose({ type: "node.delete", nodeId: nodeIds[3]!, dead: false, proof: null }, actor);
+  const changes: MembershipChange[][] = [];
+  const raftStore = {
+    view: () => store.view(),
+    propose: () => Promise.reject(precondition("node-has-edges", "it still holds an edge")),
+    nodeId: nodeIds[0],
+    membership: () => initialMembership(1),
+    peerContact: () => ({ caughtUp: [], lastHeardMs: [] }),
+    changeMembership: (change: MembershipChange[]) => void changes.push(change),
+  } as unknown as RaftStore;
+  await reconcileAll(createMembershipController(raftStore, vault, new ManualClock()), 1);
+  t.equal(changes.length, 1);
 });
