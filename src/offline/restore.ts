@@ -120,6 +120,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   // Written last, because it marks the directory as belonging to a node.
   await saveIdentity(config.data, {
     ...place,
+    ...(old?.witness === true && { witness: true }),
     clusterId: cluster.id,
     clusterName: cluster.name,
     nodeId,

@@ -20,6 +20,10 @@ import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { errorWith } from "../support/messages.ts";
 import { recover } from "../../src/offline/recover.ts";
 import { rejoin } from "../../src/offline/rejoin.ts";
+import { restore } from "../../src/offline/restore.ts";
+import { snapshotTables } from "../../src/cluster/persistence/digest.ts";
+import { encodeStateBackup } from "../../src/cluster/persistence/state-backup.ts";
+import { resolveConfig } from "../../src/model/node/config.ts";
 import { verifyGenerationProof } from "../../src/raft/transport/generation.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { CommandLog } from "../state/log.ts";
@@ -106,4 +110,18 @@ t.test("a recovery goes beyond the generation that has left this node out", asyn
   const { dataDir, recoveryKeyFile } = await workerAlone(t);
   await saveIdentity(dataDir, { ...(await loadIdentity(dataDir))!, leftOut: 5_000 });
   t.ok((await recover({ dataDir, off: [], yes: true, acceptLoss: true, recoveryKeyFile })).generation > 5_000);
+});
+
+t.test("a witness that is restored from a backup is still a witness", async (t) => {
+  const { dataDir, recoveryKeyFile } = await workerAlone(t);
+  await using db = await StateDb.open(join(dataDir, "state"));
+  const { state } = await db.load();
+  state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, witness: true, apiAddress: "127.0.0.1:1" } });
+  const { id: clusterId, name, generation, level } = state.cluster!;
+  const head = { clusterId, name, generation, level, index: state.index, term: state.term, createdAtMs: 1, version: "1" };
+  const file = `${dataDir}.backup`;
+  await writeFile(file, Buffer.concat([...encodeStateBackup(head, snapshotTables(state))]));
+  const config = { ...resolveConfig({ env: {}, flags: {} }).values, data: `${dataDir}.restored` };
+  await restore({ file, config, as: "n2", off: [], recoveryKeyFile, generation: null, yes: true });
+  t.equal((await loadIdentity(config.data))?.witness, true);
 });
