@@ -129,7 +129,7 @@ function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluste
   throw denied(
     "certificate-still-valid",
     `node ${name} already has a valid certificate, so a join token cannot be used to get another`,
-    `if the certificate is lost, run \`roost node delete ${name} --dead\`, then join again with an empty data directory`,
+    `if the state was restored from before a CA rotation, rotate the CA again first; if the certificate is lost, run \`roost node delete ${name} --dead\`, then join again with an empty data directory`,
   );
 }
 

@@ -265,6 +265,10 @@ function formatRestore(answer: RestoreReport): string {
     lines.push(
       `No VMs will start while the state of ${unknown.join(", ")} is unknown. Confirm that each node is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
+  if (answer.nodes.length > 0)
+    lines.push(
+      "The old nodes may not learn of this restore, even if they can reach this host, and would start their VMs again. Keep their agents from starting until they have rejoined: see `roost docs state-backups`.\n",
+    );
   if (answer.hasClusterStorage) lines.push(STORAGE_HINT);
   // The restored cluster cannot wait for nodes that it has never heard of, so the operator has to check them.
   lines.push(
