@@ -78,6 +78,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "daemon/upgrade/program-file.ts": 1,
     "daemon/upgrade/remote.ts": 2,
     "daemon/upgrade/resume.ts": 1,
+    "daemon/upgrade/upgrade.ts": 1,
     "hypervisor/libvirt/backups.ts": 4,
     "hypervisor/libvirt/limits.ts": 1,
     "hypervisor/libvirt/migration.ts": 2,

@@ -74,7 +74,7 @@ interface Daemon {
   /** Listens on the new address too, then calls `check` and `commit`. If either throws, nothing changes. */
   readdress: (address: string, steps: { check: ReaddressStep; commit: ReaddressStep }) => Promise<void>;
   /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */
-  stop: (request: { parkMs: number; actor: string; releasesEdges?: true }) => Promise<void>;
+  stop: (request: { parkMs: number; actor: string; releasesEdges?: true; keepsQuorum?: true }) => Promise<void>;
 }
 
 /** The machine that the agent runs on. */

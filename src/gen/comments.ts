@@ -2295,6 +2295,7 @@ export const comments: Readonly<Record<string, string>> = {
   "StatusService.ListRelations": "Lists what a resource or a VM uses, and what uses it.",
   "StatusService.ListResourceStatus": "Lists the resources and services of all kinds with their health, worst first.",
   "StopAgentRequest.all": "Stop the keeper too. Rejected while HA VMs are running on the node.",
+  "StopAgentRequest.keepQuorum": "Refuse if the cluster would lose quorum because other voters are stopping or down. Cannot be combined with without_parking.",
   "StopAgentRequest.parkMs": "How long the claims stay parked. Defaults to ten minutes.",
   "StopAgentRequest.withoutParking": "Stop without notifying the cluster, for a node that has no quorum or was removed. Its HA VMs stop when their claims expire.",
   "StopAgentResponse.haVms": "The HA VMs on this node, for which the keeper keeps running.",

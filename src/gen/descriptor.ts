@@ -939,7 +939,7 @@ export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
    "StateBackup": {"fields":{"node":{"type":"string","id":1},"destination":{"type":"string","id":2},"atMs":{"type":"int64","id":3},"bytes":{"type":"int64","id":4}}},
    "StateCount": {"fields":{"state":{"type":"string","id":1},"count":{"type":"int32","id":2},"names":{"rule":"repeated","type":"string","id":3}}},
    "StatusService": {"methods":{"GetStatus":{"requestType":"GetStatusRequest","responseType":"GetStatusResponse"},"ListComponents":{"requestType":"ListComponentsRequest","responseType":"ListComponentsResponse"},"ListResourceStatus":{"requestType":"ListResourceStatusRequest","responseType":"ListResourceStatusResponse"},"ListRelations":{"requestType":"ListRelationsRequest","responseType":"ListRelationsResponse"}}},
-   "StopAgentRequest": {"fields":{"parkMs":{"type":"int64","id":1},"withoutParking":{"type":"bool","id":2},"all":{"type":"bool","id":3}}},
+   "StopAgentRequest": {"oneofs":{"_keepQuorum":{"oneof":["keepQuorum"]}},"fields":{"parkMs":{"type":"int64","id":1},"withoutParking":{"type":"bool","id":2},"all":{"type":"bool","id":3},"keepQuorum":{"type":"bool","id":4,"options":{"proto3_optional":true}}}},
    "StopAgentResponse": {"fields":{"parkedMs":{"type":"int64","id":1},"losesQuorum":{"type":"bool","id":2},"haVms":{"rule":"repeated","type":"string","id":3}}},
    "StopServiceRequest": {"fields":{"service":{"type":"string","id":1},"requestId":{"type":"string","id":2}}},
    "StopServiceResponse": {"fields":{"service":{"type":"Service","id":1},"task":{"type":"string","id":2}}},

@@ -95,10 +95,11 @@ export class NodeReporter {
    * Commits a parked claim: the VMs keep running if an agent returns within the duration. The node counts from a heartbeat that predates the
    * proposal, and the leader from when it applied the park, so the leader's time is never shorter.
    */
-  async park(durationMs: number): Promise<void> {
+  async park(durationMs: number, keepsQuorum = false): Promise<void> {
     const { keeper, propose } = this.#deps;
     const beat = await keeper.beat();
-    await propose({ type: "node.park", nodeId: this.#options.nodeId, durationMs }).catch((thrown: unknown) => {
+    const { nodeId } = this.#options;
+    await propose({ type: "node.park", nodeId, durationMs, ...(keepsQuorum && { keepsQuorum }) }).catch((thrown: unknown) => {
       // The park may still take effect, but this agent stays. The next hello ends the park.
       this.invalidate();
       throw thrown;

@@ -189,6 +189,8 @@ export const nodeService: ApiHandlers<"NodeService"> = {
   async StopAgent(request, context) {
     if (request.parkMs < 0 || request.parkMs > MAX_PARK_MS) throw invalid("park_ms", `expected at most ${formatDuration(MAX_PARK_MS)}`);
     if (request.withoutParking && request.parkMs !== 0) throw invalid("park_ms", "cannot be combined with without_parking");
+    const keepsQuorum = request.keepQuorum === true;
+    if (request.withoutParking && keepsQuorum) throw invalid("keep_quorum", "cannot be combined with without_parking");
     const parkMs = request.parkMs === 0 ? PARK_MS : request.parkMs;
     const parkedMs = request.withoutParking ? 0 : parkMs;
     const keptVms = listVmsWithDeadline(context.store.view(), context.nodeId);
@@ -201,7 +203,12 @@ export const nodeService: ApiHandlers<"NodeService"> = {
     const quorumEnds = endsQuorum(context.store.view(), context.nodeId);
     // The keeper would stay for them.
     const releasesEdges = request.all && listNodeEdges(context.store.view(), context.nodeId).length > 0;
-    await context.subsystems.daemon.stop({ parkMs: parkedMs, actor: actorName(context.identity), ...(releasesEdges && { releasesEdges }) });
+    await context.subsystems.daemon.stop({
+      parkMs: parkedMs,
+      actor: actorName(context.identity),
+      ...(releasesEdges && { releasesEdges }),
+      ...(keepsQuorum && { keepsQuorum }),
+    });
     return { parkedMs, losesQuorum: quorumEnds, haVms: keptVms };
   },
 };

@@ -77,8 +77,8 @@ function openDaemon(context: PartContext, { consensus, agent: { agent } }: Subsy
     checkComponents: () => components.check(),
     listControllers: () => controllers.listStatus(),
     readLog: (request, signal) => readLogs(config, request, signal),
-    async stop({ parkMs, releasesEdges }) {
-      if (parkMs > 0) await agent.park(parkMs);
+    async stop({ parkMs, releasesEdges, keepsQuorum }) {
+      if (parkMs > 0) await agent.park(parkMs, keepsQuorum);
       if (releasesEdges === true) {
         agent.leaveEdges();
         await waitForEdgeRelease(identity.nodeId, consensus.store, clock);

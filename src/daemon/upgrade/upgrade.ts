@@ -1,5 +1,5 @@
 /** Upgrades this host's node while its VMs keep running. Rolls back if the new version does not become ready. */
-import { mkdir, readlink, stat, statfs } from "node:fs/promises";
+import { mkdir, readlink, rename, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
@@ -77,8 +77,7 @@ export async function upgradeLocalNode(file: string, data: string): Promise<Upgr
   };
   await recordUpgrade(data, running, { job });
   try {
-    await copyProgramDurably(executablePath(prepared.agent), previousBinaryPath(data));
-    startSupervisor(data);
+    await saveBinaryAndStop(prepared.agent, job.config);
     await execute(prepared, job);
   } catch (thrown) {
     const { message: reason, hint = "" } = asRoostError(thrown);
@@ -93,15 +92,34 @@ function previousBinaryPath(data: string): string {
   return join(upgradeDir(data), "before");
 }
 
+function displacedBinaryPath(data: string): string {
+  return `${previousBinaryPath(data)}.old`;
+}
+
 /** If this process were killed while no agent is running, nothing would start one. So a second process supervises it (resume.ts). */
 function startSupervisor(data: string): void {
   const words = ["upgrade-successor", String(process.pid), "--data", data];
   startDetached([...selfCommand(), ...words], { logPath: join(upgradeDir(data), "log"), privileges: PRIVILEGES.roost });
 }
 
+/** If the agent refuses to stop, the binary that the last upgrade has saved stays available for a rollback. */
+async function saveBinaryAndStop(agent: RunningAgent, config: NodeConfig): Promise<void> {
+  const previous = previousBinaryPath(config.data);
+  const displaced = displacedBinaryPath(config.data);
+  await rename(previous, displaced).catch(ignore("ENOENT"));
+  try {
+    await copyProgramDurably(executablePath(agent), previous);
+    startSupervisor(config.data);
+    await requestStop(config);
+  } catch (thrown) {
+    await rename(displaced, previous).catch(ignore("ENOENT"));
+    throw thrown;
+  }
+}
+
 async function execute({ upgrade, next, program }: PreparedUpgrade, job: UpgradeJob): Promise<void> {
-  await requestStop(job.config);
   await startOrRollBack(upgrade, job, async () => {
+    await rm(displacedBinaryPath(job.config.data), { force: true });
     await waitForAgentExit(job.config);
     await installBinary(next, program);
     await restartAgent(program, job.config);
@@ -237,10 +255,10 @@ function agentConfig({ options }: RunningAgent): NodeConfig {
   return { ...resolveConfig({ env: {}, flags: {} }).values, ...options };
 }
 
-/** Parks the node's VMs. If the cluster cannot record that, the agent keeps running. */
+/** Parks the node's VMs. If the cluster cannot record that, or would lose quorum, the agent keeps running. */
 async function requestStop({ data }: NodeConfig): Promise<void> {
   const client = createClient({ endpoints: [socketPath(data)] });
-  await client.call("NodeService", "StopAgent", {}, { timeoutMs: 3 * CALL_TIMEOUT_MS }).finally(() => client.close());
+  await client.call("NodeService", "StopAgent", { keepQuorum: true }, { timeoutMs: 3 * CALL_TIMEOUT_MS }).finally(() => client.close());
 }
 
 /** Stops an agent that may be unresponsive. */

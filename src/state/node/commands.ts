@@ -79,8 +79,8 @@ export const NODE_COMMANDS = {
     },
     { byLeader: true },
   ),
-  /** The agent will restart. The node does not expire for this long. */
-  "node.park": command({ nodeId: text, durationMs: number }),
+  /** The agent will restart. The node does not expire for this long. `keepsQuorum`: refuse while too many other voters are away. */
+  "node.park": command({ nodeId: text, durationMs: number, keepsQuorum: optional(flag) }),
   /** From a node, after a recovery: the files in its pools that the state does not know. */
   "node.survey": command(nodeSurveyFields),
   /** Starts draining the node. Repeating the command changes the options. */

@@ -2,6 +2,8 @@
 import { canKeeperKill } from "../../model/ha/claim.ts";
 import { alreadyExists, conflict, denied, invalid, precondition, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
+import { assessDisruption } from "../../model/disruption/assess.ts";
+import { describeCost, isObstacle } from "../../model/disruption/cost.ts";
 import { listClusterIps } from "../../model/edge/cluster-address.ts";
 import { formatDuration } from "../../base/units.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
@@ -333,6 +335,12 @@ export function park(tx: Transaction, command: Command<"node.park">): CommandRes
   const node = requireOwnNode(tx, command.nodeId);
   if (!(command.durationMs > 0 && command.durationMs <= MAX_PARK_MS)) {
     throw invalid("park_ms", `expected a positive duration of at most ${formatDuration(MAX_PARK_MS)}`);
+  }
+  if (command.keepsQuorum === true) {
+    // Voters that ask at the same time each see the others as up. Only the log puts them in order.
+    const costs = assessDisruption(tx.state, { kind: "restart-agent", node });
+    const cost = costs.filter(isObstacle).find(({ cause }) => cause === "quorum");
+    if (cost !== undefined) throw precondition("disruption-refused", describeCost(cost), "try again once the other voters are back");
   }
   tx.putNode({ ...node, parkedMs: command.durationMs, parkedUntilMs: tx.atMs + command.durationMs, parkRevision: tx.index });
   tx.emit("node.state", node.id, node.name, msg("node-parked", { durationMs: command.durationMs }));

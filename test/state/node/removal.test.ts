@@ -127,3 +127,12 @@ t.test("the last node cannot be removed", (t) => {
   t.match(log.refused({ type: "node.delete", nodeId: "n1", dead: false, proof: null }), { code: "last-node" });
   t.end();
 });
+
+t.test("of two voters that stop for an upgrade at the same time, the second is refused", async (t) => {
+  const log = CommandLog.withNodes(3);
+  applyMembership(log.state, { voters: [1, 2, 3], ...NOBODY }, { index: log.state.index + 1, term: 1 });
+  const park = { type: "node.park", durationMs: 60_000, keepsQuorum: true } as const;
+  log.ok({ ...park, nodeId: "n2" }, { origin: "n2" });
+  t.match(log.refused({ ...park, nodeId: "n3" }, { origin: "n3" }), { code: "disruption-refused" });
+  log.ok({ ...park, nodeId: "n3", keepsQuorum: false }, { origin: "n3" });
+});

@@ -31,6 +31,22 @@ export const UPGRADE_PROCEDURES = {
     checkGuests();
   },
 
+  /** `parallel-upgrade NODE...`: the hosts upgrade at once, and then roll back at once. Those that quorum cannot spare refuse, and succeed later. */
+  async "parallel-upgrade"(run, hosts, ...nodes) {
+    const checkGuests = expectGuestsUndisturbed(run, "parallel upgrades");
+    const versions = NODES.map((name) => hosts.readVersion(name));
+    const lacksQuorum = (): boolean => [...run.view.nodes.values()].filter(({ parkedMs }) => parkedMs > 0).length > 1;
+    for (const file of [hosts.publishRelease(chooseVersion(run), "good"), "/var/lib/roost/upgrade/before"]) {
+      const before = nodes.map((name) => hosts.readVersion(name));
+      for (const name of nodes) await run.step(`root@${name}$ roost upgrade ${file} &`);
+      await run.testbed.runUntil(() => run.isIdle || lacksQuorum(), UPGRADE_LIMIT_MS);
+      if (lacksQuorum()) return run.fail("disturbed: upgrades have stopped two voters at once");
+      for (const [i, name] of nodes.entries()) if (hosts.readVersion(name) === before[i]) await run.require(`upgrade ${file}`, name);
+    }
+    requireVersions(run, hosts, versions);
+    checkGuests();
+  },
+
   /** `bad-upgrade NODE broken|forged`: the upgrade fails, every node keeps its version, and the VMs keep running. */
   async "bad-upgrade"(run, hosts, node, kind) {
     const checkGuests = expectGuestsUndisturbed(run, "a failed upgrade");

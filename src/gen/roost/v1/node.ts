@@ -521,6 +521,9 @@ export interface StopAgentRequest__Output {
   withoutParking: boolean;
   /** Stop the keeper too. Rejected while HA VMs are running on the node. */
   all: boolean;
+  /** Refuse if the cluster would lose quorum because other voters are stopping or down. Cannot be combined with without_parking. */
+  keepQuorum?: boolean | undefined;
+  _keepQuorum?: "keepQuorum" | undefined;
 }
 export type StopAgentRequest = Sent<StopAgentRequest__Output>;
 
