@@ -5,6 +5,7 @@ import type { Session } from "../../src/cli/client/session.ts";
 import { withDefaults } from "../../src/base/rpc/rpc.ts";
 import { readDescription } from "../../src/model/import/description.ts";
 import { readDomain } from "../../src/model/import/libvirt.ts";
+import { planImport } from "../../src/model/import/plan.ts";
 import { writeOvf } from "../../src/model/import/write-ovf.ts";
 import { cliHost } from "../support/api/cli.ts";
 import { definition } from "../state/log.ts";
@@ -56,4 +57,12 @@ t.test("dumpxml names the boot disk", async (t) => {
 t.test("an OVA has the disks in the order of their targets", async (t) => {
   const disks = ["vdb", "vda"].map((target) => ({ target, bus: "virtio" as const, file: target, sizeBytes: 512, fileBytes: 1 }));
   t.same(listImportedFiles(writeOvf(definition("web"), "", disks)), ["vda", "vdb*"]);
+});
+
+t.test("the disks of an OVA keep their names in the guest's /dev/disk/by-id", async (t) => {
+  const names = [{ target: "vda", serial: "007" }, { target: "vdc" }, { target: "vdd" }];
+  const disks = names.map((one) => ({ ...one, bus: "virtio" as const, file: one.target, sizeBytes: 512, fileBytes: 1 }));
+  const vm = readDescription(writeOvf(definition("web"), "", disks)).vms[0]!;
+  t.has(planImport(vm, { available: { networks: [], bridges: [] } }).definition.disks, names);
+  t.same(vm.unsupported, []);
 });

@@ -19,7 +19,7 @@ const RULES: readonly LeftoverRule[] = [
       raw`id name annotationsection operatingsystemsection system firmware uuid bootoptions\.efisecurebootenabled uefi\.secureboot\.enabled biostype`,
       raw`bootordersection\.(?:instanceid|type=disk) productsection[\w.]* (?:cpu|memory)\.(?:virtualquantity|corespersocket|num_of_sockets|cpu_per_socket|threads_per_cpu=1$)`,
       raw`[^.]+\.(?:instanceid|resource(?:sub)?type|allocationunits|address|addressonparent|busnumber|parent|hostresource|virtualquantity(?:units)?|connection|macaddress|model)`,
-      raw`[^.]+\.(?:diskid|fileref|parentref|capacity|capacityallocationunits|populatedsize|format|uuid|boot|disk-interface|configuration|bound)`,
+      raw`[^.]+\.(?:diskid|disktarget|diskserial|fileref|parentref|capacity|capacityallocationunits|populatedsize|format|uuid|boot|disk-interface|configuration|bound)`,
       raw`machine\.(?:uuid|name|ostype|description|storagecontrollers|hardware\.(?:uuid|firmware|trustedplatformmodule|storagecontrollers|cpu\.count|memory\.ramsize|rtc))`,
       raw`machine\.hardware\.network\.adapter\.(?:slot|enabled|macaddress|type|nat(?!\.forwarding)|\w+interface|\w+network|disabledmodes|cable=true)`,
     ),

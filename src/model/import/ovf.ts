@@ -255,11 +255,23 @@ function readDisks(items: readonly XmlNode[], envelope: Envelope): FoundDisk[] {
         file: null,
         sizeBytes: toBytes(getText(item, "VirtualQuantity"), getText(item, "AllocationUnits") ?? "byte"),
       });
-      const disk = { ...(resource === "" ? blank() : readDiskData(id, described, envelope)), controller, address: `${kind}${bus}:${unit}` };
+      const disk = {
+        ...(resource === "" ? blank() : readDiskData(id, described, envelope)),
+        ...readDiskNames(item),
+        controller,
+        address: `${kind}${bus}:${unit}`,
+      };
       return { disk, item, described, isBoot: isTrue(described?.attributes.get("boot")), kind, bus, unit };
     });
   const kinds = [...new Set(found.map(({ kind }) => kind))];
   return found.toSorted((a, b) => kinds.indexOf(a.kind) - kinds.indexOf(b.kind) || a.bus - b.bus || a.unit - b.unit);
+}
+
+/** Only roost's own exports have them. */
+function readDiskNames(item: XmlNode): Pick<ForeignDisk, "target" | "settings"> {
+  const target = /^[a-z]{3,4}$/.exec(getText(item, "DiskTarget") ?? "")?.[0];
+  const serial = getText(item, "DiskSerial");
+  return { ...(target && { target }), ...(serial && { settings: { serial } }) };
 }
 
 function readController(item: XmlNode | undefined, disk: XmlNode | undefined): ForeignController {

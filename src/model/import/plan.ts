@@ -196,7 +196,8 @@ function planDisk(vm: ForeignVm, disk: ForeignDisk, index: number, isQ35: boolea
   const bus = getBus(controller);
   // A target's letter is the position on its bus, and IDE has only four.
   const position = bus === "ide" ? vm.disks.slice(0, index).filter((one) => getBus(one.controller) === "ide").length : index;
-  const target = (bus === "virtio" || bus === "nvme" ? "vd" : bus === "ide" ? "hd" : "sd") + String.fromCharCode(97 + position);
+  const prefix = bus === "virtio" || bus === "nvme" ? "vd" : bus === "ide" ? "hd" : "sd";
+  const target = disk.target ?? prefix + String.fromCharCode(97 + position);
   const size = sizeBytes ? `${formatBytes(sizeBytes)} ` : "";
   if (obstacle === null) note("kept", subject, `${size}on ${CONTROLLER_NAMES[controller]}${file === null ? ", blank" : ""}`);
   else note("changed", subject, `Moves from ${CONTROLLER_NAMES[controller]} to ${CONTROLLER_NAMES[fallback]}, because ${obstacle}.`);

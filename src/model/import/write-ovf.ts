@@ -1,11 +1,11 @@
-/** Describes a VM in OVF 1.1, with hardware that VMware and VirtualBox have. `roost:Model` keeps the original models for roost's importer. */
+/** Describes a VM in OVF 1.1, with hardware that VMware and VirtualBox have. The `roost:` elements keep the original hardware for roost's importer. */
 import { XMLBuilder } from "fast-xml-parser";
 import { findBootDisk, sortByTarget } from "../vm/disk-order.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
 import { RESOURCE } from "./ovf.ts";
 import { convertVmwareUuid } from "./vmware.ts";
 
-export interface ExportedDisk extends Pick<DiskDefinition, "target" | "bus"> {
+export interface ExportedDisk extends Pick<DiskDefinition, "target" | "bus" | "serial"> {
   /** The name and size of its vmdk file. */
   file: string;
   fileBytes: number;
@@ -21,7 +21,7 @@ const NIC_TYPES = { virtio: "VmxNet3", vmxnet3: "VmxNet3", e1000: "E1000", e1000
 export function writeOvf(definition: VmDefinition, smbiosUuid: string, listed: readonly ExportedDisk[]): string {
   const { name, description, nics, os, bootOrder = [] } = definition;
   const networks = [...new Set(nics.map(({ network, bridge }) => network ?? bridge))];
-  // An OVF has positions instead of targets.
+  // Other importers read positions instead of targets.
   const disks = sortByTarget(listed);
   const bootTarget = findBootDisk({ disks: listed, bootOrder });
   const bootDisk = disks.findIndex(({ target }) => target === bootTarget);
@@ -76,13 +76,17 @@ function describeHardware(definition: VmDefinition, smbiosUuid: string, disks: r
     toItem(2, RESOURCE.memory, "Memory", { AllocationUnits: "byte * 2^20", VirtualQuantity: memoryMib }),
     // Every guest and firmware has a driver for SATA, and one controller has 30 ports.
     toItem(3, RESOURCE.otherController, "SATA controller", { Address: 0, ResourceSubType: "vmware.sata.ahci" }),
-    ...disks.map(({ bus }, i) =>
+    ...disks.map(({ bus, target, serial }, i) =>
       toItem(
         100 + i,
         RESOURCE.disk,
         `Hard disk ${i + 1}`,
         { AddressOnParent: i, HostResource: `ovf:/disk/disk${i}`, Parent: 3 },
-        { "roost:Model": optional(bus === "scsi" ? "virtio-scsi" : bus) },
+        {
+          "roost:Model": optional(bus === "scsi" ? "virtio-scsi" : bus),
+          "roost:DiskTarget": optional(target),
+          "roost:DiskSerial": serial && optional(serial),
+        },
       ),
     ),
     ...nics.map(({ network, bridge, mac, model, slot }, i) =>

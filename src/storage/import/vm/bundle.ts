@@ -12,7 +12,7 @@ import { HEAD_BYTES } from "../../../model/import/source.ts";
 import { detectCompressor, detectForeignFormat } from "../../images/validate-content.ts";
 import { type FileRange, type FileSource, findFile, listDirectory, listFiles, readBytes, type Siblings } from "../source.ts";
 import { isTar, listMembers, openArchive, toPlainName } from "../tar.ts";
-import { type DiskData, findDisk, findOvfDisk, requireSibling } from "./disk-files.ts";
+import { type DiskData, findDisk, findOvfDisk, parentDiskError, requireSibling } from "./disk-files.ts";
 import { type Digest, parseManifest, verifyDigest } from "./manifest.ts";
 import { parseDescription } from "./parse-description.ts";
 import { decompressHead, isVma, readVmaHeader } from "./vma.ts";
@@ -121,6 +121,7 @@ export async function readBundle(given: readonly GivenFile[], configuration: str
   const find = async (disk: ForeignDisk): Promise<DiskData | null> => {
     const file = named.get(disk.address);
     if (file !== undefined) return await findDisk(file, disk);
+    if (disk.file === null && disk.isDelta === true) throw parentDiskError(disk);
     if (disk.file === null) return null;
     const name = toPlainName(disk.file);
     // Disks on two datastores often have the same name. Only one that is named without a directory is known to be the file next to the description.

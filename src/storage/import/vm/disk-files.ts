@@ -1,5 +1,5 @@
 /** Finds the files that make up one disk, and its size. */
-import { invalid } from "../../../base/errors.ts";
+import { invalid, type RoostError } from "../../../base/errors.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { ForeignDisk } from "../../../model/import/foreign-vm.ts";
 import { detectForeignFormat } from "../../images/validate-content.ts";
@@ -46,8 +46,19 @@ export async function findOvfDisk(description: FileSource, disk: ForeignDisk): P
   }
   const stored = chunks.reduce((total, { file }) => total + file.length, 0);
   if (stored < fileBytes) throw corruptError(name, `it has ${stored} of ${fileBytes} bytes`);
-  const own = chunks.length === 1 ? await inspectImage(chunks[0]!) : null;
+  const isWhole = chunks.length === 1;
+  // A guest may have written the header of another format to it.
+  const isRaw = isWhole && disk.gzip !== true && /\.(?:raw|img)$/i.test(name) && stored === disk.sizeBytes;
+  const own = isWhole && !isRaw ? await inspectImage(chunks[0]!) : null;
+  if (disk.isDelta === true && own?.hasParent !== true) throw parentDiskError(disk);
+  if (isRaw) return { name, chunks: [{ ...chunks[0]!, format: "raw" }], files: chunks, sizeBytes: stored };
   return { name, chunks, files: own?.files ?? chunks, sizeBytes: requireSize(name, disk.sizeBytes ?? own?.sizeBytes) };
+}
+
+/** Only a vmdk's own reference to its parent is followed. Without one, the parent's data would read as zeros. */
+export function parentDiskError({ address }: ForeignDisk): RoostError {
+  const hint = `export the VM without delta disks, or pass the complete disk with \`--disk ${address}=FILE\``;
+  return invalid("file", `the OVF descriptor says that disk ${address} has only the changes to a parent disk`, hint);
 }
 
 /** The description or the name decides whether it is raw, as on the original host, because a guest may have written the first bytes of a raw disk. */
@@ -74,7 +85,7 @@ export async function findDisk(source: FileSource, disk: ForeignDisk): Promise<D
 }
 
 /** Null unless it is a vmdk or qcow2 file. */
-async function inspectImage(source: FileSource): Promise<Pick<DiskData, "files" | "sizeBytes"> | null> {
+async function inspectImage(source: FileSource): Promise<(Pick<DiskData, "files" | "sizeBytes"> & { hasParent?: boolean }) | null> {
   const start = await readBytes(source.file, 0, SECTOR);
   const files = [source];
   if (start.toString("latin1", 0, 3) === "QFI") return { files, sizeBytes: Number(start.readBigUInt64BE(24)) };
@@ -87,8 +98,12 @@ async function inspectImage(source: FileSource): Promise<Pick<DiskData, "files" 
       return found?.file ?? null;
     },
   };
-  const [top] = await readVmdkChain({ ...source, siblings });
-  return { files, sizeBytes: (top?.extents ?? []).reduce((total, { sectors }) => total + sectors * SECTOR, 0) };
+  const [top, parent] = await readVmdkChain({ ...source, siblings });
+  return {
+    files,
+    hasParent: parent !== undefined,
+    sizeBytes: (top?.extents ?? []).reduce((total, { sectors }) => total + sectors * SECTOR, 0),
+  };
 }
 
 function requireSize(name: string, sizeBytes: number | null | undefined): number {
