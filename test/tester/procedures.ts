@@ -153,10 +153,12 @@ async function saveState(run: Run, node: string): Promise<void> {
 async function restoreSavedState(run: Run, hosts: Hosts, node: string): Promise<void> {
   const saved = SAVED_STATES.get(run);
   if (saved?.disks !== describeDisks(run.view)) return;
+  const { nextVmNumber } = run.view.cluster!;
   await rebuildFrom(run, hosts, node, () => {
     hosts.deleteDataDirectory(node);
     return `state restore ${saved.file} --node ${node}`;
   });
+  if (run.view.cluster!.nextVmNumber < nextVmNumber) run.fail("identity: the next VM would get the number of an earlier one");
 }
 
 /** The model of the disks cannot go back in time, so a state is restored only while this is the same. */

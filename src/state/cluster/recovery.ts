@@ -18,6 +18,11 @@ import { interruptRollouts } from "../service/services.ts";
 
 /** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
 const MAX_GENERATION = 2 ** 17 - 1;
+/**
+ * OpenNebula's clients and virsh name a VM by its number, so a new VM must not get that of one that this state does not know. Each generation
+ * has its own range, because one backup can be restored twice. The numbers still fit into the 31 bits of those protocols.
+ */
+const VM_NUMBERS_PER_GENERATION = 10_000;
 
 export function recover(tx: Transaction, command: Command<"cluster.recover">): CommandResult {
   const cluster = tx.requireCluster();
@@ -48,6 +53,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     recoveredAtMs: findLatestTime(tx),
     lostRevisions: [...(cluster.lostRevisions ?? []), { after: command.lastRevision ?? tx.index, before: tx.index }],
     nextPeerId: cluster.nextPeerId + (isNew ? 1 : 0),
+    nextVmNumber: cluster.nextVmNumber + (generation - cluster.generation) * VM_NUMBERS_PER_GENERATION,
   });
   for (const node of tx.rows("nodes")) {
     if (node.state === "removed") continue;

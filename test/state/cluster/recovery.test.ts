@@ -241,3 +241,14 @@ t.test("a recovery records which revisions it may have lost", async (t) => {
   const { position } = rebuild(log.state, command, { lastTerm: 7, nowMs: log.nowMs, actor: "user:root" });
   t.same(log.state.cluster?.lostRevisions, [{ after, before: position.index }]);
 });
+
+t.test("a new VM does not get the number of one that the state has lost", async (t) => {
+  const numbers = [null, 2, 3, 2 ** 17 - 1].map((generation) => {
+    const log = CommandLog.withNodes(1);
+    if (generation !== null) log.ok({ type: "cluster.recover", generation, keepNodeId: "n1", node: null, off: [], why: "restore" });
+    log.create("new");
+    return log.vm("new").number;
+  });
+  t.equal(new Set(numbers).size, numbers.length);
+  t.ok(Math.max(...numbers) < 2 ** 31);
+});
