@@ -6,6 +6,7 @@ import type { Network__Output } from "../../gen/roost/v1/network.ts";
 import type { Node__Output } from "../../gen/roost/v1/node.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { type Catalog, toRoostName } from "../../model/opennebula/names.ts";
+import { hasLastingFiles, requireGuestAwake } from "./last-shutdown.ts";
 import { listObjects } from "./objects.ts";
 import type { Session } from "./session.ts";
 
@@ -77,6 +78,7 @@ export async function terminateVm(call: Call, vm: Vm__Output, { mode, newId, wai
     await call("VmService", "SetVm", { vm: id, definition: { ...definition, disks }, revision, requestId: newId() });
   }
   if (mode === "graceful" && state !== "stopped" && state !== "failed") {
+    if (hasLastingFiles(vm)) requireGuestAwake(vm);
     const task = state === "shutdown" ? vm.tasks[0] : (await call("VmService", "StopVm", { vm: id, requestId: newId() })).task;
     if (task) await waitForTask(task);
   }

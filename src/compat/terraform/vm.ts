@@ -4,6 +4,7 @@ import { invalid, notFound, precondition, RoostError, throwIfInvalid } from "../
 import { ignore } from "../../base/failures.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { watchWithRetry } from "../../cli/client/follow-task.ts";
+import { hasLastingFiles, requireGuestAwake } from "../../cli/client/last-shutdown.ts";
 import { getVm } from "../../cli/commands/vm/select.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
@@ -170,14 +171,15 @@ async function destroy(session: Session, id: string): Promise<void> {
   const { call, io } = session;
   const vm = await getVm(session, id);
   const standalone = (await listVolumes(session, vm)).filter((volume) => volume.standalone);
-  if (standalone.length > 0 && vm.desired !== "deleted" && vm.definition?.protected !== true) {
+  if ((standalone.length > 0 || hasLastingFiles(vm)) && vm.desired !== "deleted" && vm.definition?.protected !== true) {
     const shutDown = async (force: boolean): Promise<string[]> => [
       (await call("VmService", "StopVm", { vm: id, force, requestId: io.newId() })).task,
     ];
-    // The volumes outlive the VM, so the guest gets the chance to write its caches.
+    // These disks outlive the VM, so the guest gets the chance to write its caches.
     if (vm.state === "shutdown" || vm.state === "migrating") await waitForTasks(session, vm.name, vm.tasks).catch(ignore("precondition"));
-    if ((await getVm(session, id)).state === "running")
-      await waitForTasks(session, vm.name, await shutDown(false)).catch(ignore("precondition"));
+    const current = await getVm(session, id);
+    requireGuestAwake(current);
+    if (current.state === "running") await waitForTasks(session, vm.name, await shutDown(false)).catch(ignore("precondition"));
     await waitForTasks(session, vm.name, await shutDown(true));
     // A disk that is next to the VM's firmware state cannot be detached, and waits in the trash.
     for (const volume of standalone) await detach(session, volume).catch(ignore("precondition"));
