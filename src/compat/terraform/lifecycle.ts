@@ -7,10 +7,19 @@ import { toErrors, toWarnings } from "./diagnostics.ts";
 import type { DryRuns } from "./dry-run.ts";
 import type { Diagnostic } from "./protocol.ts";
 import { type Applied, type ResourceType, type Written } from "./resource-type.ts";
-import { fillUnknown, hasSameInputs, listImmutableChanges, planUnknown, planUpdate, refresh, withConfigured } from "./state.ts";
+import {
+  fillUnknown,
+  hasSameInputs,
+  listImmutableChanges,
+  pickConfigured,
+  planUnknown,
+  planUpdate,
+  refresh,
+  withConfigured,
+} from "./state.ts";
 
 /** The provider's private data in Terraform's state. `isUnfinished`: the last apply failed or was interrupted after its change was accepted. */
-export type Memo = (Applied & { hasDrifted: boolean; isUnfinished: boolean }) | null;
+type Memo = (Applied & { hasDrifted: boolean; isUnfinished: boolean }) | null;
 
 export interface Outcome {
   state: Values | null;
@@ -24,6 +33,8 @@ export interface Change {
   prior: Values | null;
   /** Null if the resource is to be destroyed. */
   config: Values | null;
+  /** The configuration that an update was planned with. Terraform applies `ignore_changes` only to that one, and not to the apply's. */
+  plannedConfig?: Values | null;
   memo: Memo;
 }
 
@@ -58,7 +69,7 @@ export async function plan(session: Session, dryRuns: DryRuns, change: Change, r
 
   const replacements = [
     ...listImmutableChanges(attributes, config, prior, memo),
-    ...((memo && type.listReplacements?.(config, memo)) ?? []),
+    ...((memo && type.listReplacements?.(config, memo)) ?? []).filter((name) => !isDeepStrictEqual(config[name], prior[name])),
   ];
   if (replacements.length > 0) {
     type.checkDelete?.(prior);
@@ -95,18 +106,19 @@ export async function apply(session: Session, change: Change, planned: Values | 
     await type.delete(session, String(prior?.["id"]), prior ?? {}).catch(ignore("not-found"));
     return { state: null, memo: null };
   }
-  const written = prior === null ? await type.create(session, config) : await update(session, change, false);
+  const wanted = change.plannedConfig ?? config;
+  const written = prior === null ? await type.create(session, config) : await update(session, { ...change, config: wanted }, false);
   const errors: Diagnostic[] = [];
   let { remote } = written;
   try {
     await written.finish?.();
-    if (written.finish !== undefined) remote = await type.read(session, String(remote["id"]), { config, remote });
+    if (written.finish !== undefined) remote = await type.read(session, String(remote["id"]), { config: wanted, remote });
   } catch (error) {
     errors.push(...toErrors(error));
   }
   return {
     state: fillUnknown(type.attributes, planned, remote),
-    memo: { config, remote, hasDrifted: false, isUnfinished: errors.length > 0 },
+    memo: { config: pickConfigured(type.attributes, wanted, config), remote, hasDrifted: false, isUnfinished: errors.length > 0 },
     diagnostics: [...toWarnings(written.warnings), ...errors],
   };
 }

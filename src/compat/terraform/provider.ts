@@ -8,17 +8,19 @@ import { RESOURCE_KINDS } from "../../model/resources.ts";
 import { toErrors } from "./diagnostics.ts";
 import { DryRuns } from "./dry-run.ts";
 import { defineKind } from "./kinds.ts";
-import { apply, type Change, type Memo, type Outcome, plan, read } from "./lifecycle.ts";
+import { apply, type Change, type Outcome, plan, read } from "./lifecycle.ts";
 import type { WireRequest } from "./protocol.ts";
 import { getName, type ResourceType } from "./resource-type.ts";
 import { amend, declare, toAttributeName, toDataSource, toWireSchema } from "./schema.ts";
 import { defineImage, defineTemplate, defineVolume } from "./storage.ts";
-import { conform, decodeValue, encodeValue, isUnknown } from "./values.ts";
+import { conform, decodeValue, encodeValue, isUnknown, someLeaf } from "./values.ts";
 import { VM } from "./vm.ts";
 import { SERVICE } from "./service.ts";
 import { VOLUME_ATTACHMENT } from "./volume-attachment.ts";
 
 export type Methods = Record<string, (request: WireRequest) => Promise<object | void> | object | void>;
+
+type PrivateData = Pick<Change, "memo" | "plannedConfig">;
 
 export const TYPES: ReadonlyMap<string, ResourceType> = new Map(
   [...RESOURCE_KINDS.map(defineKind), VM, defineImage(), defineVolume(), VOLUME_ATTACHMENT, defineTemplate(), SERVICE].map((type) => [
@@ -74,7 +76,7 @@ export function createProvider(io: Io, isDone: Promise<void>): Methods {
     })),
     ReadResource: handle(async (type, request) => {
       const stored = decodeValue(type.attributes, request.state) ?? {};
-      const outcome = await read(getSession(), type, stored, decodeMemo(type, request, clusterId));
+      const outcome = await read(getSession(), type, stored, decodePrivate(type, request, clusterId).memo);
       managed.delete(toKey(type, stored));
       if (outcome.state !== null) managed.set(toKey(type, outcome.state), outcome.state);
       return encodeOutcome(outcome, clusterId);
@@ -86,7 +88,9 @@ export function createProvider(io: Io, isDone: Promise<void>): Methods {
     }),
     PlanResourceChange: handle(async (type, request) => {
       const change = decodeChange(type, request, clusterId);
-      return encodeOutcome(await plan(getSession(), dryRuns, change, managed.get(toKey(type, change.config))), clusterId);
+      const outcome = await plan(getSession(), dryRuns, change, managed.get(toKey(type, change.config)));
+      // Terraform plans again just before the apply, when all values are known.
+      return encodeOutcome(outcome, clusterId, change.prior === null || someLeaf(change.config, isUnknown) ? null : change.config);
     }),
     ApplyResourceChange: handle(async (type, request) => {
       const change = decodeChange(type, request, clusterId);
@@ -151,26 +155,31 @@ function connect(io: Io, settings: Values, isDone: Promise<void>): Promise<Sessi
 
 function decodeChange(type: ResourceType, request: WireRequest, clusterId: string): Change {
   const [prior = null, config = null] = [request.prior, request.config].map((value) => decodeValue(type.attributes, value));
-  return { type, prior, config, memo: decodeMemo(type, request, clusterId) };
+  return { type, prior, config, ...decodePrivate(type, request, clusterId) };
 }
 
 /** @throws RoostError if the resource is in another cluster, where its name may belong to something else */
-function decodeMemo({ attributes }: ResourceType, request: WireRequest, clusterId: string): Memo {
-  if (request.private.length === 0) return null;
-  const { memo, clusterId: ownerId } = JSON.parse(Buffer.from(request.private).toString()) as { memo: Memo; clusterId: string };
+function decodePrivate({ attributes }: ResourceType, request: WireRequest, clusterId: string): PrivateData {
+  if (request.private.length === 0) return { memo: null };
+  const stored = JSON.parse(Buffer.from(request.private).toString()) as PrivateData & { clusterId: string };
+  const { memo, plannedConfig = null, clusterId: ownerId } = stored;
   if (ownerId !== clusterId)
     throw precondition(
       "wrong-cluster",
       `this resource is in cluster ${ownerId}, but the provider is connected to cluster ${clusterId}`,
       "set the provider's `context`; if that cluster no longer exists, remove the resource with `tofu state rm`",
     );
-  return memo && { ...memo, config: conform(attributes, memo.config), remote: conform(attributes, memo.remote) };
+  return { memo: memo && { ...memo, config: conform(attributes, memo.config), remote: conform(attributes, memo.remote) }, plannedConfig };
 }
 
-function encodeOutcome({ state, memo, replacements = [], diagnostics }: Outcome, clusterId: string): object {
+function encodeOutcome(
+  { state, memo, replacements = [], diagnostics }: Outcome,
+  clusterId: string,
+  plannedConfig: Values | null = null,
+): object {
   return {
     state: encodeValue(state),
-    private: Buffer.from(JSON.stringify({ memo, clusterId })),
+    private: Buffer.from(JSON.stringify({ memo, clusterId, plannedConfig })),
     replacements: replacements.map((name) => ({ steps: [{ name }] })),
     diagnostics,
   };

@@ -70,6 +70,15 @@ export function withConfigured(attributes: Attributes, values: unknown, config: 
   });
 }
 
+/** Leaves out what only `ignore_changes` has filled in. Without that setting, it would look as if the user had removed those values. */
+export function pickConfigured(attributes: Attributes, values: Values, config: unknown): Values {
+  return mapAttributes(attributes, (attribute, name) => {
+    const written = getChild(config, name);
+    if (written === null) return null;
+    return mapNested(attribute, values[name], (nested, object, select) => pickConfigured(nested, object, select(written)));
+  });
+}
+
 /** Terraform rejects a result that differs from its plan. If the cluster has changed something else, the next refresh finds it. */
 export function fillUnknown(attributes: Attributes, planned: Values, remote: unknown): Values {
   return mapAttributes(attributes, (attribute, name) => {

@@ -1,0 +1,51 @@
+/** Real OpenTofu, and VMs that someone has changed by other means. */
+// @lane shared
+import { opentofuMissing, Workspace } from "../../support/real/opentofu.ts";
+import "../../support/real/private-network.ts";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import type { Vm__Output } from "../../../src/gen/roost/v1/vm.ts";
+import { Hosts } from "../../support/real/loopback-hosts.ts";
+
+const configure = (description: string, image: string, ignored = "disks, nics, running, labels"): string => `
+resource "roost_vm" "db" {
+  name        = "db"
+  description = "${description}"
+  cpus        = 1
+  memory      = "64MiB"
+  running     = false
+  disks       = [{ image = "${image}" }]
+  lifecycle { ignore_changes = [${ignored}] }
+}`;
+
+void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
+  const hosts = await Hosts.create();
+  t.teardown(() => hosts.close());
+  const host = await hosts.add("n1");
+  await host.up("--pool-dirs", hosts.root);
+  const imageFile = join(hosts.root, "base.raw");
+  await writeFile(imageFile, Buffer.alloc(2 ** 20));
+  await host.must("image", "import", "one", imageFile, "--wait");
+  const show = async (): Promise<Vm__Output> => JSON.parse(await host.must("vm", "show", "db", "-o", "json")) as Vm__Output;
+  const space = await Workspace.create(host, "outside");
+  await space.apply(configure("first", "one"));
+
+  await t.test("an update leaves alone what ignore_changes names", async (t) => {
+    await host.must("vm", "set", "db", "--add-disk", "8MiB", "--label", "backup=daily");
+    await host.must("vm", "start", "db", "--wait");
+    const { definition } = await show();
+    await space.apply(configure("second", "one"));
+    t.has(await show(), { state: "running", definition: { ...definition, description: "second" } });
+    t.match(await space.apply(configure("third", "two")), "1 changed, 0 destroyed", "also a newer image");
+    t.equal(await space.plan(), "");
+    await space.apply(configure("third", "one", ""));
+    t.same((await show()).definition?.disks, definition?.disks.slice(0, 1), "without it, the configured disk keeps its data");
+  });
+
+  await t.test("a paused guest with a volume is not powered off", async (t) => {
+    for (const line of ["volume create data --size 8MiB", "volume attach data db", "vm start db", "vm pause db"])
+      await host.must(...line.split(" "), "--wait");
+    t.match((await space.tofu("destroy", "-auto-approve")).err, "is paused");
+  });
+});
