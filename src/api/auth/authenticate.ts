@@ -87,7 +87,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
   const user = findUserByName(view, subject.name);
   // Whoever had this name in the lost history may have had another role, or have been somebody else.
-  const lost = view.cluster?.lostRevisions?.find(({ after, before }) => made.revision > after && made.revision < before);
+  const lost = findLostHistory(view, made.revision);
   if (lost !== undefined && (user === undefined || user.createdRevision > lost.after)) {
     const hint = `ask an admin to run \`roost context create --user ${subject.name}\``;
     throw denied("certificate-revoked", `the certificate for ${subject.name} is newer than the state that was restored`, hint);
@@ -102,6 +102,10 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
     throw denied("certificate-revoked", `the certificate for ${user.name} has been revoked`, hint);
   }
   return { ...toIdentity(user, dropDeletedVdcs(view, made)), endsMs };
+}
+
+function findLostHistory({ cluster }: View, revision: number): { after: number } | undefined {
+  return cluster?.lostRevisions?.find(({ after, before }) => revision > after && revision < before);
 }
 
 /** What the admin of a deleted vdc issued must not work in a new vdc with the same name. */
@@ -184,6 +188,8 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   if (view.endedSessions.has(sessionId)) throw over();
   const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;
   if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
+  // The password that started it may have been lost in a restore, together with its limit to some vdcs.
+  if (findLostHistory(view, session.revision) !== undefined) throw over();
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
   const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
   if (user === undefined || session.revision < user.credentialsSince) throw over();

@@ -271,3 +271,23 @@ tap.test("only a cluster-wide operator can cancel a migration", async (t) => {
   const view = { tasks: new Map([["t1", { action: "migrate", vdc: "web" }]]) } as never;
   t.same(listAffectedVdcs(view, { type: "task.cancel", taskId: "t1" }), [null]);
 });
+
+tap.test("a session from a password that a restore has lost does not get the user's earlier roles", async (t) => {
+  const { root, certified, client, cluster } = await openTestApi(t);
+  const { state } = cluster.store;
+  for (const name of ["ann", "bob"]) await create(root, name, "admin");
+  await create(root, "eve", "", { web: "admin" });
+  const logIn = async (user: string, setBy: RpcClient): Promise<RpcClient> => {
+    await setBy.call("UserService", "SetPassword", { user, password }, LIMITS);
+    return client({ token: (await client({}).call("UserService", "Login", { user, password }, LIMITS)).session });
+  };
+  const ann = await logIn("ann", root);
+  const after = state.index;
+  const row = state.users.get(state.userIdByName.get("bob")!)!;
+  await root.call("UserService", "SetUser", { user: "bob", grants: { role: "none", vdcs: { web: "viewer" } } }, LIMITS);
+  const eve = await logIn("bob", await certified("eve"));
+  state.write({ table: "users", key: row.id, row });
+  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, lostRevisions: [{ after, before: state.index + 1 }] } });
+  t.match(await list(eve), { code: "session-expired" });
+  t.equal(await list(ann), null, "an older session stays");
+});
