@@ -2,12 +2,13 @@
  * Enforces vdc quotas in the applier, so that concurrent requests cannot exceed them together. It inspects the changed rows instead of the
  * command type, so it covers every way to grow a VM or disk.
  */
-import { exhausted, invalid } from "../../base/errors.ts";
+import { exhausted, invalid, type RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
 import { listExceededQuotas, UsageByVdc, type Vdc, getVdcName, type VdcUsage, ZERO_USAGE } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
-import { findOwnerId, type Volume } from "../../model/volume/volume.ts";
+import { findOwnerId, needsSource, parseCaptureSource, type Volume } from "../../model/volume/volume.ts";
+import { findSourceSize } from "../task/vm-volumes.ts";
 import { Table } from "../table.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -42,6 +43,7 @@ function requireVmAllowed(tx: Transaction, vm: Vm): void {
   const before = tx.state.vms.get(vm.id) ?? null;
   const vdc = getVdcName(vm.definition);
   if (before?.definition !== vm.definition) requireVdc(tx, vdc);
+  if (before !== null && tx.get("vdcs", vdc)?.quota.diskBytes !== undefined) requireSizesStayKnown(tx, before, vm);
   if (hasDiskCaps(tx.get("vdcs", vdc)?.ioCaps) && countNvmeDisks(vm) > countNvmeDisks(before))
     throw invalid("disks", `vdc ${vdc} limits disk I/O, which QEMU cannot do for an NVMe disk`, "use the virtio or scsi bus");
 }
@@ -49,8 +51,25 @@ function requireVmAllowed(tx: Transaction, vm: Vm): void {
 function requireKnownSize(tx: Transaction, volume: Volume): void {
   const { id, vmId, sizeBytes, vdc, source } = volume;
   if (isCanary(volume)) return;
-  if (tx.state.volumes.has(id) || vmId === null || sizeBytes !== null || tx.get("vdcs", vdc)?.quota.diskBytes === undefined) return;
-  throw invalid("disks", `the size of ${formatText(source)} is unknown, and vdc ${vdc} has a disk quota`, "specify the disk's size");
+  if (tx.state.volumes.has(id) || sizeBytes !== null || tx.get("vdcs", vdc)?.quota.diskBytes === undefined) return;
+  if (vmId !== null) throw unknownSizeError(formatText(source), vdc);
+  const captured = volume.role.kind === "imported" && volume.copy !== true ? parseCaptureSource(source) : null;
+  if (captured !== null) throw unknownSizeError(captured.reference, vdc, "copy it to a disk with a `size`, and create the image from that");
+}
+
+/** A disk that has yet to be copied keeps its row when it gets another source or loses its `size`. */
+function requireSizesStayKnown(tx: Transaction, before: Vm, vm: Vm): void {
+  const had = listDefinitions(before).flatMap(({ disks }) => disks);
+  for (const disk of (vm.nextDefinition ?? vm.definition).disks) {
+    const { source, sizeBytes, volumeId } = disk;
+    if (source === null || sizeBytes !== null || !disk.clone || !needsSource(tx.state, vm, disk)) continue;
+    if (had.some((old) => old.volumeId === volumeId && old.source === source && old.sizeBytes === null)) continue;
+    if (findSourceSize(tx, disk) === null) throw unknownSizeError(source, getVdcName(vm.definition));
+  }
+}
+
+function unknownSizeError(source: string, vdc: string, hint = "specify the disk's size"): RoostError {
+  return invalid("disks", `the size of ${source} is unknown, and vdc ${vdc} has a disk quota`, hint);
 }
 
 /**

@@ -36,30 +36,38 @@ function retainRemovedDisk(tx: Transaction, reference: string): void {
     if (volume.removed !== undefined) tx.put("volumes", volume.id, { ...takeFromTrash(tx, volume), revision: tx.index });
 }
 
-/** New disk sizes apply at the next start, but count immediately so that the space is available then. */
-export function resizeVolumes(tx: Transaction, vm: Vm): void {
+/** New disk sizes apply at the next start, but count immediately so that the space is available then. Returns the resized files. */
+export function resizeVolumes(tx: Transaction, vm: Vm): string[] {
+  const resized: string[] = [];
   for (const disk of vm.definition.disks) {
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
-    const sizeBytes = disk.sizeBytes ?? (volume?.state === "planned" ? findSourceSize(tx, disk) : null);
-    if (volume === undefined || volume.vmId !== vm.id || sizeBytes === null || volume.sizeBytes === sizeBytes) continue;
+    if (volume?.vmId !== vm.id) continue;
+    const sizeBytes = disk.sizeBytes ?? (volume.state === "planned" && disk.source !== null ? findSourceSize(tx, disk) : volume.sizeBytes);
+    if (volume.sizeBytes === sizeBytes) continue;
     tx.put("volumes", volume.id, { ...volume, sizeBytes, revision: tx.index });
+    resized.push(volumeReference(volume));
   }
+  return resized;
 }
 
-function findSourceSize(tx: Transaction, { source }: DiskDefinition): number | null {
+export function findSourceSize(tx: Transaction, { source }: DiskDefinition): number | null {
   const sizes = tx.find("volumes", "byFile", source ?? "").flatMap(({ sizeBytes }) => sizeBytes ?? []);
   return sizes.length === 0 ? null : Math.max(...sizes);
 }
 
 /** A disk without a size gets the one that its source has when it is copied, so that is what must count toward the quota. */
 export function resizePlannedCopies(tx: Transaction, { before, after }: Change<Volume>): void {
-  if (after === undefined || (before?.sizeBytes ?? after.sizeBytes) === after.sizeBytes) return;
+  if (after === undefined || after.sizeBytes === null) return;
   const reference = volumeReference(after);
-  for (const vm of findVmsByFile(tx, reference)) {
-    const wanted = vm.nextDefinition ?? vm.definition;
-    const disks = wanted.disks.filter(({ source, sizeBytes }) => source === reference && sizeBytes === null);
-    resizeVolumes(tx, { ...vm, definition: { ...wanted, disks } });
-  }
+  if (before?.sizeBytes === after.sizeBytes && volumeReference(before) === reference) return;
+  // Copies of copies can form a longer chain than reactions may.
+  const files = new Set([reference]);
+  for (const file of files)
+    for (const vm of findVmsByFile(tx, file)) {
+      const wanted = vm.nextDefinition ?? vm.definition;
+      const disks = wanted.disks.filter(({ source, sizeBytes }) => source === file && sizeBytes === null);
+      for (const copy of resizeVolumes(tx, { ...vm, definition: { ...wanted, disks } })) files.add(copy);
+    }
 }
 
 /** Moves the disks that a change removed to the trash, unless they were never created. */

@@ -161,8 +161,10 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     }
     if (data(after) !== data(before))
       return [{ field, message: `${target} already exists, so its pool, source, format and clone settings cannot be changed` }];
-    if (after.sizeBytes === before.sizeBytes) return [];
-    const minBytes = before.sizeBytes ?? volume?.sizeBytes ?? 0;
+    // A job that has been dispatched may have grown the disk already.
+    const { sizeBytes } = vm.plugging?.disks.find((disk) => disk.target === target) ?? before;
+    if (after.sizeBytes === sizeBytes) return [];
+    const minBytes = sizeBytes ?? volume?.sizeBytes ?? 0;
     if (after.sizeBytes !== null && after.sizeBytes >= minBytes) return [];
     return [{ field: `${field}.size`, message: `expected ${formatBytesExact(minBytes)} or more: a disk can only grow` }];
   });

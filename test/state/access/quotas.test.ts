@@ -3,8 +3,9 @@ import t from "tap";
 import type { Quota } from "../../../src/model/access/vdc.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import { CommandLog, definition, diskIn, pool } from "../log.ts";
+import { CommandLog, definition, diskIn, INFO, pool } from "../log.ts";
 import { listLimits } from "../../../src/agent/vm/device-watcher.ts";
+import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import { USER_LIMITS } from "../../../src/model/access/user.ts";
 import { mentions } from "../../support/messages.ts";
 import { createNetwork, createPool, createVdc, deleteResource, setQuota } from "../../support/cluster/commands.ts";
@@ -86,6 +87,51 @@ t.test("a disk that has yet to be copied counts with the present size of its sou
   log.ok(setDisk("b", { source, sizeBytes: null }));
   t.equal(log.state.vdcUsage("shop").diskBytes, 20 * GIB, "another source");
   t.match(log.refused(setDisk("a", { sizeBytes: 13 * GIB })), { code: "quota-exceeded" }, "a source that grows");
+  t.end();
+});
+
+function setDisks(log: CommandLog, vmId: string, ...disks: object[]): Command {
+  return { type: "vm.set", vmId, definition: { ...log.vm(vmId).definition, disks: disks.map((changes) => disk(changes)) } };
+}
+
+function dispatchAll(log: CommandLog): void {
+  const sends = [...listJobCandidates(log.state, log.nowMs)].flatMap(({ send }) => send ?? []);
+  log.ok({ type: "task.dispatch", sends }, { term: log.term, actor: "orchestrator" });
+}
+
+t.test("a disk cannot change to a source of unknown size", (t) => {
+  const log = withVdc({ diskBytes: 25 * GIB });
+  log.ok(inShop("a"));
+  t.match(log.refused(setDisks(log, "a", { source: "shared/big.raw", sizeBytes: null })), { kind: "invalid" });
+  t.end();
+});
+
+t.test("a disk that may have grown cannot go back to its old size", (t) => {
+  const log = withVdc({ diskBytes: 25 * GIB });
+  log.running("a", "n1", { vdc: "shop", disks: [disk()] });
+  for (const size of [20, 10, 20]) log.ok(setDisks(log, "a", { sizeBytes: size * GIB }));
+  dispatchAll(log);
+  t.match(log.refused(setDisks(log, "a", {})), { violations: [{ message: /can only grow/ }] });
+  t.end();
+});
+
+t.test("growth reaches the end of a long chain of planned copies", (t) => {
+  const log = withVdc({});
+  log.ok(inShop("a"));
+  for (let i = 1; i < 40; i++)
+    log.ok(inShop(`c${i}`, { disks: [disk({ source: `shared/${[...log.state.volumes.values()].at(-1)!.file}`, sizeBytes: null })] }));
+  log.ok(setDisks(log, "a", { sizeBytes: 20 * GIB }));
+  t.equal(log.state.vdcUsage("shop").diskBytes, 800 * GIB);
+  t.end();
+});
+
+t.test("with a disk quota, no image is made of a disk of unknown size", (t) => {
+  const log = CommandLog.withNodes(1, { pools: [{ ...INFO.pools[0]!, poolId: "p-shared" }] });
+  log.ok(pool("shared", true));
+  log.ok(createVdc("shop", { diskBytes: GIB }));
+  log.ok(inShop("a", { disks: [disk({ source: "shared/big.raw", sizeBytes: null, clone: false })] }));
+  const volume = { id: "i", pool: "shared", file: "image-x", image: "x", vdc: "shop", source: "volume:shared/big.raw vda" };
+  t.match(log.refused({ type: "volume.import", volume, nodeId: "n1" }), { violations: [{ message: /is unknown/ }] });
   t.end();
 });
 
