@@ -4,13 +4,24 @@
  */
 import { precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { belongsToOtherVdc, findVmsByFile, indexWriters, isPublicImage, listWrittenFiles, type Writers } from "../volume/file-owners.ts";
+import {
+  belongsToOtherVdc,
+  findVmsByFile,
+  isPublicImage,
+  isUsedInVdc,
+  listArrivingDisks,
+  listUsedFiles,
+  listWriters,
+  listWrittenFiles,
+} from "../volume/file-owners.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
 import { listSourceFiles, needsFile, type Volume, volumeReference } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import type { Task } from "../../model/task/task.ts";
+import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isHostDisk } from "../../model/volume/host-disk.ts";
+import { hasRole } from "../../model/access/rbac.ts";
+import { findUserByName } from "../../model/access/user.ts";
 import { splitReference } from "../../model/vm/validator.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { IndexName, Rows, TableName } from "../tables.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -26,7 +37,8 @@ const ROW_VDCS: { readonly [T in DefinitionTable]: (row: Rows[T]) => string } = 
 
 export function requireFilesStayInVdc(tx: Transaction): void {
   for (const volume of tx.writtenRows("volumes")) if (takesPrivateName(tx, volume)) requireUnreferenced(tx, volume);
-  for (const vm of tx.writtenRows("vms")) for (const file of listNewlyWritten(tx, vm)) requireNoOtherReaders(tx, vm, file);
+  for (const vm of tx.writtenRows("vms")) for (const file of listNewlyWritten(tx, vm)) requireNoOtherReaders(tx, vm.definition, file);
+  requireActorMayRead(tx);
   requireOwnFiles(
     tx,
     tx.writtenRows("vms").filter(({ id, member }) => member !== undefined && !tx.state.vms.has(id)),
@@ -55,16 +67,13 @@ function listNewlyWritten({ state }: Transaction, vm: Vm): string[] {
 }
 
 /** A file that a VM writes to becomes its vdc's. A VM that got it while it was public would read that data at its next start. */
-function requireNoOtherReaders(tx: Transaction, { definition }: Vm, reference: string): void {
+function requireNoOtherReaders(tx: Transaction, definition: VmDefinition, reference: string): void {
   const isOtherReader = (vm: Vm): boolean =>
     getVdcName(vm.definition) !== getVdcName(definition) && needsFile(tx.state, vm, reference) && !listWrittenFiles(vm).includes(reference);
-  // A rollback, restore or clone gives its VM the disks only when it ends.
-  const addsOtherReader = ({ vdc, endedAtMs, copy }: Task): boolean =>
-    endedAtMs === null &&
-    vdc !== getVdcName(definition) &&
-    copy?.destination.kind === "vm" &&
-    copy.destination.disks.some((disk) => disk.source === reference && !isOwnDisk(disk));
-  if (!findVmsByFile(tx, reference).some(isOtherReader) && tx.rows("tasks", addsOtherReader).length === 0) return;
+  const isArriving = listArrivingDisks(tx).some(
+    ({ vdc, disk }) => vdc !== getVdcName(definition) && disk.source === reference && !isOwnDisk(disk),
+  );
+  if (!findVmsByFile(tx, reference).some(isOtherReader) && !isArriving) return;
   throw precondition(
     "used-by-other-vdc",
     `VM ${definition.name} cannot write to ${reference}, because a VM of another vdc reads it or has yet to copy it`,
@@ -74,18 +83,54 @@ function requireNoOtherReaders(tx: Transaction, { definition }: Vm, reference: s
 
 /** No user asks for a service's new member, so nobody's role can vouch for another vdc's file. */
 function requireOwnFiles(tx: Transaction, members: readonly Vm[]): void {
-  let writers: Writers | undefined;
   for (const { definition } of members)
     for (const reference of listSourceFiles(definition)) {
-      // The disks of a template have generated names, so the check of the service's definition still holds.
-      if (isGeneratedFileName(splitReference(reference)?.file ?? "")) continue;
       const vdc = getVdcName(definition);
-      writers ??= indexWriters(tx.state);
-      if (!belongsToOtherVdc(vdc, tx.state.volumes.find("byFile", reference), writers.get(reference))) continue;
+      if (!hasPassedToOtherVdc(tx, reference, vdc)) continue;
       throw precondition(
         "file-of-other-vdc",
         `cannot create VM ${definition.name} from ${reference}, which belongs to another vdc`,
         `give its service a public image or one of vdc ${vdc} with \`roost service apply\``,
       );
     }
+}
+
+/** The API has checked this, but another vdc's VM may have started to write since, or may be about to. */
+function requireActorMayRead(tx: Transaction): void {
+  const { state, envelope } = tx;
+  const grants = findUserByName(state, /^user:([^/]+)/.exec(envelope.actor)?.[1] ?? "")?.grants;
+  if (grants === undefined || hasRole(grants, "operator", null)) return;
+  for (const vm of tx.writtenRows("vms")) {
+    const before = state.vms.get(vm.id) ?? state.trash.get(vm.id)?.vm;
+    for (const file of new Set(listDefinitions(vm).flatMap(listSourceFiles))) {
+      if (!needsFile(state, vm, file) || (before !== undefined && needsFile(state, before, file))) continue;
+      if (listWriters(tx, file).every((vdc) => hasRole(grants, "operator", vdc))) continue;
+      throw precondition("file-of-other-vdc", `VM ${vm.definition.name} cannot use ${file}, which belongs to another vdc`);
+    }
+  }
+}
+
+/**
+ * For the definition that a rollback, restore or clone gives a VM. Its disks arrive with a node's report, which cannot be refused. Even an admin does not vouch for
+ * them, because the request does not name them.
+ */
+export function requireFilesMayReturn(tx: Transaction, definition: VmDefinition): void {
+  const vdc = getVdcName(definition);
+  for (const file of listUsedFiles(definition)) {
+    if (isHostDisk({ source: file })) continue;
+    if (hasPassedToOtherVdc(tx, file, vdc) && !isUsedInVdc(tx.state, file, vdc))
+      throw precondition(
+        "file-of-other-vdc",
+        `VM ${definition.name} would get ${file}, which belongs to another vdc`,
+        `to share that file on purpose, first attach it to a VM of vdc ${vdc}`,
+      );
+    const writes = definition.disks.some((disk) => disk.source === file && isOmittedDisk(disk));
+    if (writes && !listWriters(tx, file).includes(vdc)) requireNoOtherReaders(tx, definition, file);
+  }
+}
+
+/** A file with a generated name, such as a template's disk, never changes its vdc, so the check from when it was first named still holds. */
+export function hasPassedToOtherVdc(tx: Transaction, reference: string, vdc: string): boolean {
+  if (isGeneratedFileName(splitReference(reference)?.file ?? "")) return false;
+  return belongsToOtherVdc(vdc, tx.state.volumes.find("byFile", reference), listWriters(tx, reference));
 }

@@ -12,6 +12,8 @@ import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import type { DiskIoError } from "../../model/vm/records.ts";
 import { msg } from "../../model/messages/message.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { hasPassedToOtherVdc } from "../access/file-references.ts";
 import { requireNotSuspended } from "./suspended.ts";
 
 /** A node is about to start a guest of this VM. */
@@ -55,10 +57,23 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   }
   requireNoDiskMove(tx, vm);
   requireNotSuspended(tx, vm);
-  for (const disk of vm.definition.disks) if (targets.includes(disk.target)) requireKnownSize(tx, vm, disk);
+  for (const disk of vm.definition.disks.filter(({ target }) => targets.includes(target))) {
+    requireKnownSize(tx, vm, disk);
+    requireOwnSource(tx, vm, disk);
+  }
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, msg("disks-given-up", { disks: targets }));
   return { ids: [vm.id] };
+}
+
+function requireOwnSource(tx: Transaction, { definition }: Vm, { source, target }: DiskDefinition): void {
+  if (source === null || !hasPassedToOtherVdc(tx, source, getVdcName(definition))) return;
+  const { name } = definition;
+  throw precondition(
+    "file-of-other-vdc",
+    `disk ${target} of VM ${name} cannot be recreated from ${source}, which belongs to another vdc`,
+    `add a new disk, and remove this one with \`roost vm set ${name} --remove-disk ${target}\``,
+  );
 }
 
 /** A file that was once used in place may never have been measured. */

@@ -22,7 +22,8 @@ import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 import { findReattachable } from "./attachments.ts";
-import { belongsToOtherVdc, findVmsByFile, listWrittenFiles } from "./file-owners.ts";
+import { belongsToOtherVdc, listWriters } from "./file-owners.ts";
+import { requireFilesMayReturn } from "../access/file-references.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkDisksDeletable } from "./volumes.ts";
@@ -68,6 +69,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
   requireBlockDevicesFree(tx, vmId, disks);
+  requireFilesMayReturn(tx, definition);
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   // A clone is another machine.
@@ -215,8 +217,7 @@ function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: r
 /** Another tenant may have reused the name of a deleted image. */
 function isImageVisible(tx: Transaction, reference: string, vdc: string): boolean {
   const rows = tx.state.volumes.find("byFile", reference);
-  const writers = findVmsByFile(tx, reference).flatMap((vm) => (listWrittenFiles(vm).includes(reference) ? getVdcName(vm.definition) : []));
-  if (belongsToOtherVdc(vdc, rows, writers)) return false;
+  if (belongsToOtherVdc(vdc, rows, listWriters(tx, reference))) return false;
   return rows.some(
     (row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && [vdc, DEFAULT_VDC].includes(row.vdc),
   );

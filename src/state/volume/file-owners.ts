@@ -28,6 +28,31 @@ export function findVmsByFile(tx: Transaction, reference: string): Vm[] {
   return [...tx.find("vms", "bySourceFile", reference), ...tx.find("trash", "bySourceFile", reference).map(({ vm }) => vm)];
 }
 
+/** The disks that unfinished rollbacks, restores and clones give their VMs when they end. */
+export function listArrivingDisks(tx: Transaction): { vdc: string; disk: DiskDefinition }[] {
+  return tx
+    .rows("tasks", ({ endedAtMs, copy }) => endedAtMs === null && copy !== undefined)
+    .flatMap(({ vdc, copy }) => (copy?.destination.kind === "vm" ? copy.destination.disks.map((disk) => ({ vdc, disk })) : []));
+}
+
+/** One command can ask about hundreds of disks. */
+const writersByCommand = new WeakMap<Transaction, Writers>();
+
+/** The vdcs that earlier commands have let write to `POOL/FILE`, even if their VMs do not have the disk yet. */
+export function listWriters(tx: Transaction, reference: string): readonly string[] {
+  if (!writersByCommand.has(tx)) writersByCommand.set(tx, indexComingWriters(tx));
+  return writersByCommand.get(tx)!.get(reference) ?? [];
+}
+
+function indexComingWriters(tx: Transaction): Writers {
+  const writers = new Map(indexWriters(tx.state));
+  for (const { vdc, disk } of listArrivingDisks(tx)) {
+    const file = findWrittenFile(disk);
+    if (file !== null) writers.set(file, [...(writers.get(file) ?? []), vdc]);
+  }
+  return writers;
+}
+
 function findWrittenFile(disk: DiskDefinition): string | null {
   if (!isOwnDisk(disk)) return disk.readonly ? null : disk.source;
   // A saved file exists a moment before its row does.

@@ -554,3 +554,38 @@ t.test("a tenant keeps no way into a public file once another vdc writes to it",
   t.equal(log.vm("v").definition.disks.length, 1, "a rollback leaves the CD out");
   t.end();
 });
+
+t.test("going back does not share a file between vdcs", (t) => {
+  const log = cluster("shared");
+  log.ok({ type: "volume.import", volume: { id: "f", pool: "shared", file: "f.raw", source: "/srv/f", vdc: "default" }, nodeId: "n1" });
+  log.done("f", "copy-image");
+  log.ok(createVdc("x"));
+  for (const [name, grants] of Object.entries({ ann: { role: "admin" }, eve: { vdcs: { x: "admin" } } } as const))
+    log.ok({ type: "user.create", id: name, name, description: "", grants });
+  const file = { ...diskIn("shared"), source: "shared/f.raw", sizeBytes: null, clone: false, target: "vdb" };
+  const copy = { ...file, clone: true };
+  log.running("old", "n1", { vdc: "x", disks: [copy] });
+  log.ok({ type: "vm.desire", vmId: "old", action: "force-shutdown", nodeId: null });
+  log.done("old", "power-off");
+  log.create("x", { vdc: "x", disks: [] }, "off");
+  const give = (disks: VmDefinition["disks"]): Command => ({ type: "vm.set", vmId: "x", definition: { ...log.vm("x").definition, disks } });
+  stop(log);
+  const { disks } = log.vm("v").definition;
+  change(log, { disks: [...disks, file] });
+  t.match(log.refused({ type: "vm.replace-disks", vmId: "old", targets: ["vdb"] }), { code: "file-of-other-vdc" }, "a second copy");
+  run(log, snapshot("s1"));
+  change(log, { disks });
+  log.ok(give([copy]));
+  t.match(log.refused(rollback("s1")), { code: "used-by-other-vdc" }, "another vdc has yet to copy it");
+  log.ok(give([file]));
+  t.match(log.refused(rollback("s1")), { code: "file-of-other-vdc" }, "another vdc writes to it");
+  log.ok(give([]));
+  const pending = request(log, rollback("s1"));
+  t.match(log.refused(give([copy]), { actor: "user:eve/ci" }), { code: "file-of-other-vdc" }, "during the rollback");
+  dispatch(log, pending);
+  answer(log, pending);
+  t.match(log.refused(give([copy]), { actor: "user:eve" }), { code: "file-of-other-vdc" }, "a request that the API had checked before");
+  log.ok(give([copy]), { actor: "user:ann" });
+  run(log, rollback("s1"));
+  t.end();
+});
