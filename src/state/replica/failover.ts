@@ -7,7 +7,7 @@ import { isNvram } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
 import type { Volume } from "../../model/volume/volume.ts";
 import { isWritten, markAbandoned } from "../../model/volume/written-disks.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
@@ -18,6 +18,8 @@ import { listReplicatedDisks, MAX_NAME_PREFIX, requireReplica } from "./replicas
 import { isStranded } from "./lost-source.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { joinMessages, listNames, msg } from "../../model/messages/message.ts";
+import { hasPassedToOtherVdc } from "../access/file-references.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
 export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"vm.fail-over">): CommandResult {
@@ -98,6 +100,7 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
   }
   const moved = withMovedDisks(vm.definition, new Map([...copies].map(([target, { pool }]) => [target, pool])));
   const disks = moved.disks.map((disk) => {
+    if (missing.includes(disk.target)) return withoutForeignSource(tx, vm, disk);
     const copy = copies.get(disk.target);
     return { ...disk, format: copy?.format ?? disk.format, sizeBytes: disk.sizeBytes && Math.max(disk.sizeBytes, copy?.sizeBytes ?? 0) };
   });
@@ -124,6 +127,12 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
     ...(from.state === "removed" ? [] : [msg("old-disks-trashed", { node: from.name })]),
   ];
   tx.emit("failover.replica", vm.id, vm.definition.name, joinMessages(parts, "; "), to.id);
+}
+
+/** A disk without a replica is created again. If its source has become another vdc's disk since, it starts blank. */
+function withoutForeignSource(tx: Transaction, vm: Vm, disk: DiskDefinition): DiskDefinition {
+  if (disk.source === null || !hasPassedToOtherVdc(tx, disk.source, getVdcName(vm.definition))) return disk;
+  return { ...disk, source: null, sizeBytes: disk.sizeBytes ?? getDiskVolume(tx, vm, disk).sizeBytes };
 }
 
 /** The row for the old file, which has the only copy of the lost writes. Replication back to its node uses new files. */

@@ -553,3 +553,19 @@ t.test("a file of the replica that goes missing is noticed although no sync is d
   await pass();
   t.same(cluster.listCopies(), ["n3 making", "n3 making"]);
 });
+
+t.test("a disk without a replica is not copied again from a file that has become another vdc's", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  const copy = { ...disk("vdc"), source: "shared/base.raw", clone: true };
+  cluster.stop();
+  cluster.change({ disks: [log.vm("v").definition.disks[0]!, copy] });
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  log.create("db", { disks: [{ ...copy, pool: "shared", sizeBytes: null, clone: false }] }, "off");
+  cluster.fail("n2", 1_000);
+  log.ok(failOver(true));
+  log.ok(cluster.promotion(), { origin: "n3" });
+  t.hasStrict(log.vm("v").definition.disks[1], { source: null, sizeBytes: GIB });
+});
