@@ -21,6 +21,7 @@ import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 import { Cluster, disk, GIB, HA, NODE, POOLS } from "./cluster.ts";
+import { markWritten } from "../../../src/model/volume/written-disks.ts";
 
 const MINUTE_MS = 60_000;
 const failOver = (acceptLoss = false): Command => ({ type: "vm.fail-over", vmId: "v", acceptLoss });
@@ -563,6 +564,7 @@ t.test("a disk without a replica is not copied again from a file that has become
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   log.place("v", "n2");
   log.done("v", "power-on");
+  log.state.write({ table: "vms", key: "v", row: markWritten(log.vm("v"), log.vm("v").generation) });
   log.create("db", { disks: [{ ...copy, pool: "shared", sizeBytes: null, clone: false }] }, "off");
   cluster.fail("n2", 1_000);
   log.ok(failOver(true));

@@ -2,12 +2,11 @@
 import t from "tap";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
-import { INTERRUPTED, type Task, TASK_LIMITS } from "../../../src/model/task/task.ts";
+import { INTERRUPTED, TASK_LIMITS } from "../../../src/model/task/task.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
-import { CommandLog, diskIn, fencing, INFO, pool, tables } from "../log.ts";
-import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
+import { type CommandLog, diskIn, fencing, pool, tables } from "../log.ts";
 import { mentions, worded } from "../../support/messages.ts";
 import { formatText } from "../../../src/model/messages/format.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
