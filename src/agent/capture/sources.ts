@@ -1,6 +1,6 @@
 /** Finds the volumes that a capture reads. */
 import { notFound, precondition } from "../../base/errors.ts";
-import { isNvram, isTpmState, listNvramDisks } from "../../model/volume/nvram.ts";
+import { isNvram, isUefiVariables, listNvramDisks } from "../../model/volume/nvram.ts";
 import { diskFileName, mustExist } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
@@ -45,10 +45,10 @@ export async function findSources(
     const name = diskFileName(view, vm.id, disk);
     // A running VM is read through QEMU, which follows an external snapshot.
     const source = await openSource(disk, pool, name, { format: disk.format, mayBeBase: vm.claim !== null });
-    if (source !== null) {
-      requireNotEmptied(view, vm, source, source.sizeBytes);
-      sources.push(source);
-    } else if (await wasCreated(view, vm, { disk, pool, name })) throw diskLostError(vm, { disk, pool, name });
+    if (source !== null) requireNotEmptied(view, vm, source, source.sizeBytes);
+    // A copy of an empty file could never be restored.
+    if (source !== null && (source.sizeBytes > 0 || disk.type === "swap")) sources.push(source);
+    else if (await wasCreated(view, vm, { disk, pool, name })) throw diskLostError(vm, { disk, pool, name });
     else if (!isNvram(disk)) planned.push({ disk, image: await openImage(vm, disk, pools) });
   }
   return { sources, planned };
@@ -68,7 +68,7 @@ async function openSource(
 /** Follows `prepareDisks`, which recreates lost UEFI variables but no other volume. */
 async function wasCreated(view: View, vm: Vm, { disk, pool, name }: Pick<Source, "disk" | "pool" | "name">): Promise<boolean> {
   if (vm.claim !== null) return true;
-  if (vm.givenUp?.includes(disk.target) === true || (isNvram(disk) && !isTpmState(disk))) return false;
+  if (vm.givenUp?.includes(disk.target) === true || isUefiVariables(disk)) return false;
   if (mustExist(view, vm, disk)) return true;
   return vm.generation > 0 && (await pool.marks.read(vmOwner(vm.id), vm.generation))?.volumes.includes(name) === true;
 }
@@ -79,7 +79,7 @@ async function openImage({ definition }: Vm, disk: DiskDefinition, pools: Pools)
   const pool = pools.get(reference?.pool ?? "");
   const image =
     reference === null || pool === undefined ? null : await openSource(disk, pool, reference.file, { format: null, mayBeBase: true });
-  if (image !== null) return image;
+  if (image !== null && image.sizeBytes > 0) return image;
   const hint = `start the VM once with \`roost vm start ${definition.name}\``;
   throw precondition("disk-not-created", `disk ${disk.target} of VM ${definition.name} has not been created yet`, hint);
 }

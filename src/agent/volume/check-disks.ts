@@ -40,7 +40,7 @@ async function checkDisk({ pools, view }: JobContext, vm: Vm, disk: DiskDefiniti
   return {
     target: disk.target,
     volume: `${pool}/${file}`,
-    status: isReplaced ? "replaced" : info === null ? absence : "ok",
+    status: isReplaced ? "replaced" : info === null || info.sizeBytes === 0 ? absence : "ok",
     sizeBytes: info?.sizeBytes ?? 0,
     allocatedBytes: info?.allocatedBytes ?? 0,
   };

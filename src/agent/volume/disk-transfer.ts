@@ -13,8 +13,8 @@ import { STEPS } from "../../model/task/definitions.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import type { StoragePool, VolumeInfo, VolumeLocation } from "../../storage/pool.ts";
-import { attachCopy, diskLostError, requirePool } from "../vm/disks/disks.ts";
-import { copyIntoFile, createMirrorTarget, requireSpaceFor } from "./new-file.ts";
+import { attachCopy, diskLostError, requireNotEmptied, requirePool } from "../vm/disks/disks.ts";
+import { copyIntoFile, createMirrorTarget, rejectEmptyFile, requireSpaceFor } from "./new-file.ts";
 import { type JobContext, type JobHandler, pause, requireVm } from "../jobs/handler.ts";
 import { ignore } from "../../base/failures.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
@@ -129,19 +129,22 @@ async function copyDisk(
   if (source === null && mustExist(view(), vm, disk)) throw diskLostError(vm, { disk, pool: from, name });
   if (source === null) return null;
   await using _ = deferAsync(() => source.close());
+  // Another pool may round its size up, which would hide the loss.
+  if (isOwnDisk(disk)) requireNotEmptied(view(), vm, { disk, pool: from, name }, source.sizeBytes);
+  else rejectEmptyFile(`${pool}/${name}`, source);
   const what = `${disk.target} ${isRemote ? `from ${nodeName(view(), vm.homeNodeId ?? "")}` : `to pool ${copy.pool}`}`;
   return await copyIntoFile(context, to, copy, source.location, { what, compare: true });
 }
 
-type Source = Pick<OpenDisk, "location" | "close">;
-
 /** @throws RoostError `conflict` if a process has the file open */
-async function openLocalDisk(context: JobContext, pool: StoragePool, name: string, { format }: DiskDefinition): Promise<Source | null> {
-  if ((await pool.stat(name)) === null) return null;
-  return { location: await pool.attach(name, { format, exclusive: true }, context), close: () => Promise.resolve() };
+async function openLocalDisk(context: JobContext, pool: StoragePool, name: string, { format }: DiskDefinition): Promise<OpenDisk | null> {
+  const info = await pool.stat(name);
+  if (info === null) return null;
+  const location = await pool.attach(name, { format, exclusive: true }, context);
+  return { location, sizeBytes: info.sizeBytes, close: () => Promise.resolve() };
 }
 
-async function openRemoteDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<Source | null> {
+async function openRemoteDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<OpenDisk | null> {
   const volume = findAttachedVolume(context.view(), vm.id, disk);
   if (volume === undefined) throw notFound("volume of disk", disk.target);
   return await context.openVolume(volume, context.signal).catch(ignore("not-found", null));

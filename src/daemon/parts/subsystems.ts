@@ -33,6 +33,7 @@ import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 import type { TransferPart } from "./transfer.ts";
 import { waitForEdgeRelease } from "../host/shutdown.ts";
+import { rejectEmptyFile } from "../../agent/volume/new-file.ts";
 import { openFileBrowser } from "./backups.ts";
 import type { Subsystems, Autoscaling } from "../../api/subsystems.ts";
 
@@ -168,7 +169,9 @@ function openVolumes({ pools, transfers, iscsi, diskReplicas }: AgentPart): Subs
   return {
     async *read({ pool: name, file, from, format: wanted }, signal) {
       const pool = await pools.require(name);
-      const format = wanted ?? (pool.staging && (await pool.stat(file))?.format);
+      const info = await pool.stat(file);
+      rejectEmptyFile(`${name}/${file}`, info);
+      const format = wanted ?? (pool.staging && info?.format);
       if (format === undefined) yield* readVolume(pool, file, from, signal);
       else yield* (await import("../../storage/import/export.ts")).readConverted(pool, file, format, signal, wanted ? 0 : from);
     },

@@ -8,7 +8,7 @@ import { findNodeProblem, isResponsive, type Node, type PoolStatus } from "../no
 import { resumeAtMs } from "../volume/io-errors.ts";
 import { poolMountFindings } from "../pool/mount.ts";
 import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
-import { formatPoolSpace, getSpaceLevel, hasInheritedVolumes, type Pool } from "../pool/pool.ts";
+import { formatPoolSpace, getSpaceLevel, hasFiles, hasInheritedVolumes, type Pool } from "../pool/pool.ts";
 import { isCopySinceRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
 import { findAttachedVolume, locateDisk, mustExist, volumeName, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
@@ -422,16 +422,22 @@ function describeRecovery(view: View, vm: Vm, disk: DiskDefinition): string {
 function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
   const found = findOrphanedFiles(view, inspections).map(({ finding }) => finding);
   /** `POOL NAME`, prefixed with the node for local pools. */
-  const there = new Set<string>();
+  const there = new Map<string, Inspection["volumes"][number]>();
   const listed = new Set<string>();
   for (const { nodeId, volumes, listedPoolIds = [] } of inspections) {
     for (const poolId of listedPoolIds) listed.add(view.pools.get(poolId)?.shared === true ? poolId : `${nodeId} ${poolId}`);
-    for (const { poolId, name } of volumes)
-      there.add(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`);
+    for (const file of volumes) {
+      const { poolId, name } = file;
+      there.set(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`, file);
+    }
   }
-  const isMissing = (poolId: string, nodeId: string | null, name: string): boolean => {
+  const describeLoss = (poolId: string, nodeId: string | null, name: string): "no longer exists" | "is empty" | null => {
     const place = view.pools.get(poolId)?.shared === true ? poolId : `${nodeId ?? ""} ${poolId}`;
-    return listed.has(place) && !there.has(`${place} ${name}`);
+    const file = there.get(`${place} ${name}`);
+    if (file === undefined) return listed.has(place) ? "no longer exists" : null;
+    // An image with a damaged header has no size either, but still has data.
+    const isEmpty = file.sizeBytes === 0 && (name.endsWith(".raw") || file.allocatedBytes === 0);
+    return isEmpty && hasFiles(view.pools.get(poolId)) ? "is empty" : null;
   };
   const alerted = new Set(listOpenAlerts(view).flatMap(({ code, about }) => (code === "lost-volume" ? [about?.name] : [])));
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
@@ -445,7 +451,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       const name = findExpectedFile(view, vm, disk);
       if (name === undefined || poolId === undefined) continue;
       const nodeId = vm.claim?.nodeId ?? vm.homeNodeId;
-      if (!isMissing(poolId, nodeId, name)) continue;
+      const loss = describeLoss(poolId, nodeId, name);
+      if (loss === null) continue;
       const { where, storedIn } = locateFile(view, poolId, nodeId);
       found.push({
         code: "lost-volume",
@@ -453,14 +460,15 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         where,
         storedIn,
         ...findingSubject("vm", vm.definition.name),
-        what: `volume ${name} no longer exists in ${where}`,
-        do: vm.claim === null ? describeRecovery(view, vm, disk) : RESCUE_FIRST,
+        what: `volume ${name} ${loss} in ${where}`,
+        do: vm.claim === null || loss === "is empty" ? describeRecovery(view, vm, disk) : RESCUE_FIRST,
       });
     }
   }
   for (const volume of [...view.volumes.values()].filter(isDetachedVolume)) {
     const poolId = view.poolIdByName.get(volume.pool) ?? "";
-    if (!isMissing(poolId, volume.nodeId, volume.file)) continue;
+    const loss = describeLoss(poolId, volume.nodeId, volume.file);
+    if (loss === null) continue;
     const { where, storedIn } = locateFile(view, poolId, volume.nodeId);
     found.push({
       code: "lost-detached-volume",
@@ -469,7 +477,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       storedIn,
       subject: `volume ${volumeName(volume)}`,
       about: { kind: "pool", name: volume.pool },
-      what: `its file ${volume.file} no longer exists in ${where}`,
+      what: `its file ${volume.file} ${loss} in ${where}`,
       do: `put the file back; if the data is permanently lost, run \`roost volume delete ${volume.id}\``,
     });
   }

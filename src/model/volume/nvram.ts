@@ -33,6 +33,11 @@ export function isTpmState({ target }: Pick<DiskDefinition, "target">): boolean 
   return target === TPM_TARGET;
 }
 
+/** Unlike TPM state, they are recreated if they are lost. */
+export function isUefiVariables(disk: Pick<DiskDefinition, "target">): boolean {
+  return isNvram(disk) && !isTpmState(disk);
+}
+
 /** The disk that UEFI and TPM state is stored with: the first writable one of the VM's own. */
 export function findNvramHost(disks: readonly DiskDefinition[]): DiskDefinition | undefined {
   return disks.find((disk) => isOwnDisk(disk) && !disk.readonly);

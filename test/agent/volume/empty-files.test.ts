@@ -1,10 +1,12 @@
 /** A file that was emptied never turns into a blank disk. */
-import { writeFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
+import { findSources } from "../../../src/agent/capture/sources.ts";
 import type { JobContext } from "../../../src/agent/jobs/handler.ts";
 import { runHandler } from "../../../src/agent/jobs/handlers.ts";
 import { prepareDisks } from "../../../src/agent/vm/disks/disks.ts";
+import type { View } from "../../../src/model/view.ts";
 import type { Vm, VmDefinition } from "../../../src/model/vm/vm.ts";
 import { vmFileName } from "../../../src/model/volume/names.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
@@ -46,4 +48,26 @@ t.test("the image or the TPM state of a VM", async (t) => {
   const vm = toVm("vault", { disks: [disk], tpm: true });
   await writeFile(join(directory, vmFileName(vm.id, listNvramDisks(vm.definition)[0]!)), "");
   await t.rejects(prepareDisks(rows, vm, pools), REFUSAL);
+});
+
+t.test("a VM's own file", async (t) => {
+  const disk = { ...diskIn("p"), format: "raw", source: "p/image.raw", clone: true, sizeBytes: null } as const;
+  const diskMove = { taskId: "t1", generation: null, phase: "copying" as const, copies: [{ target: "vda", copyId: "copy" }] };
+  const vm: Vm = { ...testVm("db", { disks: [disk] }, {}), claim: null, homeNodeId: "a", written: { vda: 1 }, diskMove };
+  const copy = { pool: "p", file: "moved.raw", state: "making" };
+  const view = { vms: new Map([[vm.id, vm]]), volumes: new Map([["copy", copy]]) } as unknown as View;
+  const nvram = listNvramDisks({ ...vm.definition, firmware: "uefi" });
+  for (const one of [disk, ...nvram]) await writeFile(join(directory, vmFileName(vm.id, one)), "");
+  const context = { task: { id: "t1", object: { id: vm.id }, params: {} }, view: () => view, pools, confirmAttempt: async () => {} };
+  const runJob = (name: string) =>
+    runHandler({ ...context, job: { name, state: "sent", nodeId: "a", params: {} } } as unknown as JobContext);
+
+  await t.rejects(runJob("copy-disks"), REFUSAL);
+  t.match(JSON.stringify(await runJob("check-disks")), /"missing"/);
+  t.same((await findSources(view, vm, nvram, pools)).sources.length, 0, "a snapshot leaves out empty UEFI variables");
+
+  await writeFile(join(directory, "image.raw"), "x".repeat(512));
+  const claim = { nodeId: "a", generation: 2, deadline: true, sinceMs: 0 };
+  await prepareDisks(view, { ...testVm("db", { disks: [disk] }, {}), generation: 2, claim, givenUp: ["vda"] }, pools);
+  t.equal(await readFile(join(directory, vmFileName(vm.id, disk)), "utf8"), "x".repeat(512), "a disk that was given up is created again");
 });

@@ -224,6 +224,8 @@ t.test("a lost volume is found although no VM has it attached", async (t) => {
   const row = { ...disk!, role: { kind: "standalone" }, name: "data", vmId: null, nodeId: "n1", state: "ready" } as const;
   t.same(codes([], [inspection("n1")], [row]), ["lost-detached-volume: pool local on n1: volume data"]);
   t.same(codes([], [inspection("n1", { volumes: [volume("p-local")] })], [row]), []);
+  const emptied = inspection("n1", { volumes: [{ ...volume("p-local"), sizeBytes: 0, allocatedBytes: 0 }] });
+  t.same(codes([], [emptied], [row]), ["lost-detached-volume: pool local on n1: volume data"]);
   t.same(codes([], [inspection("n2")], [row]), [], "its node was not inspected");
   t.same(codes([], [inspection("n1")], [{ ...row, state: "making" }]), []);
 });

@@ -18,7 +18,14 @@ import type { Attachments, DirectBoot, DiskAttachment, DomainRef } from "../../.
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
 import { formatDiskAddress, type NbdAddress } from "../../../model/volume/disk.ts";
-import { NETWORK_TPM_BYTES, listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../../model/volume/nvram.ts";
+import {
+  NETWORK_TPM_BYTES,
+  listPossibleNvramDisks,
+  isNvram,
+  isTpmState,
+  isUefiVariables,
+  listNvramDisks,
+} from "../../../model/volume/nvram.ts";
 import { getPoolDriver } from "../../../model/pool/drivers.ts";
 import { getCacheMode, getSpaceLevel, formatVolumeLocation, hasFiles } from "../../../model/pool/pool.ts";
 import { diskFileName, findAttachedVolume, mayHoldData, type Volume, mustExist } from "../../../model/volume/volume.ts";
@@ -37,6 +44,7 @@ import { findTemplateNvram, groupImageCopies } from "../../../model/image/image.
 import { getKernelCmdline } from "../../../model/vm/root-device.ts";
 import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
+import { toViolation } from "./violations.ts";
 import { withNewSwap } from "./swap.ts";
 import { describeDisk } from "../../../model/volume/data-loss.ts";
 import { checkNewerFiles } from "./newer-files.ts";
@@ -144,6 +152,9 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
     const there = await step.pool.stat(step.name);
     if (there !== null) {
       requireNotEmptied(view, vm, step, there.sizeBytes);
+      // The plan has no source for a file that exists.
+      if (!arriving && isReplaceableEmptyFile(vm, step, there) && (await removeVolume(step.pool, step.name, options)))
+        return await prepareVolumes(view, vm, pools, options);
       if (!arriving && (step.disk.sizeBytes ?? 0) > there.sizeBytes) small.add(step);
       continue;
     }
@@ -151,7 +162,7 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
     const { target } = step.disk;
     const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || mayHoldData(view, vm, step.disk);
     // With empty NVRAM, OVMF falls back to the default boot path, so the guest still boots.
-    const isExpendable = (isNvram(step.disk) && !isTpmState(step.disk)) || (step.disk.type === "swap" && vm.memoryImage === undefined);
+    const isExpendable = isUefiVariables(step.disk) || (step.disk.type === "swap" && vm.memoryImage === undefined);
     if (wasThere && !isExpendable && vm.givenUp?.includes(target) !== true) throw diskLostError(vm, step);
     missing.add(step);
   }
@@ -418,6 +429,10 @@ export function requireNotEmptied(view: Rows, vm: Vm, file: DiskFile, sizeBytes:
   if (mustExist(view, vm, disk)) throw diskLostError(vm, file, "is an empty file");
 }
 
+function isReplaceableEmptyFile({ givenUp = [] }: Vm, { disk, pool }: DiskFile, { sizeBytes }: { sizeBytes: number }): boolean {
+  return sizeBytes === 0 && disk.format === "raw" && hasFiles(pool.pool) && (isUefiVariables(disk) || givenUp.includes(disk.target));
+}
+
 export function diskLostError(vm: Vm, { disk, pool, name }: DiskFile, problem = "no longer exists"): DiskLostError {
   const vmName = vm.definition.name;
   const reason = `${describeDisk(vm, disk.target)} is missing: volume ${formatVolumeLocation(pool.pool, name)} ${problem}`;
@@ -572,21 +587,4 @@ export function requirePool(pools: Pools, name: string, usedBy: string): Storage
     );
   }
   return pool;
-}
-
-/** Returns a violation if the user must fix the definition; null for pool errors and transient ones. */
-function toViolation(field: string, error: unknown): Violation | null {
-  if (!(error instanceof RoostError)) return null;
-  switch (error.fault.kind) {
-    case "invalid":
-      return {
-        field: error.fault.violations[0]?.field === "sizeBytes" ? `${field.replace(/\.source$/, "")}.size` : field,
-        message: error.fault.violations.map((v) => v.message).join("; "),
-      };
-    case "not-found":
-    case "denied":
-      return { field, message: error.message };
-    default:
-      return null;
-  }
 }
