@@ -10,7 +10,7 @@ import { isStoreReadable } from "../backup/store.ts";
 import { isResponsive } from "../node/node.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { findPoolByName } from "../pool/pool.ts";
-import { describeSnapshot, type Snapshot } from "../snapshot/snapshot.ts";
+import { describeSnapshot, findUsedDisk, type Snapshot } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
 import { predatesRecovery } from "../volume/newer-data.ts";
 import { listNodesWithPool, listSharedDisks, listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
@@ -77,7 +77,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
   snapshot: {
     listIds: ({ snapshots }) => snapshots.keys(),
     findEntryTime: ({ snapshots }, id) => findSnapshotEntryTime(snapshots.get(id)),
-    isNeeded: () => false,
+    isNeeded: (view, id) => findUsedDisk(view, view.snapshots.get(id)!) !== undefined,
     describe: ({ snapshots }, id) => describeSnapshot(snapshots.get(id)!),
   },
   backup: {

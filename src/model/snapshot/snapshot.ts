@@ -1,7 +1,8 @@
 /** Snapshots and templates. Each owns complete copies of its disks, so it depends on neither its source nor another snapshot. Pure. */
 import { exhausted, precondition, type RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
-import { volumeName } from "../volume/volume.ts";
+import { isNvram } from "../volume/nvram.ts";
+import { listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
 import { isOmittedDisk, isOwnDisk } from "../volume/own-disk.ts";
 import type { CopyConsistency } from "../volume/copy.ts";
 import { objectSchema, optional, text } from "../../base/schema.ts";
@@ -91,6 +92,15 @@ export const SNAPSHOT_LIMITS = { perSource: 64, expiredPerSource: 24, total: 10_
 /** True if it holds what a rollback or restore replaced. */
 export function isUndoSnapshot({ inTrash, expiredAtMs }: Snapshot): boolean {
   return inTrash === true && expiredAtMs === undefined;
+}
+
+/** The files of an undo were ordinary volumes. A VM may have begun to use one during the rollback, or have been in the trash then. */
+export function findUsedDisk(view: View, snapshot: Snapshot): { volume: Volume; users: Vm[] } | undefined {
+  if (!isUndoSnapshot(snapshot)) return undefined;
+  return snapshot.disks
+    .flatMap((disk) => (isNvram(disk) ? [] : (view.volumes.get(disk.volumeId) ?? [])))
+    .map((volume) => ({ volume, users: listVolumeUsers(view, volume).filter(({ id }) => view.vms.get(id)?.desired.deleted === false) }))
+    .find(({ users }) => users.length > 0);
 }
 
 /** The name of the snapshot that holds what this task replaced. */

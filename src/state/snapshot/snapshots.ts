@@ -2,10 +2,10 @@
 import { alreadyExists, exhausted, invalid, precondition, type RoostError } from "../../base/errors.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { isNvram, isTpmState } from "../../model/volume/nvram.ts";
-import { checkRollback, isTrashName, isUndoSnapshot, nameSnapshot, type Snapshot, SNAPSHOT_LIMITS } from "../../model/snapshot/snapshot.ts";
+import { checkRollback, findUsedDisk, isTrashName, nameSnapshot, type Snapshot, SNAPSHOT_LIMITS } from "../../model/snapshot/snapshot.ts";
 import { isTemplateInUse, templateImageName } from "../../model/snapshot/template.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
-import { findOwnerId, listNodesWithPool, listVolumeUsers, type Volume, volumeName } from "../../model/volume/volume.ts";
+import { findOwnerId, listNodesWithPool, type Volume, volumeName } from "../../model/volume/volume.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
@@ -193,7 +193,7 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
   const cancel = { kind: "cancel", by: tx.envelope.actor } as const;
   const copy = state === "making" ? findCopyTask(tx, disks[0]?.volumeId ?? "") : undefined;
   if (copy !== undefined) return [updateTask(tx, copy, cancel).id];
-  if (isUndoSnapshot(snapshot)) requireFilesUnused(tx, snapshot);
+  requireFilesUnused(tx, snapshot);
   tx.emit(kind === "template" ? "template.deleted" : "snapshot.deleted", id, name, why);
   tx.put("snapshots", id, null);
   if (snapshot.inCloud !== undefined) return discardInstanceSnapshot(tx, snapshot);
@@ -202,17 +202,16 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
   return discardSnapshotVolumes(tx, id, msg("part-of", { snapshot: nameSnapshot(snapshot) }));
 }
 
-/** Its files were ordinary volumes. A VM may have begun to use one during the rollback, or have been in the trash then. */
-function requireFilesUnused(tx: Transaction, { name, disks }: Snapshot): void {
-  for (const volume of disks.flatMap((disk) => (isNvram(disk) ? [] : (tx.get("volumes", disk.volumeId) ?? [])))) {
-    const users = listVolumeUsers(tx.state, volume).filter(({ id }) => tx.get("vms", id)?.desired.deleted === false);
-    if (users.length > 0)
-      throw precondition(
-        "volume-in-use",
-        `${volumeName(volume)}, a disk of snapshot ${name}, is in use by ${formatList(users.map(({ definition }) => definition.name))}`,
-        "first detach it from these VMs with `roost vm set VM --remove-disk DISK`",
-      );
-  }
+function requireFilesUnused(tx: Transaction, snapshot: Snapshot): void {
+  // A disk that this command has dropped with its node is gone either way.
+  const disks = snapshot.disks.filter(({ volumeId }) => tx.get("volumes", volumeId) !== undefined);
+  const used = findUsedDisk(tx.state, { ...snapshot, disks });
+  if (used === undefined) return;
+  throw precondition(
+    "volume-in-use",
+    `${volumeName(used.volume)}, a disk of snapshot ${snapshot.name}, is in use by ${formatList(used.users.map(({ definition }) => definition.name))}`,
+    "first detach it from these VMs with `roost vm set VM --remove-disk DISK`",
+  );
 }
 
 export function collectTemplate(tx: Transaction, { templateId }: Command<"template.collect">): CommandResult {

@@ -1,33 +1,19 @@
 /** The copy behind snapshots, clones and rollbacks: a VM has either all of its old disks or all of its new ones, and no file is forgotten. */
 import t from "tap";
+import { hasExpired, listTrash } from "../../../src/model/retention/trash.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
-import { INTERRUPTED, type Task, TASK_LIMITS } from "../../../src/model/task/task.ts";
-import type { VmDefinition } from "../../../src/model/vm/vm.ts";
+import { INTERRUPTED, TASK_LIMITS } from "../../../src/model/task/task.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
-import { CommandLog, diskIn, fencing, INFO, pool, tables } from "../log.ts";
-import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
+import { type CommandLog, diskIn, fencing, pool, tables } from "../log.ts";
 import { mentions, worded } from "../../support/messages.ts";
 import { formatText } from "../../../src/model/messages/format.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
-import { createVdc, setQuota } from "../../support/cluster/commands.ts";
+import { setQuota } from "../../support/cluster/commands.ts";
 import { buildDomainSpec } from "../../../src/agent/vm/domain-spec.ts";
+import { answer, change, cluster, desire, dispatch, POOLS, request, rollback, run, snapshot, stop, task } from "./copy-support.ts";
 
-const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
-
-/** The VM `v` is running on n2. */
-function cluster(poolName: string, changes: Partial<VmDefinition> = {}): CommandLog {
-  const log = CommandLog.withNodes(3, { firmwares: ["uefi"], pools: POOLS, actions: ["migrate"] });
-  for (const name of ["shared", "local"]) log.ok(pool(name, name === "shared"));
-  log.ok(createVdc("shop"));
-  log.running("v", "n2", { vdc: "shop", disks: [diskIn(poolName)], ...changes });
-  return log;
-}
-
-const snapshot = (id: string): Command => ({ type: "snapshot.create", id, name: id, kind: "vm", description: "", sourceId: "v" });
-const rollback = (snapshotId: string, start = false): Command => ({ type: "snapshot.rollback", snapshotId, start });
-const desire = (action: VmAction): Command => ({ type: "vm.desire", vmId: "v", action, nodeId: null });
 const clone = (log: CommandLog, name: string): Command => ({
   type: "vm.clone",
   from: { kind: "vm", id: "v" },
@@ -35,41 +21,6 @@ const clone = (log: CommandLog, name: string): Command => ({
   nodeId: null,
   start: true,
 });
-
-const request = (log: CommandLog, command: Command): string => log.ok(command).taskIds?.[0] ?? "";
-const task = (log: CommandLog, id: string): Task => log.state.tasks.get(id)!;
-
-function dispatch(log: CommandLog, id: string): void {
-  const send = [...listJobCandidates(log.state, log.nowMs)].find((one) => one.task.id === id)?.send;
-  if (send === undefined) throw new Error(`${id} cannot be dispatched`);
-  log.ok({ type: "task.dispatch", sends: [send] }, { term: log.term, actor: "orchestrator" });
-}
-
-function answer(log: CommandLog, taskId: string, errorCode?: string, sizeBytes = 1): void {
-  const { jobs, copy } = task(log, taskId);
-  const { path, attempt, nodeId, generation } = jobs[0]!;
-  const report =
-    errorCode === undefined
-      ? { outcome: { ok: true as const }, result: { consistency: "crash", sizes: copy?.disks.map(() => sizeBytes) } }
-      : { outcome: { ok: false as const, error: { code: errorCode, message: "it broke", hint: "" } } };
-  log.ok({ type: "task.answer", taskId, path, attempt, nodeId: nodeId!, generation, steps: [], ...report }, { origin: nodeId! });
-}
-
-function run(log: CommandLog, command: Command): string {
-  const id = request(log, command);
-  dispatch(log, id);
-  answer(log, id);
-  return id;
-}
-
-function stop(log: CommandLog): void {
-  dispatch(log, request(log, desire("force-shutdown")));
-  log.done("v", "power-off");
-}
-
-function change(log: CommandLog, changes: Partial<VmDefinition>): void {
-  log.ok({ type: "vm.set", vmId: "v", definition: { ...log.vm("v").definition, ...changes } });
-}
 
 function vmFiles(log: CommandLog): string[] {
   const { definition } = log.vm("v");
@@ -571,8 +522,13 @@ t.test("no VM loses a file that it uses in place to the rollback of that volume"
   answer(log, id);
   const purge: Command = { type: "snapshot.delete", snapshotId: [...log.state.snapshots.values()].find(({ inTrash }) => inTrash)!.id };
   t.match(log.apply(purge).outcome, { fault: { code: "volume-in-use" } });
+  for (const passedMs of [0, 2 * 86_400_000])
+    log.ok({ type: "trash.tick", lastRevision: log.state.trashClock.get("self")?.revision ?? null, passedMs }, { term: log.term });
+  const isDue = (): boolean => listTrash(log.state).some((item) => hasExpired(log.state, item));
+  t.notOk(isDue(), "the leader does not keep trying to purge it");
   change(log, { disks });
   t.match(log.apply(rollback("with-vdb")).outcome, { fault: { code: "volume-of-snapshot" } });
+  t.ok(isDue());
   log.ok(purge);
 });
 
