@@ -3,7 +3,7 @@ import { getVdcName } from "../../src/model/access/vdc.ts";
 import { isDeepStrictEqual } from "node:util";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
-import { findOwnerId, isInternalVolume, type Volume } from "../../src/model/volume/volume.ts";
+import { findOwnerId, isInternalVolume, parseCaptureSource, type Volume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
@@ -276,7 +276,27 @@ function watchCopies(view: View, fail: Fail): Watcher {
   };
 }
 
+/** A rollback gives a VM no file to write in place that another VM writes to, or whose data the VM has taken over. */
+function watchRollbacks(view: View, fail: Fail): Watcher {
+  const listWritten = (disks: Vm["definition"]["disks"]): string[] =>
+    disks.flatMap(({ source, clone, readonly, shareable }) => (clone || readonly || shareable ? [] : (source ?? [])));
+  return ({ command }) => {
+    if (command.type !== "snapshot.rollback") return;
+    const earlier = new Set(view.tasks.keys());
+    return () => {
+      const destination = [...view.tasks.values()].find(({ id, copy }) => !earlier.has(id) && copy !== undefined)?.copy?.destination;
+      if (destination?.kind !== "vm") return;
+      const { name, disks } = view.vms.get(destination.vmId)!.definition;
+      const outdated = disks.map(({ volumeId = "" }) => parseCaptureSource(view.volumes.get(volumeId)?.source ?? "")?.reference);
+      const taken = [...view.vms.values()].flatMap(({ definition, desired }) => (desired.deleted ? [] : listWritten(definition.disks)));
+      for (const file of listWritten(destination.disks))
+        if ([...outdated, ...taken].includes(file) && !listWritten(disks).includes(file)) fail(`rollback: ${name} gets ${file} back`);
+    };
+  };
+}
+
 export const INVARIANTS = [
+  watchRollbacks,
   watchPrivateFiles,
   watchCopies,
   watchTenants,

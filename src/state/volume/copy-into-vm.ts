@@ -8,8 +8,8 @@ import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { toMachine } from "../../model/snapshot/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/volume/copy.ts";
-import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { diskVolumeId, findAttachedVolume, parseCaptureSource, type Volume } from "../../model/volume/volume.ts";
+import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { DEFAULT_VDC, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -22,7 +22,7 @@ import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 import { findReattachable } from "./attachments.ts";
-import { belongsToOtherVdc, findVmsByFile, listWrittenFiles, listUsedFiles } from "./file-owners.ts";
+import { belongsToOtherVdc, findVmsByFile, listDiskConflicts, listWrittenFiles, listUsedFiles } from "./file-owners.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkDisksDeletable } from "./volumes.ts";
@@ -68,7 +68,10 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
   requireBlockDevicesFree(tx, vmId, disks);
-  if (before !== null) rejectReplacedFiles(tx, before, definition);
+  if (before !== null) {
+    rejectReplacedFiles(tx, before, definition);
+    rejectDiskConflicts(tx, before, definition);
+  }
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   // A clone is another machine.
@@ -109,6 +112,17 @@ function rejectReplacedFiles(tx: Transaction, vm: Vm, wanted: VmDefinition): voi
   }
 }
 
+/** Only one of the two VMs could run, and nobody has asked for this one to get the other's data. */
+function rejectDiskConflicts(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  const [conflict] = listDiskConflicts(tx, vm, wanted);
+  if (conflict === undefined) return;
+  throw precondition(
+    "volume-in-use",
+    `VM ${vm.definition.name} would use ${conflict.file} in place, and could not share it with VM ${conflict.user.definition.name}`,
+    "first detach it from that VM with `roost vm set VM --remove-disk DISK`",
+  );
+}
+
 /**
  * The copy waits for the VM's earlier backups, and each of those for all others in its store's queue, which can take hours. One that is running
  * or that a user has requested still goes first, unless its store is down.
@@ -145,6 +159,7 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
   const { request, before, vdc, available } = plan;
   const { vmId, source } = request;
   const current = before?.definition.disks.find(({ target }) => target === disk.target);
+  if (current !== undefined && wasTakenOver(tx, vmId, disk, current)) return current;
   // A copy that was made long ago gives no right to what the file holds now.
   const isKept = current?.source === disk.source && (isOwnDisk(disk) || !isOwnDisk(current));
   const hasSource = disk.source === null || isKept || isImageVisible(tx, disk.source, vdc);
@@ -179,6 +194,11 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
     sizeBytes: disk.sizeBytes === null && hasSource ? null : from.sizeBytes,
     source: hasSource ? disk.source : null,
   };
+}
+
+/** No copy contains a disk that was used in place, so it keeps its present data. After a take-over, that is no longer in the original file. */
+function wasTakenOver(tx: Transaction, vmId: string, disk: DiskDefinition, current: DiskDefinition): boolean {
+  return isOmittedDisk(disk) && parseCaptureSource(findAttachedVolume(tx.state, vmId, current)?.source ?? "")?.reference === disk.source;
 }
 
 /** A volume that has since been deleted or put to another use must not prevent the undo. copy-result.ts attaches the others. */

@@ -1,6 +1,7 @@
 /** Whose data a file in a pool holds. Pure. */
 import { getVdcName } from "../../model/access/vdc.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { findInPlaceFile, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
 import { listVmsWithTrashed, type Volume, volumeReference, isInternalVolume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
@@ -26,6 +27,25 @@ export function listWrittenFiles(vm: Vm): string[] {
 /** The VMs whose definitions name `POOL/FILE`, including those in the trash. */
 export function findVmsByFile(tx: Transaction, reference: string): Vm[] {
   return [...tx.find("vms", "bySourceFile", reference), ...tx.find("trash", "bySourceFile", reference).map(({ vm }) => vm)];
+}
+
+/** The other VMs that could not run beside this one, because of a file that `wanted` uses in place. Conflicts that exist already are left out. */
+export function listDiskConflicts(tx: Transaction, vm: Vm, wanted: VmDefinition): { file: string; user: Vm }[] {
+  return wanted.disks.flatMap((disk) => {
+    const place = findInPlaceFile(disk);
+    if (place === null) return [];
+    const file = volumeReference(place);
+    const rows = tx.state.volumes.find("byFile", file);
+    const listOpeners = ({ disks }: VmDefinition): DiskDefinition[] =>
+      disks.filter((one) => (isOwnDisk(one) ? rows.some(({ id }) => id === one.volumeId) : one.source === file));
+    const conflictsWith = (user: Vm, ours: DiskDefinition): boolean =>
+      listOpeners(user.definition).some((theirs) => !(ours.readonly && theirs.readonly) && !(ours.shareable && theirs.shareable));
+    const seesFile = (user: Vm): boolean => !isLocalPool(tx.state, place.pool) || user.homeNodeId === vm.homeNodeId;
+    return tx
+      .rows("vms", (user) => user.id !== vm.id && !user.desired.deleted && conflictsWith(user, disk) && seesFile(user))
+      .filter((user) => !listOpeners(vm.definition).some((present) => conflictsWith(user, present)))
+      .map((user) => ({ file, user }));
+  });
 }
 
 function findWrittenFile(disk: DiskDefinition): string | null {
