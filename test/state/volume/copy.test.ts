@@ -1,5 +1,6 @@
 /** The copy behind snapshots, clones and rollbacks: a VM has either all of its old disks or all of its new ones, and no file is forgotten. */
 import t from "tap";
+import { hasExpired, listTrash } from "../../../src/model/retention/trash.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { INTERRUPTED, TASK_LIMITS } from "../../../src/model/task/task.ts";
@@ -514,8 +515,13 @@ t.test("no VM loses a file that it uses in place to the rollback of that volume"
   answer(log, id);
   const purge: Command = { type: "snapshot.delete", snapshotId: [...log.state.snapshots.values()].find(({ inTrash }) => inTrash)!.id };
   t.match(log.apply(purge).outcome, { fault: { code: "volume-in-use" } });
+  for (const passedMs of [0, 2 * 86_400_000])
+    log.ok({ type: "trash.tick", lastRevision: log.state.trashClock.get("self")?.revision ?? null, passedMs }, { term: log.term });
+  const isDue = (): boolean => listTrash(log.state).some((item) => hasExpired(log.state, item));
+  t.notOk(isDue(), "the leader does not keep trying to purge it");
   change(log, { disks });
   t.match(log.apply(rollback("with-vdb")).outcome, { fault: { code: "volume-of-snapshot" } });
+  t.ok(isDue());
   log.ok(purge);
 });
 
