@@ -14,7 +14,7 @@ function setUp(kind: string): CommandLog {
 
 const useInPlace = (file: string): DiskDefinition => ({ ...diskIn("san"), source: `san/${file}`, clone: false, sizeBytes: null });
 
-for (const kind of ["lvm", "iscsi"]) {
+for (const kind of ["lvm", "iscsi", "rbd"]) {
   t.test(`${kind}: a volume has one writer in place`, async (t) => {
     const log = setUp(kind);
     log.create("first", { disks: [useInPlace("data")] }, "off");

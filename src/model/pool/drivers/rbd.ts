@@ -35,7 +35,6 @@ export const RBD_DRIVER: PoolDriver = {
   hasQcow2: false,
   isRemote: true,
   hasNetworkDisks: true,
-  hasLocks: true,
   fencesWrites: true,
   hasForeignVolumes: false,
   hasLunId: false,
