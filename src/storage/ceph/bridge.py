@@ -199,10 +199,23 @@ def grow_image(io, name, size):
         image.resize(size, allow_shrink=False)
 
 @pool_operation
-def allocate_image(io, name, offset, length):
+def append_zeros(io, name, offset, length):
+    # This may run long after its job has ended and a guest has started. So it writes only to space that it has added under the same lock.
+    def require_unchanged(own_watchers):
+        with rbd.Image(io, name, read_only=True) as now:
+            if now.size() != offset or len(list(now.watchers_list())) > own_watchers:
+                raise OSError(errno.EBUSY, "another client has opened or resized the image")
+    require_unchanged(0)
     with rbd.Image(io, name) as image:
-        image.write_zeroes(offset, length, rbd.RBD_WRITE_ZEROES_FLAG_THICK_PROVISION)
-        image.flush()
+        has_lock = image.features() & rbd.RBD_FEATURE_EXCLUSIVE_LOCK
+        if has_lock:
+            # librbd does not hand this lock over on request. Whoever breaks it blocklists this client.
+            image.lock_acquire(rbd.RBD_LOCK_MODE_EXCLUSIVE)
+        require_unchanged(1)
+        image.resize(offset + length, allow_shrink=False)
+        if has_lock:
+            image.write_zeroes(offset, length, rbd.RBD_WRITE_ZEROES_FLAG_THICK_PROVISION)
+            image.flush()
 
 @pool_operation
 def disable_lock(io, name):

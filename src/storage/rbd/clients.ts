@@ -70,7 +70,7 @@ export class RbdClients {
     if (found === null) return false;
     const isWriter = holder !== undefined && readonly !== true;
     if (isWriter) await this.#addVolume(holder, volume);
-    if (exclusive) await this.#requireUnused(volume, found);
+    if (exclusive) await this.#requireUnused(volume, found, isWriter);
     if (holder === undefined) return true;
     if (!isWriter) {
       // The fence of a VM that used to write to it must not take this reader for one of that VM's clients.
@@ -139,10 +139,13 @@ export class RbdClients {
     });
   }
 
-  /** Throws `conflict` while a running client has the volume open. Otherwise evicts all others. Returns false if it does not exist. */
-  async requireUnused(volume: string): Promise<boolean> {
+  /**
+   * Throws `conflict` while a running client has the volume open. Otherwise evicts all others. Returns false if it does not exist.
+   * A writer whose client is not known yet stays on record unless `forgetsAll` is set, because its VM may be about to start.
+   */
+  async requireUnused(volume: string, { forgetsAll = false } = {}): Promise<boolean> {
     const found = await this.#list(volume);
-    if (found !== null) await this.#requireUnused(volume, found);
+    if (found !== null) await this.#requireUnused(volume, found, forgetsAll);
     return found !== null;
   }
 
@@ -186,7 +189,7 @@ export class RbdClients {
     });
   }
 
-  async #requireUnused(volume: string, found: ImageClients): Promise<void> {
+  async #requireUnused(volume: string, found: ImageClients, forgetsAll: boolean): Promise<void> {
     const writers = await this.#readWriters(volume);
     const silent = await this.#findSilent(volume, found);
     const user = (await this.#withoutAgents(found.watchers)).find(({ address }) => !silent.includes(address));
@@ -198,7 +201,8 @@ export class RbdClients {
       );
     // An earlier writer may be paused, and so have lost its watch.
     await this.#evict(volume, found, [...silent, ...writers.flatMap(({ addresses }) => addresses)]);
-    if (writers.length > 0) await this.#updateWriters(volume, (now) => now.filter((one) => !writers.some((old) => isSame(old, one))));
+    const gone = writers.filter(({ addresses }) => forgetsAll || addresses.length > 0);
+    if (gone.length > 0) await this.#updateWriters(volume, (now) => now.filter((one) => !gone.some((old) => isSame(old, one))));
   }
 
   /** Returns the addresses of the clients that have certainly stopped responding. */

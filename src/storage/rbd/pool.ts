@@ -156,16 +156,17 @@ class RbdPool implements StoragePool {
     const details = (await this.#clients.requireUnused(name)) ? await this.#images.describe(name) : null;
     if (details === null) throw this.#notFoundError(name);
     rejectShrinking(name, details.sizeBytes, sizeBytes);
-    const isThick = details.metadata[THICK] === "true";
-    if (isThick) await this.#requireSpace(sizeBytes - details.sizeBytes);
-    if (sizeBytes > details.sizeBytes) await this.#ceph.call("grow_image", { name: this.#ceph.toImage(name), size: sizeBytes }, options);
-    if (isThick) await this.#allocate(name, details.sizeBytes, sizeBytes, options);
+    if (details.metadata[THICK] === "true") {
+      await this.#requireSpace(sizeBytes - details.sizeBytes);
+      await this.#growThick(name, details.sizeBytes, sizeBytes, { signal: options.signal });
+    } else if (sizeBytes > details.sizeBytes)
+      await this.#ceph.call("grow_image", { name: this.#ceph.toImage(name), size: sizeBytes }, options);
     return await this.#requireInfo(name);
   }
 
   async delete(name: string, { stamp }: DeleteOptions = {}): Promise<boolean> {
     checkFileName(name);
-    if (!(await this.#clients.requireUnused(name))) return false;
+    if (!(await this.#clients.requireUnused(name, { forgetsAll: true }))) return false;
     if (stamp !== undefined && (await this.#readStamp(name)) !== stamp) return false;
     await this.#images.trash(name);
     return true;
@@ -257,8 +258,8 @@ class RbdPool implements StoragePool {
     options: CreateVolumeOptions,
   ): Promise<void> {
     await this.#requireSpace(isThick ? sizeBytes : dataBytes);
-    await this.#images.create(name, { sizeBytes, dataPool }, options);
-    if (isThick) await this.#allocate(name, 0, sizeBytes, options);
+    await this.#images.create(name, { sizeBytes: isThick ? 0 : sizeBytes, dataPool }, options);
+    if (isThick) await this.#growThick(name, 0, sizeBytes, options);
   }
 
   /** Shares the data of a source in this pool. Returns the clone's depth, or null if the source must be copied instead. */
@@ -287,12 +288,12 @@ class RbdPool implements StoragePool {
     return depth;
   }
 
-  async #allocate(name: string, fromBytes: number, toBytes: number, { signal, progress }: ProgressOptions): Promise<void> {
+  async #growThick(name: string, fromBytes: number, toBytes: number, { signal, progress }: ProgressOptions): Promise<void> {
     for (let offset = fromBytes; offset < toBytes; offset += ALLOCATION_BYTES) {
       progress?.(offset, toBytes);
       await this.#requireSpace(0);
       const args = { name: this.#ceph.toImage(name), offset, length: Math.min(ALLOCATION_BYTES, toBytes - offset) };
-      await this.#ceph.call("allocate_image", args, { signal, timeoutMs: this.#ceph.options.limits.copyMs });
+      await this.#ceph.call("append_zeros", args, { signal, timeoutMs: this.#ceph.options.limits.copyMs });
     }
   }
 
