@@ -231,7 +231,7 @@ function dataFindings(facts: Facts, nowMs: number): Finding[] {
     const todo = `bring ${formatNames(failed)} back online; if a node is lost for good, run \`roost node delete ${name} --dead\` and add another; if only its system disk is, see \`roost docs storage-recovery\``;
     return [report("storage-degraded", "warning", `node ${formatList(cause)}; ${describeHealing(facts)}`, todo)];
   }
-  if ((groups.degraded === 0 && !hasTooFewHosts(view)) || down.length > 0 || unsettled === true) return [];
+  if (down.length > 0 || ((groups.degraded === 0 || unsettled === true) && !hasTooFewHosts(view))) return [];
   const isCatchingUp =
     nodes.some((node) => isPlannedAway(node) || nowMs - node.stateSinceMs < GRACE_MS) ||
     // Ceph also calls data degraded while it moves to a new disk, or off a working one.

@@ -3,6 +3,7 @@ import { canEndTrial } from "../../../src/agent/ceph/config.ts";
 import { describeTask } from "../../../src/api/messages/task-description.ts";
 import { checkStorageCanSpare } from "../../../src/model/ceph/safety.ts";
 import { findCeph, type NewCephDisk } from "../../../src/model/ceph/ceph.ts";
+import { storageFindings } from "../../../src/model/health/ceph.ts";
 import { errorWith } from "../../support/messages.ts";
 import { createDrainController } from "../../../src/controllers/node/drain.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
@@ -241,4 +242,11 @@ await t.test("withdrawing a replacement that has not started is checked like the
     t.equal(disk("n4")!.phase, "active");
     await t.resolves(removeDisk(second.id));
   }
+});
+
+await t.test("on three nodes, the storage stays degraded while a failed disk is being removed", async (t) => {
+  const { state, report, remove, disk } = await formedCluster();
+  await report({ down: [disk("n3")!.id], groups: DEGRADED });
+  await remove("n3");
+  t.match(storageFindings(state, Number.MAX_SAFE_INTEGER), [{ code: "storage-degraded" }]);
 });
