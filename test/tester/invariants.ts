@@ -266,12 +266,16 @@ function watchPrivateFiles(view: View, fail: Fail): Watcher {
 function watchCopies(view: View, fail: Fail): Watcher {
   return ({ command }) => {
     if (command.type !== "vm.clone") return;
-    const original = view.snapshots.get(command.from.id)?.config?.definition.name;
-    const copies = command.vms.map(({ definition }) => definition).filter(({ name }) => name !== original);
+    const original = view.snapshots.get(command.from.id)?.config?.definition ?? view.vms.get(command.from.id)?.definition;
+    const copies = command.vms.map(({ definition }) => definition).filter(({ name }) => name !== original?.name);
     return () => {
       for (const copy of copies.filter(({ labels }) => labels["load-balancer"] !== "none"))
         for (const balancer of view.loadBalancers.values())
-          if (!balancer.vms.includes(copy.name) && matchesSelector(balancer, copy)) fail(`copies: ${copy.name} joined ${balancer.name}`);
+          if (
+            !balancer.vms.includes(copy.name) &&
+            [copy.labels, original?.labels ?? {}].every((labels) => matchesSelector(balancer, { ...copy, labels }))
+          )
+            fail(`copies: ${copy.name} joined ${balancer.name}`);
     };
   };
 }

@@ -69,7 +69,10 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
   const copies = definitions.map((copy) => {
     // Under the original's name, it takes the original's place.
     if (copy.name === origin.definition.name) return copy;
-    const excluded = excludeFromTraffic(view, { name: copy.name, vdc: copy.vdc || DEFAULT_VDC, labels: copy.labels });
+    const identity = { name: copy.name, vdc: copy.vdc || DEFAULT_VDC };
+    // If only its new labels select it, the user has asked for that.
+    if (excludeFromTraffic(view, { ...identity, labels: origin.definition.labels }).warnings.length === 0) return copy;
+    const excluded = excludeFromTraffic(view, { ...identity, labels: copy.labels });
     warnings.push(...excluded.warnings);
     return { ...copy, labels: excluded.labels };
   });

@@ -17,6 +17,8 @@ import { mapSliced } from "../../base/async/time-slicing.ts";
 import type { Command } from "../../state/commands.ts";
 import { ignoring } from "../../base/failures.ts";
 import { proposeInBatches } from "../batches.ts";
+import { findUsedDisk } from "../../model/snapshot/snapshot.ts";
+import { unfiltered } from "../auth/vdc-scope.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -101,7 +103,10 @@ async function findPurged(
   if (vms.length + snapshots.length === 0)
     return {
       vmIds: [...view.trash.values()].filter(({ atMs }) => !predatesRecovery(view.cluster, atMs)).map(({ vm }) => vm.id),
-      snapshotIds: [...view.snapshots.keys()].filter((id) => findTrashItem(view, { kind: "snapshot", id }) !== undefined),
+      snapshotIds: [...view.snapshots.values()]
+        .filter(({ id }) => findTrashItem(view, { kind: "snapshot", id }) !== undefined)
+        .filter((snapshot) => findUsedDisk(unfiltered(view), snapshot) === undefined)
+        .map(({ id }) => id),
     };
   const findIds = async (texts: string[], findId: (text: string) => string): Promise<string[]> => {
     const ids = await mapSliced(context, texts, (text) => (isResumed ? ignoring("not-found", () => findId(text)) : findId(text)));

@@ -86,6 +86,11 @@ export function getVdcName({ vdc }: Pick<VmDefinition, "vdc">): string {
   return vdc ?? DEFAULT_VDC;
 }
 
+/** For an error about `subject`, which the users of its vdc may see. */
+export function describeOtherVm({ definition }: Vm, subject: Pick<VmDefinition, "vdc">): string {
+  return getVdcName(definition) === getVdcName(subject) ? `VM ${definition.name}` : "a VM of another vdc";
+}
+
 export function vdcExists({ vdcs }: { vdcs: ReadonlyMap<string, Vdc> }, name: string): boolean {
   return name === DEFAULT_VDC || vdcs.has(name);
 }

@@ -116,5 +116,6 @@ export function hasRunSinceStop({ history }: Pick<Vm, "history">): boolean {
 
 /** True if no node can restart a VM that went down without being stopped by a user, for example in a crash. */
 export function isStranded(vm: Vm): boolean {
+  if (vm.pendingReasons.some(({ code }) => code === "start-order" || code === "outage")) return false;
   return vm.state === "pending" && vm.pendingReasons.length > 0 && (hasRunSinceStop(vm) || vm.desired.isReturning === true);
 }

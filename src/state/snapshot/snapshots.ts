@@ -26,6 +26,7 @@ import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume
 import { findCopyTask } from "../task/volumes.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
+import { describeOtherVm } from "../../model/access/vdc.ts";
 
 type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */
@@ -209,7 +210,7 @@ function requireFilesUnused(tx: Transaction, snapshot: Snapshot): void {
   if (used === undefined) return;
   throw precondition(
     "volume-in-use",
-    `${volumeName(used.volume)}, a disk of snapshot ${snapshot.name}, is in use by ${formatList(used.users.map(({ definition }) => definition.name))}`,
+    `${volumeName(used.volume)}, a disk of snapshot ${snapshot.name}, is in use by ${formatList(used.users.map((user) => describeOtherVm(user, snapshot)))}`,
     "first detach it from these VMs with `roost vm set VM --remove-disk DISK`",
   );
 }

@@ -15,6 +15,7 @@ import { msg } from "../../model/messages/message.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { hasPassedToOtherVdc } from "../access/file-references.ts";
 import { requireNotSuspended } from "./suspended.ts";
+import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 
 /** A node is about to start a guest of this VM. */
 export function onStartBegun(tx: Transaction, vm: Vm): void {
@@ -62,6 +63,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
     requireOwnSource(tx, vm, disk);
   }
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
+  requireBlockDevicesFree(tx, vmId, vm.definition);
   tx.emit("vm.disk", vm.id, name, msg("disks-given-up", { disks: targets }));
   return { ids: [vm.id] };
 }

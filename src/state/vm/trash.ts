@@ -89,7 +89,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     const hint = "delete that VM first, or leave this one in the trash";
     throw precondition("mac-in-use", `its MAC address is now used by ${formatList(rivals)}`, hint);
   }
-  requireBlockDevicesFree(tx, vmId, definition.disks);
+  requireBlockDevicesFree(tx, vmId, definition);
   // A VM that was restored from its backup meanwhile has its system UUID.
   const twin = findTwin(tx, vm);
   const own = { ...vm, definition: twin === undefined ? definition : { ...definition, smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) } };

@@ -37,7 +37,7 @@ import { checkSave } from "../../model/volume/save.ts";
  */
 export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
   rejectInternalSources(tx, wanted, isNew ? [] : listDefinitions(before));
-  requireBlockDevicesFree(tx, before.id, wanted.disks);
+  requireBlockDevicesFree(tx, before.id, wanted);
   rejectWritesToSaveTargets(tx, before.id, wanted, isNew ? [] : listDefinitions(before));
   requireSavable(tx, { ...before, definition: wanted }, isNew ? [] : listDefinitions(before));
   let vm = before;

@@ -1,6 +1,6 @@
 /** Plans a copy (copy.ts) into a new VM, or into the place of an existing VM's disks and configuration. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
+import { getVdcName, describeOtherVm } from "../../model/access/vdc.ts";
 import { isStoreReachable } from "../../model/backup/store.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
@@ -68,7 +68,8 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const definition = planDefinition(tx, { request, before, vdc, available, copies }, wanted);
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
-  requireBlockDevicesFree(tx, vmId, disks);
+  const uncopied = disks.filter(({ target }) => !copies.some((copy) => copy.target === target));
+  requireBlockDevicesFree(tx, vmId, { ...definition, disks: uncopied });
   requireFilesMayReturn(tx, definition);
   if (before !== null) {
     rejectReplacedFiles(tx, before, definition);
@@ -120,7 +121,7 @@ function rejectDiskConflicts(tx: Transaction, vm: Vm, wanted: VmDefinition): voi
   if (conflict === undefined) return;
   throw precondition(
     "volume-in-use",
-    `VM ${vm.definition.name} would use ${conflict.file} in place, and could not share it with VM ${conflict.user.definition.name}`,
+    `VM ${vm.definition.name} would use ${conflict.file} in place, and could not share it with ${describeOtherVm(conflict.user, wanted)}`,
     "first detach it from that VM with `roost vm set VM --remove-disk DISK`",
   );
 }

@@ -33,6 +33,9 @@ t.test("a VM that no node can restart is down, but one that waits for its first 
     const { problems } = await statusService.GetStatus({ consistency: "CONSISTENCY_STALE" }, cluster.as());
     t.equal(problems?.includes("1 VM down"), history.length > 0);
   }
+  const turn = [{ code: "start-order" as const, nodes: 3, detail: "waiting for its turn" }];
+  state.write({ table: "vms", key: vm.id, row: { ...vm, state: "pending", claim: null, pendingReasons: turn } });
+  t.same(found("vm-stranded"), [], "nor is one that waits for its turn after an outage");
   state.write({ table: "vms", key: vm.id, row: vm });
 });
 

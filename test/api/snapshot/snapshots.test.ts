@@ -380,6 +380,9 @@ t.test("a copy gets neither the original's clients nor its shared disk", async (
     t.match(warnings, [/vdb is left out/, /site sends it no traffic/]);
     t.same([vm(name).definition.labels, vm(name).definition.disks.length], [{ role: "web", "load-balancer": "none" }, 1]);
   }
+  await root("VmService", "CreateVm", { definitions: [{ name: "golden", cpus: 1, memoryMib: 64, disks: disks.slice(0, 1) }] });
+  await root("VmService", "CreateVm", { definitions: [{ name: "member", labels: { role: "web" } }], fromVm: "golden" });
+  t.same(vm("member").definition.labels, { role: "web" }, "unless the user has given it that label");
 });
 
 t.test("a volume is not rolled back while a service copies it", async (t) => {

@@ -2,6 +2,7 @@
 import t from "tap";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import { CommandLog, diskIn, pool } from "../log.ts";
+import { createVdc } from "../../support/cluster/commands.ts";
 
 /** VM owner has one disk in pool san. */
 function setUp(kind: string): CommandLog {
@@ -37,4 +38,22 @@ t.test("a VM can be changed after the source of its disk has been attached to an
   const volume = log.volume("owner", "vda");
   log.state.write({ table: "volumes", key: volume.id, row: { ...volume, file: "data" } });
   t.doesNotThrow(() => log.ok({ type: "vm.set", vmId: "copy", definition: { ...log.vm("copy").definition, disks, cpus: 2 } }));
+});
+
+t.test("a finished copy does not keep others from writing to its source", async (t) => {
+  const log = setUp("rbd");
+  log.create("copy", { disks: [{ ...useInPlace("data"), clone: true, sizeBytes: 512 }] }, "off");
+  const volume = log.volume("copy", "vda");
+  log.state.write({ table: "volumes", key: volume.id, row: { ...volume, state: "ready" } });
+  log.state.write({ table: "vms", key: "copy", row: { ...log.vm("copy"), written: { vda: 1 } } });
+  log.create("writer", { disks: [useInPlace("data")] }, "off");
+  log.ok({ type: "vm.set", vmId: "copy", definition: { ...log.vm("copy").definition, cpus: 2 } });
+  t.match(log.refused({ type: "vm.replace-disks", vmId: "copy", targets: ["vda"] }), { code: "device-in-use" }, "a new copy would be torn");
+});
+
+t.test("the refusal does not name another vdc's VM", async (t) => {
+  const log = setUp("rbd");
+  log.ok(createVdc("shop"));
+  log.create("secret", { disks: [useInPlace("data")] }, "off");
+  t.throws(() => log.create("second", { vdc: "shop", disks: [useInPlace("data")] }, "off"), /already used by a VM of another vdc/);
 });
