@@ -65,7 +65,7 @@ export interface ForeignDisk {
   controller: ForeignController;
   /** Its address in the source's own notation, such as `scsi0:1` or `virtio2`. */
   address: string;
-  /** Its target in the roost cluster that exported it. The guest finds a virtio disk by that, in /dev/disk/by-id. */
+  /** Its original target, in an export from roost. The guest finds a virtio disk by that, in /dev/disk/by-id. */
   target?: string;
   /** Absent: the file's name decides. */
   isRaw?: boolean;
