@@ -88,7 +88,10 @@ function matchDisks(wanted: readonly Values[], { config, remote }: Applied): (Di
     disks.map((_, k) => before[k]),
   );
   const isAnonymous = (disk: Values): boolean => disk["target"] === null && disk["volume_id"] === null;
-  const listLeft = (): number[] => matching.listLeft().filter((k) => getChild(before[k], "volume_id") === null);
+  // A generated configuration also has the `volume_id` of the VM's own disks, and leaving that out does not ask for a new disk.
+  const isAttachment = (disk: Values | undefined): boolean =>
+    getChild(disk, "volume_id") !== null && ["size", "source", "image"].every((name) => getChild(disk, name) === null);
+  const listLeft = (): number[] => matching.listLeft().filter((k) => !isAttachment(before[k]));
   const refuse = (i: number, rivals: readonly number[]): never => {
     const names = rivals.map((k) => `${String(disks[k]?.["target"])} (${String(disks[k]?.["size"] ?? disks[k]?.["source"])})`);
     throw invalid(
@@ -165,7 +168,10 @@ export function hasNewOrigin(config: Values, applied: Applied): boolean {
     const existing = disks.find(({ target }) => target === match?.target);
     const [origin, before] = [wanted[i], match?.previous].map((disk) => getChild(disk, "image") ?? getChild(disk, "source"));
     return (
-      getChild(existing, "volume_id") !== null && origin !== null && before !== null && ![before, existing?.["source"]].includes(origin)
+      getChild(existing, "volume_id") !== null &&
+      origin !== null &&
+      before !== null &&
+      ![before, existing?.["source"], existing?.["image"]].includes(origin)
     );
   });
 }

@@ -103,6 +103,7 @@ void t.test("each disk keeps its data", async (t) => {
   t.equal(update([{ image: "os" }], [{ image: "os", ...medium }, large]), "vda=v0 null=null", "one grows, and one is added");
   t.equal(update([small, { volume_id: "a" }], [small, { volume_id: "b" }]), "vda=v0 vdc=b", "another volume gets another target");
   t.equal(update([small, { volume_id: "a" }], [small, medium]), "vda=v0 vdc=null", "a new disk does not take over a volume");
+  t.equal(update([{ ...small, target: "vda", volume_id: "v0" }], [small]), "vda=v0", "a generated configuration is tidied");
   t.throws(
     () => update([small, medium], [large]),
     /disks\[0\]\.target: is required, because this could be a new disk or vda \(1GiB\) or vdb \(2GiB\)/,
