@@ -1,12 +1,13 @@
 /** Reads, plans and applies one resource of any type. */
 import { isDeepStrictEqual } from "node:util";
+import { precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import type { Session } from "../../cli/client/session.ts";
 import type { Values } from "../../model/resource-fields.ts";
 import { toErrors, toWarnings } from "./diagnostics.ts";
-import type { DryRuns } from "./dry-run.ts";
+import { DryRuns } from "./dry-run.ts";
 import type { Diagnostic } from "./protocol.ts";
-import { type Applied, type ResourceType, type Written } from "./resource-type.ts";
+import { type Applied, getName, type ResourceType, type Written } from "./resource-type.ts";
 import {
   fillUnknown,
   hasSameInputs,
@@ -15,11 +16,15 @@ import {
   planUnknown,
   planUpdate,
   refresh,
+  undoesChange,
   withConfigured,
 } from "./state.ts";
 
-/** The provider's private data in Terraform's state. `isUnfinished`: the last apply failed or was interrupted after its change was accepted. */
-type Memo = (Applied & { hasDrifted: boolean; isUnfinished: boolean }) | null;
+/**
+ * The provider's private data in Terraform's state. `isUnfinished`: the last apply failed or was interrupted after its change was accepted.
+ * `drifted`: what the last refresh found, if its inputs differ from `remote`.
+ */
+type Memo = (Applied & { hasDrifted: boolean; drifted?: Values | undefined; isUnfinished: boolean }) | null;
 
 export interface Outcome {
   state: Values | null;
@@ -39,15 +44,25 @@ export interface Change {
 }
 
 export async function read(session: Session, type: ResourceType, state: Values, memo: Memo): Promise<Outcome> {
-  const remote = await type.read(session, String(state["id"]), memo).catch(ignore("not-found", null));
-  // The name of a deleted resource, such as db01, may be a prefix of another one's id.
-  if (remote === null || remote["id"] !== state["id"]) return { state: null, memo: null };
+  const remote = await findRemote(session, type, state, memo);
+  if (remote === null) return { state: null, memo: null };
+  const hasDrifted = memo !== null && !hasSameInputs(type.attributes, remote, memo.remote);
   // The state may still have a change that someone has undone since.
   const stored = memo?.hasDrifted === true ? withConfigured(type.attributes, state, memo.config) : state;
   return {
     state: refresh(type.attributes, remote, stored, memo?.config, memo?.remote),
-    memo: memo && { ...memo, hasDrifted: !hasSameInputs(type.attributes, remote, memo.remote) },
+    memo: memo && { ...memo, hasDrifted, drifted: hasDrifted ? remote : undefined },
   };
+}
+
+/** Returns null if the resource has been deleted, even if another one has taken its name. */
+async function findRemote(session: Session, type: ResourceType, state: Values, memo: Memo): Promise<Values | null> {
+  const remote = await type.read(session, String(state["id"]), memo).catch(ignore("not-found", null));
+  // The name of a deleted resource, such as db01, may be a prefix of another one's id.
+  if (remote === null || remote["id"] !== state["id"]) return null;
+  if (type.hasUniqueId || remote["created_at_ms"] === state["created_at_ms"]) return remote;
+  // An image is as old as its oldest copy, which may have gone with its node.
+  return typeof remote["checksum"] === "string" && remote["checksum"] === (memo?.remote ?? state)["checksum"] ? remote : null;
 }
 
 /** @param replaced for a create, the resource of the same name that is already in Terraform's state */
@@ -99,14 +114,33 @@ async function update(session: Session, { type, prior, config, memo }: Change, i
   return (await type.update?.(session, { id, config: config!, applied: memo, isDryRun })) ?? { remote: await type.read(session, id) };
 }
 
+/** An update writes all attributes, and Terraform does not refresh a plan that has been saved or has waited for approval. */
+async function requireCurrentPlan(session: Session, change: Change, prior: Values, wanted: Values): Promise<void> {
+  const { type, config, memo } = change;
+  const toError = (what: string): Error =>
+    precondition("stale-plan", `${type.name} ${String(getName(type, prior))} ${what}`, "create a new plan");
+  const now = await findRemote(session, type, prior, memo);
+  if (now === null) throw toError("has been deleted since the plan");
+  const seen = memo?.drifted ?? memo?.remote ?? prior;
+  if (hasSameInputs(type.attributes, seen, now)) return;
+  const { remote } = await new DryRuns().run(session, { type, config: wanted }, (dry) => update(dry, { ...change, config: wanted }, true));
+  const result = remote ?? seen;
+  const undone = Object.entries(type.attributes).flatMap(([name, { role }]) =>
+    role !== "output" && undoesChange(seen[name], now[name], result[name], config?.[name]) ? name : [],
+  );
+  if (undone.length > 0) throw toError(`has changed since the plan, which would undo that change to ${undone.join(", ")}`);
+}
+
 /** A resource that exists must enter the state even if its work fails, or Terraform would lose track of it. */
 export async function apply(session: Session, change: Change, planned: Values | null): Promise<Outcome> {
   const { type, prior, config } = change;
   if (planned === null || config === null) {
-    await type.delete(session, String(prior?.["id"]), prior ?? {}).catch(ignore("not-found"));
+    const exists = type.hasUniqueId ?? (await findRemote(session, type, prior ?? {}, change.memo)) !== null;
+    if (exists) await type.delete(session, String(prior?.["id"]), prior ?? {}).catch(ignore("not-found"));
     return { state: null, memo: null };
   }
   const wanted = change.plannedConfig ?? config;
+  if (prior !== null) await requireCurrentPlan(session, change, prior, wanted);
   const written = prior === null ? await type.create(session, config) : await update(session, { ...change, config: wanted }, false);
   const errors: Diagnostic[] = [];
   let { remote } = written;

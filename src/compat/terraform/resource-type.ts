@@ -35,6 +35,8 @@ export interface ResourceType {
   attributes: Attributes;
   /** The attribute that is unique, if the resource has no `name`. It then has no data source. */
   identifiedBy?: string;
+  /** No other resource can ever get its id. Otherwise the id is a name, which someone may use again. */
+  hasUniqueId?: true;
   /** Converts a configuration to a request. @throws RoostError `invalid` */
   parse: (config: Values) => object;
   /** @param id or a name @param applied absent for an import or a data source @throws RoostError `not-found` */

@@ -44,6 +44,7 @@ const ATTRIBUTES = ((): Attributes => {
 
 export const SERVICE: ResourceType = {
   name: "service",
+  hasUniqueId: true,
   description: "A group of VMs that is deployed, scaled and updated as one.",
   attributes: ATTRIBUTES,
   parse,
@@ -74,13 +75,21 @@ export const SERVICE: ResourceType = {
 
 function parse(config: Values): ServiceDefinition {
   // Each role alone, because `toDocument` drops a whole attribute for one unknown value.
-  const roles = listObjects(config, "roles").map((role) => toDocument(ATTRIBUTES["roles"]!.type as Attributes, role));
+  const roles = listObjects(config, "roles").map((role) => toDocument(ATTRIBUTES["roles"]!.type as Attributes, omitImageSources(role)));
   const names = roles.map(({ name }, i) => (name as string | undefined) ?? `unknown-${i}`);
   const twice = names.find((name, i) => names.indexOf(name) < i);
   if (twice !== undefined) throw invalid("roles", `there are two roles named ${twice}`);
   const file = toDocument(ATTRIBUTES, { ...config, roles: null, running: null });
   const byName = Object.fromEntries(roles.map(({ name: _, ...role }, i) => [names[i]!, role]));
   return requireValid(readServiceFile({ ...file, roles: byName }));
+}
+
+/** `ignore_changes` and a generated configuration take both from the state, but the API accepts only one. */
+function omitImageSources(role: Values): Values {
+  const isRedundant = ({ image, source }: Values): boolean => typeof image === "string" && image === parseImageName(String(source));
+  const disks = listObjects(role["vm"], "disks");
+  if (!disks.some(isRedundant)) return role;
+  return { ...role, vm: { ...(role["vm"] as Values), disks: disks.map((disk) => (isRedundant(disk) ? { ...disk, source: null } : disk)) } };
 }
 
 function toValues({ service, definition }: Pick<GetServiceResponse__Output, "service" | "definition">): Values {

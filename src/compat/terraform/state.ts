@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { isUnset, type Values } from "../../model/resource-fields.ts";
 import type { Applied } from "./resource-type.ts";
 import type { Attribute, Attributes } from "./schema.ts";
-import { getChild, isUnknown, mapAttributes, mapNested, UNKNOWN } from "./values.ts";
+import { getChild, isContainer, isUnknown, mapAttributes, mapNested, UNKNOWN } from "./values.ts";
 
 export function hasSameInputs(attributes: Attributes, a: Values, b: Values): boolean {
   return Object.entries(attributes).every(([name, { role }]) => role === "output" || isDeepStrictEqual(a[name], b[name]));
@@ -86,6 +86,19 @@ export function fillUnknown(attributes: Attributes, planned: Values, remote: unk
     if (isUnknown(planned[name])) return actual;
     return mapNested(attribute, planned[name], (nested, object, select) => fillUnknown(nested, object, select(actual)));
   });
+}
+
+/** True if an update would take a value, or a part of it, back to what the plan has seen. */
+export function undoesChange(seen: unknown, now: unknown, result: unknown, config: unknown): boolean {
+  if (isDeepStrictEqual(seen, now)) return false;
+  // The same apply may have stopped a VM, or destroyed something that a list names, and then has to restore what is configured.
+  const isRemoval = isUnset(now) || (Array.isArray(now) && Array.isArray(seen) && now.length < seen.length);
+  if (isRemoval && !isUnset(config)) return false;
+  if (isDeepStrictEqual(seen, result)) return true;
+  return (
+    isContainer(now) &&
+    Object.keys(now).some((key) => undoesChange(getChild(seen, key), getChild(now, key), getChild(result, key), getChild(config, key)))
+  );
 }
 
 /** The immutable attributes that the configuration changes. Removing one from the configuration changes nothing. */

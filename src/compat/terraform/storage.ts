@@ -87,6 +87,7 @@ export function defineVolume(): ResourceType {
     ...shape,
     attributes: amend(shape.attributes, ["size"], { keepsDrift: true }),
     name: "volume",
+    hasUniqueId: true,
     description: "A disk that outlives the VMs to which it is attached.",
     read: async (session, id) => toValues(await getVolume(session, id)),
     async create(session, config) {

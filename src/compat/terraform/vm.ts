@@ -39,6 +39,7 @@ const ATTRIBUTES = ((): Attributes => {
 
 export const VM: ResourceType = {
   name: "vm",
+  hasUniqueId: true,
   description: "A virtual machine.",
   attributes: ATTRIBUTES,
   parse,

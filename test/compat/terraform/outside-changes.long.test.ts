@@ -43,6 +43,40 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
     t.same((await show()).definition?.disks, definition?.disks.slice(0, 1), "without it, the configured disk keeps its data");
   });
 
+  await t.test("a saved plan does not undo a later change", async (t) => {
+    await space.write(configure("fourth", "one"));
+    await space.must("plan", "-out=saved");
+    await host.must("vm", "set", "db", "--add-disk", "8MiB");
+    t.match((await space.tofu("apply", "saved")).err, "has changed since the plan");
+    await space.apply();
+    t.equal((await show()).definition?.disks.length, 2);
+  });
+
+  await t.test("an image that has taken the name of a deleted one is not destroyed", async (t) => {
+    const other = await Workspace.create(host, "namesake");
+    await other.apply(`resource "roost_image" "gold" {\n name = "gold"\n source = "${imageFile}"\n}`);
+    await other.must("plan", "-destroy", "-out=saved");
+    await host.must("image", "delete", "gold", "--yes", "--wait");
+    await writeFile(imageFile, Buffer.alloc(2 ** 20, 1));
+    await host.must("image", "import", "gold", imageFile, "--wait");
+    t.match(await other.plan(), "already exists");
+    await other.must("apply", "saved");
+    t.match(await host.must("image", "list"), "gold");
+  });
+
+  await t.test("a service with an image can ignore its roles", async (t) => {
+    const other = await Workspace.create(host, "roles");
+    const configureService = (isRunning: boolean): string => `
+      resource "roost_service" "shop" {
+        name    = "shop"
+        running = ${isRunning}
+        roles   = [{ name = "web", vm = { cpus = 1, memory = 64, disks = [{ image = "one" }] } }]
+        lifecycle { ignore_changes = [roles] }
+      }`;
+    await other.apply(configureService(true));
+    t.match(await other.apply(configureService(false)), "1 changed");
+  });
+
   await t.test("a paused guest with a volume is not powered off", async (t) => {
     for (const line of ["volume create data --size 8MiB", "volume attach data db", "vm start db", "vm pause db"])
       await host.must(...line.split(" "), "--wait");
