@@ -1,18 +1,21 @@
 /** A SAN has no lock that keeps a second VM from writing to a LUN, so the state must. Other block devices are treated alike. */
 import { precondition } from "../../base/errors.ts";
 import { FINISHED_STATES } from "../../model/task/task.ts";
-import { type DiskDefinition, listDefinitions } from "../../model/vm/vm.ts";
+import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { findPoolByName, isForeignSource } from "../../model/pool/pool.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
+import { needsSource } from "../../model/volume/volume.ts";
+import { requireNoTaskOnSources } from "../volume/in-place.ts";
 
-/** Call it wherever a VM gets disks. */
+/** Call it wherever a VM gets disks that use their source in place, or have yet to copy it. */
 export function requireBlockDevicesFree(tx: Transaction, vmId: string, disks: readonly DiskDefinition[]): void {
+  requireNoTaskOnSources(tx, vmId, disks);
   const lacksLock = ({ source }: DiskDefinition): boolean =>
     getPoolDriver(findPoolByName(tx.state, source?.split("/")[0] ?? "")).hasLocks !== true;
   for (const disk of disks.filter((one) => isHostDisk(one) || lacksLock(one))) {
-    if (!isExistingCopy(tx, vmId, disk)) requireUnattached(tx, disk.source ?? "");
+    requireUnattached(tx, disk.source ?? "");
     const isConflict = (other: DiskDefinition): boolean =>
       other.source === disk.source &&
       [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
@@ -23,7 +26,7 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, disks: re
       .flatMap(({ copy }) => (copy?.destination.kind === "vm" && copy.destination.disks.some(isConflict) ? copy.destination.vmId : []));
     const [user] = tx.rows(
       "vms",
-      (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || listDefinitions(vm).some((definition) => definition.disks.some(isConflict))),
+      (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || listDisksNeedingSource(tx, vm).some(isConflict)),
     );
     if (user !== undefined)
       throw precondition(
@@ -34,18 +37,15 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, disks: re
   }
 }
 
-/** Such a disk keeps naming its source, which may have been attached to a VM since. A definition need not repeat its volume's ID. */
-function isExistingCopy(tx: Transaction, vmId: string, disk: DiskDefinition): boolean {
-  const vm = tx.get("vms", vmId);
-  const present = vm === undefined ? [] : listDefinitions(vm).flatMap(({ disks }) => disks);
-  const isBound = ({ target, source, volumeId }: DiskDefinition): boolean =>
-    target === disk.target && source === disk.source && volumeId !== undefined;
-  return disk.clone && [disk, ...present].some(isBound);
+/** A finished copy keeps naming its source, but no longer reads it. One that is being hot-plugged may count as written before it is finished. */
+export function listDisksNeedingSource(tx: Transaction, vm: Vm): DiskDefinition[] {
+  const isPlugged = ({ volumeId }: DiskDefinition): boolean => vm.definition.disks.some((disk) => disk.volumeId === volumeId);
+  return listDefinitions(vm).flatMap(({ disks }) => disks.filter((disk) => !isPlugged(disk) || needsSource(tx.state, vm, disk)));
 }
 
 /** A VM writes to its own disks without naming them as a source. */
 function requireUnattached(tx: Transaction, source: string): void {
-  for (const { vmId, role } of tx.state.volumes.find("byFile", source)) {
+  for (const { vmId, role } of tx.find("volumes", "byFile", source)) {
     const owner = tx.get("vms", vmId ?? "") ?? tx.get("trash", vmId ?? "")?.vm;
     if (owner === undefined || role.kind === "in-place") continue;
     const hint = "detach the volume first, or clone it and attach the clone";

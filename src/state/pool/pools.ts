@@ -16,7 +16,7 @@ import { msg } from "../../model/messages/message.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { findTaskUsing } from "../volume/volumes.ts";
+import { findTaskUsing } from "../task/volumes.ts";
 import type { Command } from "../commands.ts";
 
 /** Marks a pool as shared once two nodes have reported it. */

@@ -61,3 +61,8 @@ export function findCopyTask(tx: Transaction, id: string): Task | undefined {
 export function listCaptures(tx: Transaction, vmId: string): Task[] {
   return tx.listOpenTasks(backgroundQueue(vmId)).filter(isCaptureTask);
 }
+
+/** An unfinished task that reads or writes the volume, although it is about something else. */
+export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined {
+  return tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true)[0];
+}

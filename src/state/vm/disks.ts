@@ -14,6 +14,7 @@ import type { DiskIoError } from "../../model/vm/records.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { hasPassedToOtherVdc } from "../access/file-references.ts";
+import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { requireNotSuspended } from "./suspended.ts";
 
 /** A node is about to start a guest of this VM. */
@@ -60,6 +61,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   for (const disk of vm.definition.disks.filter(({ target }) => targets.includes(target))) {
     requireKnownSize(tx, vm, disk);
     requireOwnSource(tx, vm, disk);
+    requireBlockDevicesFree(tx, vmId, [disk]);
   }
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, msg("disks-given-up", { disks: targets }));

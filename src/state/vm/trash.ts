@@ -16,7 +16,7 @@ import type { Change } from "../settle.ts";
 import { removeVm } from "../task/effects.ts";
 import { updateTask, tryUpdateTask, enqueue } from "../task/queue.ts";
 import { addVolumes } from "../task/vm-volumes.ts";
-import { requireBlockDevicesFree } from "../pool/block-devices.ts";
+import { listDisksNeedingSource, requireBlockDevicesFree } from "../pool/block-devices.ts";
 import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "../placement/policies.ts";
 import { startCleanup, reassessHa } from "./transitions.ts";
@@ -89,7 +89,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     const hint = "delete that VM first, or leave this one in the trash";
     throw precondition("mac-in-use", `its MAC address is now used by ${formatList(rivals)}`, hint);
   }
-  requireBlockDevicesFree(tx, vmId, definition.disks);
+  requireBlockDevicesFree(tx, vmId, listDisksNeedingSource(tx, vm));
   // A VM that was restored from its backup meanwhile has its system UUID.
   const twin = findTwin(tx, vm);
   const own = { ...vm, definition: twin === undefined ? definition : { ...definition, smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) } };

@@ -17,7 +17,6 @@ import {
   isInternalVolume,
   listAttachedVolumes,
   listSourceFiles,
-  listVolumeUsers,
   type Volume,
   volumeName,
   volumeReference,
@@ -27,7 +26,9 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { findTaskUsing, takeFromTrash } from "./volumes.ts";
+import { listUserNames } from "./in-place.ts";
+import { findTaskUsing } from "../task/volumes.ts";
+import { takeFromTrash } from "./volumes.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkSave } from "../../model/volume/save.ts";
 
@@ -37,7 +38,6 @@ import { checkSave } from "../../model/volume/save.ts";
  */
 export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
   rejectInternalSources(tx, wanted, isNew ? [] : listDefinitions(before));
-  requireBlockDevicesFree(tx, before.id, wanted.disks);
   rejectWritesToSaveTargets(tx, before.id, wanted, isNew ? [] : listDefinitions(before));
   requireSavable(tx, { ...before, definition: wanted }, isNew ? [] : listDefinitions(before));
   let vm = before;
@@ -58,6 +58,10 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
     return withVolumePolicy(disk, volume, `disks[${i}].policy`);
   });
+  const isExistingCopy = (disk: DiskDefinition): boolean =>
+    isOwnDisk(disk) && present.some(({ target, source }) => target === disk.target && source === disk.source);
+  const sourced = disks.filter((disk) => !isExistingCopy(disk));
+  requireBlockDevicesFree(tx, vm.id, sourced);
   return { vm, definition: { ...wanted, disks } };
 }
 
@@ -213,7 +217,7 @@ export function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: st
       why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`,
       hint: "list unfinished tasks with `roost task list --open`",
     };
-  const users = listVolumeUsers(tx.state, volume).map(({ definition }) => definition.name);
+  const users = listUserNames(tx, volume);
   if (users.length > 0) return { why: `it is used as a disk source by ${formatList(users)}`, hint: "remove these disks first" };
   const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
   if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;

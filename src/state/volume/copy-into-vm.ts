@@ -68,7 +68,8 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const definition = planDefinition(tx, { request, before, vdc, available, copies }, wanted);
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
-  requireBlockDevicesFree(tx, vmId, disks);
+  const inPlace = disks.filter((disk) => !isOwnDisk(disk));
+  requireBlockDevicesFree(tx, vmId, inPlace);
   if (before !== null) rejectReplacedFiles(tx, before, definition);
   requireFilesMayReturn(tx, definition);
 

@@ -15,8 +15,9 @@ import {
   volumeReference,
 } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import type { DiskDefinition } from "../../model/vm/vm.ts";
+import { type DiskDefinition, listDefinitions } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
+import { listArrivingWriters } from "./in-place.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
@@ -113,11 +114,18 @@ export function getVolumeSource(tx: Transaction, volumeId: string): CopySource {
 export function requireWritersStopped(tx: Transaction, volume: Volume): ResourceUse[] {
   const reference = volumeReference(volume);
   const isWrittenInPlace = ({ source, clone, readonly }: DiskDefinition): boolean => source === reference && !clone && !readonly;
-  const writers = listVolumeUsers(tx.state, volume).filter((vm) => vm.id === volume.vmId || vm.definition.disks.some(isWrittenInPlace));
+  const writers = listVolumeUsers(tx.state, volume).filter(
+    (vm) => vm.id === volume.vmId || listDefinitions(vm).some(({ disks }) => disks.some(isWrittenInPlace)),
+  );
   const running = writers.filter(({ claim, desired }) => claim !== null || desired.power === "on").map((vm) => vm.definition.name);
   if (running.length > 0) {
     const hint = `first run \`roost vm stop ${running.join(" ")} --wait\``;
     throw precondition("volume-writable", `${formatList(running)} could write to volume ${reference} during the copy`, hint);
+  }
+  const [arriving] = listArrivingWriters(tx, volume);
+  if (arriving !== undefined) {
+    const reason = `${arriving.definition.name} could write to volume ${reference} when its rollback or restore ends`;
+    throw precondition("volume-writable", reason, "follow its task with `roost task list --open`");
   }
   return writers.map(({ id }) => ({ kind: "vm", id, access: "shared" }));
 }

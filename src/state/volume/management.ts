@@ -5,7 +5,7 @@ import { formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
-import { isInternalVolume, listNodesWithPool, listVolumeUsers, type Volume, volumeName } from "../../model/volume/volume.ts";
+import { isInternalVolume, listNodesWithPool, type Volume, volumeName } from "../../model/volume/volume.ts";
 import { findFreeTarget, MAX_DISK_BYTES } from "../../model/vm/validate-disks.ts";
 import { checkReadonly } from "../../model/vm/validate-hardware.ts";
 import { type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -14,6 +14,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { listUserNames } from "./in-place.ts";
 import { change } from "../vm/update.ts";
 import { copyIntoVolume } from "./copy-into-volume.ts";
 import { getVolumeSource, requireUsableVolume } from "./copy-sources.ts";
@@ -87,7 +88,7 @@ export function resize(tx: Transaction, { volumeId, sizeBytes }: Command<"volume
     return changeVm(tx, vm, volume, { disks: disks.map((disk) => (disk.volumeId === volume.id ? { ...disk, sizeBytes } : disk)) });
   }
   requireUsableVolume(tx, volume.id);
-  const users = listVolumeUsers(tx.state, volume).map(({ definition }) => definition.name);
+  const users = listUserNames(tx, volume);
   if (users.length > 0)
     throw precondition("volume-is-source", `volume ${volumeName(volume)} is used as a disk source by ${formatList(users)}`);
   if (volume.backing !== undefined)

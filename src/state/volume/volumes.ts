@@ -9,23 +9,23 @@ import {
   holdsName,
   listNodesWithPool,
   listSharedDisks,
-  listVolumeUsers,
   parseCaptureSource,
   type Volume,
   volumeName,
   volumeNodeId,
   volumeReference,
 } from "../../model/volume/volume.ts";
-import { FINISHED_STATES, type ResourceUse, type Task } from "../../model/task/task.ts";
+import type { ResourceUse } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { listUserNames } from "./in-place.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
-import { findCopyTask, startDeletion } from "../task/volumes.ts";
+import { findCopyTask, findTaskUsing, startDeletion } from "../task/volumes.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
 import { isStranded } from "../replica/lost-source.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
@@ -192,7 +192,7 @@ export function requireDeletable(tx: Transaction, volume: Volume): void {
     throw precondition("volume-not-ready", `${what} is still being created`, hint);
   }
   // roost does not own a file that is used in place. It only drops the row, along with the last VM that uses it.
-  const users = listVolumeUsers(tx.state, volume).map((vm) => vm.definition.name);
+  const users = listUserNames(tx, volume);
   if (users.length > 0) {
     const hint = "first delete these VMs, or eject it from them with `roost vm set VM --cdrom none`";
     throw precondition("volume-in-use", `${what} is in use by ${formatList(users)}`, hint);
@@ -244,11 +244,6 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): { volumeId: str
 
 export function describeVolume(volume: Volume): string {
   return volume.image === undefined ? `volume ${volumeName(volume)}` : `image ${volume.image}`;
-}
-
-/** An unfinished task that reads or writes the volume, although it is about something else. */
-export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined {
-  return tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true)[0];
 }
 
 export function getVolumePool(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
