@@ -202,7 +202,7 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
   return discardSnapshotVolumes(tx, id, msg("part-of", { snapshot: nameSnapshot(snapshot) }));
 }
 
-/** Its files were ordinary volumes. A VM may have begun to use one during the rollback, or have been in the trash then. */
+/** Its files were ordinary volumes. A VM that uses one may have been in the trash during the rollback. */
 function requireFilesUnused(tx: Transaction, { name, disks }: Snapshot): void {
   for (const volume of disks.flatMap((disk) => (isNvram(disk) ? [] : (tx.get("volumes", disk.volumeId) ?? [])))) {
     const users = listVolumeUsers(tx.state, volume).filter(({ id }) => tx.get("vms", id)?.desired.deleted === false);

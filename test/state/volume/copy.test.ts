@@ -565,7 +565,9 @@ t.test("no VM loses a file that it uses in place to the rollback of that volume"
   const vdb = { ...diskIn("shared"), target: "vdb", source, clone: false, sizeBytes: null };
   const { disks } = log.vm("v").definition;
   const id = request(log, rollback("sv"));
-  change(log, { disks: [...disks, vdb] });
+  t.throws(() => change(log, { disks: [...disks, vdb] }), /is using it/);
+  const definition = { ...log.vm("v").definition, disks: [...disks, vdb] };
+  log.state.write({ table: "vms", key: "v", row: { ...log.vm("v"), definition } });
   run(log, snapshot("with-vdb"));
   dispatch(log, id);
   answer(log, id);
