@@ -94,7 +94,7 @@ export function isUndoSnapshot({ inTrash, expiredAtMs }: Snapshot): boolean {
   return inTrash === true && expiredAtMs === undefined;
 }
 
-/** The files of an undo were ordinary volumes. A VM may have begun to use one during the rollback, or have been in the trash then. */
+/** The files of an undo were ordinary volumes. A VM that uses one may have been in the trash during the rollback. */
 export function findUsedDisk(view: View, snapshot: Snapshot): { volume: Volume; users: Vm[] } | undefined {
   if (!isUndoSnapshot(snapshot)) return undefined;
   return snapshot.disks

@@ -6,17 +6,21 @@ import type { Transaction } from "../transaction.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { findPoolByName, isForeignSource } from "../../model/pool/pool.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
-import { describeOtherVm } from "../../model/access/vdc.ts";
 import { needsSource } from "../../model/volume/volume.ts";
+import { requireNoTaskOnSources } from "../volume/in-place.ts";
+import { describeOtherVm } from "../../model/access/vdc.ts";
 
-/** Call it wherever a VM gets disks. */
+/**
+ * Call it wherever a VM gets disks.
+ * @param wanted with only the disks that use their source in place, or have yet to copy it
+ */
 export function requireBlockDevicesFree(tx: Transaction, vmId: string, wanted: VmDefinition): void {
-  const present = tx.get("vms", vmId) ?? tx.state.trash.get(vmId)?.vm;
+  const { disks } = wanted;
+  requireNoTaskOnSources(tx, vmId, disks);
   const lacksLock = ({ source }: DiskDefinition): boolean =>
     getPoolDriver(findPoolByName(tx.state, source?.split("/")[0] ?? "")).hasLocks !== true;
-  for (const disk of wanted.disks.filter((one) => isHostDisk(one) || lacksLock(one))) {
-    if (!isExistingCopy(tx, vmId, disk)) requireUnattached(tx, disk.source ?? "", wanted);
-    else if (present !== undefined && !needsSource(tx.state, present, disk)) continue;
+  for (const disk of disks.filter((one) => isHostDisk(one) || lacksLock(one))) {
+    requireUnattached(tx, disk.source ?? "", wanted);
     const isConflict = (other: DiskDefinition): boolean =>
       other.source === disk.source &&
       [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
@@ -25,9 +29,10 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, wanted: V
     const pendingIds = tx
       .rows("tasks", ({ state }) => !FINISHED_STATES.has(state))
       .flatMap(({ copy }) => (copy?.destination.kind === "vm" && copy.destination.disks.some(isConflict) ? copy.destination.vmId : []));
-    const hasConflict = (vm: Vm): boolean =>
-      listDefinitions(vm).some(({ disks }) => disks.some((other) => isConflict(other) && needsSource(tx.state, vm, other)));
-    const [user] = tx.rows("vms", (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || hasConflict(vm)));
+    const [user] = tx.rows(
+      "vms",
+      (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || listDisksNeedingSource(tx, vm).some(isConflict)),
+    );
     if (user !== undefined)
       throw precondition(
         "device-in-use",
@@ -37,18 +42,15 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, wanted: V
   }
 }
 
-/** Such a disk keeps naming its source, which may have been attached to a VM since. A definition need not repeat its volume's ID. */
-function isExistingCopy(tx: Transaction, vmId: string, disk: DiskDefinition): boolean {
-  const vm = tx.get("vms", vmId);
-  const present = vm === undefined ? [] : listDefinitions(vm).flatMap(({ disks }) => disks);
-  const isBound = ({ target, source, volumeId }: DiskDefinition): boolean =>
-    target === disk.target && source === disk.source && volumeId !== undefined;
-  return disk.clone && [disk, ...present].some(isBound);
+/** A finished copy keeps naming its source, but no longer reads it. One that is being hot-plugged may count as written before it is finished. */
+export function listDisksNeedingSource(tx: Transaction, vm: Vm): DiskDefinition[] {
+  const isPlugged = ({ volumeId }: DiskDefinition): boolean => vm.definition.disks.some((disk) => disk.volumeId === volumeId);
+  return listDefinitions(vm).flatMap(({ disks }) => disks.filter((disk) => !isPlugged(disk) || needsSource(tx.state, vm, disk)));
 }
 
 /** A VM writes to its own disks without naming them as a source. */
 function requireUnattached(tx: Transaction, source: string, wanted: VmDefinition): void {
-  for (const { vmId, role } of tx.state.volumes.find("byFile", source)) {
+  for (const { vmId, role } of tx.find("volumes", "byFile", source)) {
     const owner = tx.get("vms", vmId ?? "") ?? tx.get("trash", vmId ?? "")?.vm;
     if (owner === undefined || role.kind === "in-place") continue;
     const hint = "detach the volume first, or clone it and attach the clone";

@@ -68,8 +68,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const definition = planDefinition(tx, { request, before, vdc, available, copies }, wanted);
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
-  const uncopied = disks.filter(({ target }) => !copies.some((copy) => copy.target === target));
-  requireBlockDevicesFree(tx, vmId, { ...definition, disks: uncopied });
+  requireBlockDevicesFree(tx, vmId, { ...definition, disks: disks.filter((disk) => !isOwnDisk(disk)) });
   requireFilesMayReturn(tx, definition);
   if (before !== null) {
     rejectReplacedFiles(tx, before, definition);
