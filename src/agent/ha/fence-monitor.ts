@@ -44,6 +44,8 @@ export function createFenceMonitor(deps: Deps): Controller<Fencing> {
         await delay(clock, CONFIRM_AFTER_MS, signal);
         failures = keepConfirmed(failures, await testDevices(deps, fencing, signal));
       }
+      // Only a report that the power is on shows that a device controls the right machine after all.
+      failures = failures.map((failure) => known.find((old) => old.isWrongMachine && old.device === failure.device) ?? failure);
       if (failures.length !== known.length || !failures.every(isAmong(known)))
         await store.propose({ type: "fencing.tested", nodeId, revision, failures }, { actor: `node:${deps.nodeId}` });
       return { afterMs: INTERVAL_MS };

@@ -73,6 +73,8 @@ t.test("a device controls the wrong machine only if it reports off twice", async
   t.match(getRow().failures, [{ isWrongMachine: false }]);
   await monitor(["off", "off"]);
   t.match(getRow().failures, [{ isWrongMachine: true }]);
+  await monitor(["error", "error"]);
+  t.match(getRow().failures, [{ isWrongMachine: true }], "an error does not disprove that");
 });
 
 t.test("a result is ignored if the devices have changed, or the node has failed", async (t) => {
