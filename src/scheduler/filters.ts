@@ -27,6 +27,7 @@ import { describeStartWait } from "../model/vm/start-order.ts";
 import { listLocalDisks } from "../model/volume/disk-transfer.ts";
 import { listHostDisks } from "../model/volume/host-disk.ts";
 import { getHypervisor, listNeededFeatures } from "../model/placement/hypervisor.ts";
+import { checkFollowers, listDrainedFollowers } from "../model/placement/same-node.ts";
 
 export interface FilterContext extends PlacementContext {
   readonly request: PlanRequest;
@@ -126,6 +127,10 @@ const haReserveFilter: Filter = {
   },
 };
 
+function checkDrainedGroup(context: FilterContext, vm: Vm, node: Node): Rejection | null {
+  return checkFollowers(context.view, vm, listDrainedFollowers(context.view, vm, context.where), node, context);
+}
+
 /** In order: the first filter that refuses a node gives the reason. */
 export const FILTERS: readonly Filter[] = [
   ...PLACEMENT_CHECKS.map((link): Filter => ({
@@ -133,7 +138,8 @@ export const FILTERS: readonly Filter[] = [
     about: link.about,
     kind: link.kind,
     key: CHECK_KEYS[link.code] ?? (() => ""),
-    check: (context, vm, node) => link.check(context, vm, node),
+    check: (context, vm, node) =>
+      link.check(context, vm, node) ?? (link.code === "vm-policy" ? checkDrainedGroup(context, vm, node) : null),
   })),
   currentNodeFilter,
   liveFilter,

@@ -1,7 +1,7 @@
 /** The VMs of one request as the planners see them: numbers, and a class that carries the answers of the fixed filters. */
 import { checkRank } from "../model/expression/check.ts";
 import { evaluateRank, nodeValue, type Value } from "../model/expression/evaluate.ts";
-import { fits, type PinnedCpus } from "../model/placement/capacity.ts";
+import { fits, nodeUsage, type PinnedCpus, sumClaims } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/placement/hash.ts";
 import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib } from "../model/placement/cpu-pinning.ts";
 import { isHardPolicy, type LocationOverrides, otherMemberNodes, satisfiesPolicy } from "../model/placement/policy.ts";
@@ -15,6 +15,7 @@ import { getScorer, type Scorer } from "./scoring/scorers.ts";
 import type { PlanKind, Scoring } from "./types.ts";
 import { checkDevicesFree } from "../model/placement/host-devices.ts";
 import { checkHugePages, needsScarceHardware } from "../model/placement/huge-pages.ts";
+import { checkFollowers, listDrainedFollowers, listFollowers } from "../model/placement/same-node.ts";
 
 /** Requests that the fixed filters and the preferences treat alike. */
 export interface RequestClass {
@@ -120,12 +121,18 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
     const at: MemberNodes = (policy) => others.get(policy) ?? NO_NODES;
     const blocked = new Uint8Array(arena.nodes.length);
     const tiers = new Float64Array(arena.nodes.length);
+    const drained = listDrainedFollowers(context.view, vm, where);
+    const { mode, vms } = context.request;
+    const waiting =
+      mode === "batch" ? listFollowers(context.view, vm, where).filter(({ id, claim }) => claim === null && vms.includes(id)) : [];
     for (const i of own.eligible) {
       const node = arena.nodes[i]!;
       blocked[i] = groups.some((policy) => isHardPolicy(policy) && !satisfiesPolicy(context.view, policy, node, at(policy)))
         ? BLOCKED_BY_POLICY
         : 0;
       tiers[i] = preferenceTier(context, vm, node, at);
+      if (!canFollow(context, arena, vm, drained, i)) blocked[i] = BLOCKED_BY_POLICY;
+      if (!canFollow(context, arena, vm, waiting, i)) tiers[i]! += SPLIT_GROUP_PENALTY;
       if (checkHugePages({ view: context.view, where }, vm, node) !== null) blocked[i] = BLOCKED_BY_HUGE_PAGES;
       if (checkDevicesFree({ view: context.view, inFlight: context.inFlight, where }, vm, node) !== null) blocked[i] = BLOCKED_BY_DEVICES;
       if (pinning === null || pinning(i) !== null) continue;
@@ -135,6 +142,21 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
     return { blocked, tiers };
   };
 }
+
+/** True if node `i` could take the followers after the VM and after what the plan has placed so far. */
+function canFollow(context: FilterContext, arena: Arena, vm: Vm, followers: readonly Vm[], i: number): boolean {
+  if (followers.length === 0) return true;
+  const { view, usage, pinning } = context;
+  const node = arena.nodes[i]!;
+  const counted = usage === undefined ? sumClaims(view, node.id) : nodeUsage(usage, node.id);
+  const memoryMib = arena.cells[i * WIDTH + USED_MEMORY]! - counted.memoryMib;
+  const cpus = arena.cells[i * WIDTH + USED_CPUS]! - counted.cpus;
+  const inFlight = new Map([[node.id, { ...context.inFlight?.get(node.id), memoryMib, cpus }]]);
+  return checkFollowers(view, vm, followers, node, { usage, pinning, inFlight, where: arena.where }) === null;
+}
+
+/** Outweighs everything else, because the members that cannot follow stay down. */
+const SPLIT_GROUP_PENALTY = 2 ** 46;
 
 /** Outweighs all policy preferences combined, so HA recovery uses a node that cannot pin the VM only as a last resort. */
 const UNPINNED_PENALTY = 2 ** 45;

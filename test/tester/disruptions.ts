@@ -68,6 +68,28 @@ export function watchRequestedRestarts(view: View, fail: Fail): Watcher {
   };
 }
 
+/** A drain does not take a VM away from a member of its same-node group that a policy keeps off the target. */
+export function watchGroups(view: View, fail: Fail): Watcher {
+  return ({ command, actor }) => {
+    if (command.type !== "vm.migrate" || !actor.startsWith("leader:")) return;
+    const source = view.nodes.get(view.vms.get(command.vmId)?.claim?.nodeId ?? "");
+    if (source?.state !== "draining") return;
+    const policies = [...view.policies.values()].filter(({ enabled }) => enabled);
+    const barred = policies.flatMap(({ strength, target, members }) =>
+      strength === "must-not" && target.kind === "nodes" && target.nodeIds.includes(command.nodeId) ? members : [],
+    );
+    const groups = policies.filter(({ strength, target }) => strength === "must" && target.kind === "vms" && target.rule === "same-node");
+    const isOnSource = (vm: Vm | undefined): boolean => vm?.state === "running" && isUp(vm) && vm.claim?.nodeId === source.id;
+    const split = groups.find(
+      ({ members }) =>
+        members.includes(command.vmId) && members.every((id) => isOnSource(view.vms.get(id))) && members.some((id) => barred.includes(id)),
+    );
+    return () => {
+      if (split !== undefined) fail(`disruption: a drain splits the VMs of policy ${split.name}`);
+    };
+  };
+}
+
 export function watchReplicas(view: View, fail: Fail): Watcher {
   return (envelope) => {
     if (view.diskReplicas.size === 0) return;

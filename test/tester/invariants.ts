@@ -8,7 +8,7 @@ import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../src/state/tables.ts";
-import { watchEvictions, watchReplicas, watchRequestedRestarts, watchRestarts } from "./disruptions.ts";
+import { watchEvictions, watchGroups, watchReplicas, watchRequestedRestarts, watchRestarts } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
@@ -283,6 +283,7 @@ export const INVARIANTS = [
   watchProtection,
   watchServices,
   watchEvictions,
+  watchGroups,
   watchRestarts,
   watchRequestedRestarts,
   watchReplicas,

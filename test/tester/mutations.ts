@@ -43,6 +43,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "disruption",
     script: "restart-on-a-disabled-node.txt",
   },
+  "a drain splits a same-node group": {
+    edits: [["model/placement/same-node.ts", "if (followers.length === 0) return null;", "if (MUTATED) return null; $&"]],
+    causes: "disruption",
+    script: "drain-of-a-same-node-group.txt",
+  },
   "a disk that cannot grow keeps its VM from starting": {
     edits: [["agent/vm/disks/disks.ts", "if (kept === null) throw error;", "if (MUTATED) throw error; $&"]],
     causes: "failover",

@@ -10,6 +10,7 @@ import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { planMigrations, type PlannedMigration } from "../placement/migration-plan.ts";
+import { listSameNodePolicies } from "../../model/placement/same-node.ts";
 
 export interface DrainStep {
   vm: Vm;
@@ -35,12 +36,17 @@ export function planDrain(view: View, node: Node, options: DrainOptions): DrainS
   const vms = listClaimedVms(view, node.id)
     .filter((vm) => vm.claim?.nodeId === node.id)
     .toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
-  const settledIds = vms.filter(isSettled).map(({ id }) => id);
+  // Each same-node group is planned in one piece and before the other VMs, which could take the capacity that it needs.
+  const groups = Map.groupBy(vms.filter(isSettled), (vm) => listSameNodePolicies(view, vm)[0]);
+  const settledIds = [...groups]
+    .toSorted(([a], [b]) => Number(a === undefined) - Number(b === undefined))
+    .flatMap(([, members]) => members.map(({ id }) => id));
+  const drained = withDrainingNode(view, node);
   // No VM is planned onto the drained node, because a migration never ends on the node that it leaves.
-  const { moves, blocked } = planMigrations(view, settledIds, { seed: node.id, keepsDisks: options.keepsDisks === true });
+  const { moves, blocked } = planMigrations(drained, settledIds, { seed: node.id, keepsDisks: options.keepsDisks === true });
   const moveByVm = new Map(moves.map((move) => [move.vmId, move]));
   const reasonsByVm = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
-  const evictions = new Evictions(view, moves);
+  const evictions = new Evictions(drained, moves);
   return vms.map((vm) => {
     const move = moveByVm.get(vm.id);
     if (move !== undefined) return planMigration(view, vm, move, options);
@@ -55,6 +61,12 @@ export function planDrain(view: View, node: Node, options: DrainOptions): DrainS
 /** Everything that keeps the VM on its node now, and what to do about it. */
 export function listBlockers({ reasons, costs }: DrainStep): string[] {
   return [...reasons, ...costs.filter(isObstacle).map(explainCost)];
+}
+
+/** In a dry run, the node is still in service, where the members of a same-node group would hold each other back. */
+function withDrainingNode(view: View, node: Node): View {
+  if (node.state !== "ready" && node.state !== "disabled") return view;
+  return { ...view, nodes: new Map(view.nodes).set(node.id, { ...node, state: "draining" }) };
 }
 
 function isSettled(vm: Vm): boolean {

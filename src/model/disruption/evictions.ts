@@ -5,6 +5,8 @@ import { checkPlacement, findLocalPool, getSettings } from "../placement/constra
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { Reservations } from "../placement/reservations.ts";
+import { checkFollowers, listDrainedFollowers } from "../placement/same-node.ts";
+import { toRestarted } from "./restarts.ts";
 
 export class Evictions {
   readonly #view: View;
@@ -46,11 +48,9 @@ export class Evictions {
     const stopped = toRestarted(vm);
     if (findLocalPool(view, stopped.definition) !== null) return undefined;
     const options = { usage: view.usage, inFlight: this.#reserved.byNode };
-    return this.#targets.find((node) => node.id !== vm.claim?.nodeId && checkPlacement(view, stopped, node, options) === null);
+    const followers = listDrainedFollowers(view, vm, this.#reserved.where);
+    const suits = (node: Node): boolean =>
+      (checkPlacement(view, stopped, node, options) ?? checkFollowers(view, stopped, followers, node, options)) === null;
+    return this.#targets.find((node) => node.id !== vm.claim?.nodeId && suits(node));
   }
-}
-
-/** The VM as the scheduler will see it after the shutdown, which applies its pending changes. */
-function toRestarted(vm: Vm): Vm {
-  return { ...vm, definition: vm.nextDefinition ?? vm.definition, claim: null, desired: { ...vm.desired, nodeId: null } };
 }

@@ -10,7 +10,7 @@ export function checkHugePages({ view, where }: { view: View; where?: LocationOv
   if (vm.definition.hugePages !== true) return null;
   const arriving = [...(where ?? [])].flatMap(([id, nodeId]) => (nodeId === node.id ? (view.vms.get(id) ?? []) : []));
   const others = [...new Set([...arriving, ...listClaimedVms(view, node.id)])].filter(
-    ({ id, definition }) => id !== vm.id && definition.hugePages,
+    ({ id, definition, nextDefinition }) => id !== vm.id && (definition.hugePages || (where?.has(id) && nextDefinition?.hugePages)),
   );
   const getMib = ({ definition, nextDefinition = definition }: Vm): number => Math.max(definition.memoryMib, nextDefinition.memoryMib);
   const freeMib = Math.max(0, (node.info?.hugePagesMib ?? 0) - others.reduce((sum, other) => sum + getMib(other), 0));

@@ -4,10 +4,21 @@ import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
 import type { Reservation } from "./capacity.ts";
 import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib } from "./cpu-pinning.ts";
+import type { LocationOverrides } from "./policy.ts";
 
 /** It takes whole VMs, so that no caller can forget one of their resources. */
 export class Reservations {
-  readonly #byNode = new Map<string, Reservation>();
+  readonly #byNode: Map<string, Reservation>;
+  readonly #where = new Map<string, string>();
+
+  constructor(byNode: readonly (readonly [nodeId: string, reserved: Reservation])[] = []) {
+    this.#byNode = new Map(byNode);
+  }
+
+  /** For `PlacementOptions.where`, by which policies and huge pages are checked. */
+  get where(): LocationOverrides {
+    return this.#where;
+  }
 
   /** For `PlacementOptions.inFlight`. */
   get byNode(): ReadonlyMap<string, Reservation> {
@@ -16,6 +27,7 @@ export class Reservations {
 
   /** Adds a placement of the scheduler, which has chosen the VM's dedicated `cpus`. */
   addPlacement(vm: Vm, { nodeId, cpus }: { nodeId: string; cpus?: readonly number[] | undefined }): void {
+    this.#where.set(vm.id, nodeId);
     const before = this.#byNode.get(nodeId);
     const size = getVmSize(vm);
     const pinned = cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }];

@@ -12,6 +12,8 @@ import { reachableState, transitionNode, withoutRestarts } from "./transitions.t
 import { cancelMigration } from "../vm/migration.ts";
 import { setDesired } from "../vm/vm.ts";
 import type { Command } from "../commands.ts";
+import { toRestarted } from "../../model/disruption/restarts.ts";
+import { requireNoCompetingRestart } from "../vm/restartable.ts";
 
 const MAX_TIMEOUT_MS = 7 * 86_400_000;
 const MAX_PARALLEL = 64;
@@ -72,6 +74,7 @@ export function evict(tx: Transaction, { nodeId, vmId }: Command<"node.evict">):
     throw conflict("drain-changed", `the drain of ${node.name} or VM ${vm.definition.name} has changed`);
   const obstacle = findObstacle(assessDisruption(tx.state, { kind: "evict-vm", vm, evictions }, drain.accepted));
   if (obstacle !== undefined) throw conflict("disruption-refused", describeCost(obstacle));
+  requireNoCompetingRestart(tx, toRestarted(vm));
   const result = setDesired(tx, { type: "vm.desire", vmId, action: "shutdown", nodeId: null });
   const add = (ids: readonly string[]): string[] => [...new Set([...ids, vmId])];
   tx.putNode({ ...tx.requireNode(nodeId), drain: { ...drain, evicted: add(drain.evicted), restarting: add(drain.restarting) } });

@@ -6,14 +6,14 @@ import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
 import { checkMachineLimits } from "../../model/vm/validate-hardware.ts";
 import { countCpus } from "../../model/vm/cpu-share.ts";
 import { findHotAdd, listHotplugKeys } from "../../model/vm/hardware.ts";
-import { checkCapacity, listRequiredPools } from "../../model/placement/constraints.ts";
+import { checkCapacity, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { diskVolumeId, inheritVolumeIds } from "../../model/volume/volume.ts";
 import { initWritten } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import type { DiskDefinition, VmSpec, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import { type DiskDefinition, getVmSize, type VmSpec, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import { updateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -31,6 +31,7 @@ import { requireNotMovingHome } from "../cloud/instances.ts";
 import { msg } from "../../model/messages/message.ts";
 import { listRejections } from "../../model/placement/rejections.ts";
 import { findPendingLocalSource } from "../../model/volume/disk-transfer.ts";
+import { toRestarted } from "../../model/disruption/restarts.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.set">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -62,6 +63,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
   requireMachineLimitsKept(vm, wanted);
   requireHotAddFits(tx, vm, wanted);
+  requireNeighborsRestartable(tx, vm, wanted);
 
   const now = vm.claim === null ? wanted : applyLiveFields(vm.definition, wanted);
   // While its devices are being changed, the row says what they shall be in the end.
@@ -204,6 +206,28 @@ function requireHotAddFits(tx: Transaction, vm: Vm, wanted: VmDefinition): void 
       throw precondition("node-unsuitable", `cannot enlarge VM ${name} on its node: ${refusal.detail}`, hint);
     }
   }
+}
+
+/** A pending size is reserved on the VM's node even if it fits only on another. No VM can restart on a node that is overbooked in this way. */
+function requireNeighborsRestartable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  const { state } = tx;
+  const { usage } = state;
+  const home = tx.get("nodes", vm.claim?.nodeId ?? "");
+  const larger: Vm = { ...vm, nextDefinition: wanted };
+  const hasGrown = (["memoryMib", "cpus"] as const).some((key) => getVmSize(larger)[key] > getVmSize(vm)[key]);
+  if (home === undefined || !hasGrown) return;
+  const refusal = checkCapacity(state, larger, home, { usage });
+  if (refusal === null) return;
+  const others = tx.rows("nodes", ({ id }) => id !== home.id);
+  const canLeave = (one: Vm): boolean => others.some((node) => checkPlacement(state, toRestarted(one), node, { usage }) === null);
+  if (tx.listNodeVms(home.id).every((one) => one.id === vm.id || one.claim === null || canLeave(one))) return;
+  const { name } = vm.definition;
+  const hint = `nothing was changed; first migrate it with \`roost vm migrate ${name}\`, or stop it`;
+  throw precondition(
+    "node-unsuitable",
+    `cannot enlarge VM ${name} on its node, which other VMs need in order to restart: ${refusal.detail}`,
+    hint,
+  );
 }
 
 /** A change must not keep a running VM from restarting. If no node could run it before either, the change is allowed. */

@@ -4,9 +4,12 @@ import { createDrainController } from "../../../src/controllers/node/drain.ts";
 import type { Consent } from "../../../src/model/disruption/cost.ts";
 import { isReady } from "../../../src/model/service/service.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
-import { definition } from "../../state/log.ts";
+import { CommandLog, definition } from "../../state/log.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 import { createRole, ServiceWorld } from "../service/world.ts";
+import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
+import { createResource } from "../../support/cluster/commands.ts";
+import { planPlacements } from "../../../src/scheduler/plan.ts";
 
 const READY = { port: 80, path: "", timeoutMs: 3_600_000 };
 
@@ -91,3 +94,69 @@ t.test("two VMs are not shut down for capacity that only one of them can have", 
   await run();
   t.same(listPlaces(), ["running away", "running here", "running away"]);
 });
+
+const TOGETHER = createResource("policy", {
+  id: "p",
+  name: "p",
+  enabled: true,
+  members: ["a", "b"],
+  strength: "must",
+  weight: 1,
+  target: { kind: "vms", rule: "same-node" },
+});
+
+t.test("a VM is not shut down while an earlier one may take its only node", async (t) => {
+  const { world, drain, run, listPlaces } = await setUp((world) =>
+    createVms(world, { a: { memoryMib: 1_536, rank: "freeMemoryMib" }, b: { memoryMib: 2_560 } }),
+  );
+  await createVms(world, { c: { memoryMib: 2_048, requirements: "name == 'n1'" }, d: { memoryMib: 512, requirements: "name == 'n3'" } });
+  await world.run(10);
+  await drain();
+  await world.propose({ type: "node.evict", nodeId: "n2", vmId: "a" });
+  await t.rejects(world.propose({ type: "node.evict", nodeId: "n2", vmId: "b" }), /may need the same capacity/);
+  await run();
+  t.same(listPlaces().slice(0, 2), ["running away", "running here"]);
+});
+
+t.test("a same-node group stays with a member that is tied to the node, and returns with it", async (t) => {
+  const { world, drain, run, listPlaces } = await setUp((world) => createVms(world, { a: {}, b: { requirements: "name == 'n2'" } }));
+  await world.propose(TOGETHER);
+  await drain();
+  await run();
+  t.same(listPlaces(), ["running here", "running here"]);
+  await drain("downtime");
+  await run();
+  t.same(listPlaces(), ["pending away", "pending away"]);
+  await world.propose({ type: "node.undrain", nodeId: "n2", why: "test" });
+  await run();
+  t.same(listPlaces(), ["running here", "running here"]);
+});
+
+for (const target of ["n1", "n3"])
+  t.test(`a same-node group goes to ${target} if only that suits all of it`, async (t) => {
+    const b = { requirements: `name != '${target === "n1" ? "n3" : "n1"}'` };
+    const log = CommandLog.withNodes(3, { actions: ["migrate"] });
+    log.running("a", "n2");
+    log.running("b", "n2", b);
+    log.ok(TOGETHER);
+    const steps = planDrain(log.state, log.state.nodes.get("n2")!, { allowRestart: false, accepted: [] });
+    t.same(
+      steps.map(({ move }) => move?.nodeId),
+      [target, target],
+      "in a dry run",
+    );
+    log.suspect("n2");
+    log.expire("n2");
+    const { placements } = planPlacements(log.state, { vms: ["a", "b"], mode: "batch", kind: "recover", scoring: null }, "seed");
+    t.same(
+      placements.map(({ nodeId }) => nodeId),
+      [target, target],
+      "in a failover",
+    );
+
+    const { world, drain, run, listPlaces } = await setUp((world) => createVms(world, { a: {}, b }));
+    await world.propose(TOGETHER);
+    await drain();
+    await run();
+    t.same(listPlaces(), ["running away", "running away"], "with restarts");
+  });

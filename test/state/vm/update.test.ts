@@ -498,3 +498,30 @@ t.test("a size that a start could not provide is withdrawn", async (t) => {
   t.equal(log.vm("v").definition.disks[0]?.sizeBytes, GIB);
   t.equal(log.state.vdcUsage("default").diskBytes, GIB);
 });
+
+t.test("a pending size does not take the capacity that a neighbor needs in order to restart", async (t) => {
+  const log = CommandLog.withNodes(2);
+  log.running("v", "n1");
+  log.running("tied", "n1", { memoryMib: 2_048, requirements: "name == 'n1'" });
+  t.match(log.apply(to(log, "v", { memoryMib: 3_072 })).outcome, { fault: { code: "node-unsuitable" } });
+  log.ok(to(log, "tied", { requirements: null }));
+  log.ok(to(log, "v", { memoryMib: 3_072 }));
+});
+
+t.test("two restarts do not count on the same capacity", async (t) => {
+  const cases: [changes: Partial<VmDefinition>, isRefused: boolean][] = [
+    [{ memoryMib: 3_072, requirements: "name == 'n3'" }, true],
+    [{ memoryMib: 1_024, requirements: "name == 'n3'", hugePages: true }, true],
+    [{ memoryMib: 1_024, requirements: "name == 'n3'" }, false],
+    [{ memoryMib: 4_096 }, false],
+  ];
+  for (const [changes, isRefused] of cases) {
+    const log = CommandLog.withNodes(3, { hugePagesMib: changes.hugePages === true ? 1_024 : 0 });
+    log.running("a", "n1");
+    log.running("b", "n2");
+    for (const id of ["a", "b"]) log.ok(to(log, id, { ...changes, cpus: 3 }));
+    const restart = { type: "vm.desire", action: "restart", nodeId: null } as const;
+    log.ok({ ...restart, vmId: "a" });
+    t.match(log.apply({ ...restart, vmId: "b" }).outcome, isRefused ? { fault: { code: "competing-restart" } } : { ok: true });
+  }
+});
