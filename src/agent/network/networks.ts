@@ -123,10 +123,7 @@ export class NetworkReconciler {
         resyncMs: LINK_POLL_MS,
         reconcile: () => this.#pollLinks(checkLink),
       });
-    const resync = (): void => {
-      this.#fullResync = true;
-      this.#loop?.wake();
-    };
+    const resync = (): void => this.#requestResync();
     runInBackground("watching the host's network", fabric.watch?.(resync, this.#stopping.signal));
     await this.#loop.settled();
   }
@@ -233,6 +230,11 @@ export class NetworkReconciler {
     return isNew;
   }
 
+  #requestResync(): void {
+    this.#fullResync = true;
+    this.#loop?.wake();
+  }
+
   async #reconcile(): Promise<Requeue> {
     const { clock } = this.#deps;
     this.#fullResync ||= clock.monotonicMs() >= this.#resyncAtMs;
@@ -267,7 +269,9 @@ export class NetworkReconciler {
         problem: problem === "" ? (fabric.warnings?.get(id) ?? ignored.get(id) ?? (unknown || unresolved)) : problem,
       };
     });
-    this.#resyncAtMs = statuses.length === 0 ? Infinity : clock.monotonicMs() + (this.#applied === null ? this.#retryMs : RESYNC_MS);
+    const dueMs = statuses.length === 0 ? Infinity : clock.monotonicMs() + (this.#applied === null ? this.#retryMs : RESYNC_MS);
+    // Any other pass may not have looked at the host. If it postponed the next check, a busy cluster would never have one.
+    this.#resyncAtMs = fullResync ? dueMs : Math.min(dueMs, this.#resyncAtMs);
     this.#retryMs = this.#applied === null ? Math.min(2 * this.#retryMs, RESYNC_MS) : RETRY_MS;
     if (JSON.stringify(statuses) === JSON.stringify(this.#statuses) && fabric.wireguardKey === this.#ownKey) return;
     this.#ownKey = fabric.wireguardKey;
@@ -348,6 +352,8 @@ export class NetworkReconciler {
     }
     const changed = [...this.#links].filter(([id, { problem }]) => problem !== (before.get(id)?.problem ?? null));
     for (const [networkId, { problem }] of changed) log.info("LAN link changed", { networkId, state: problem ?? "up" });
+    // A bridge that was recreated has lost roost's port.
+    if (changed.some(([, { problem }]) => problem === null)) this.#requestResync();
     if (changed.length > 0) this.#notifyChange();
   }
 }

@@ -188,11 +188,30 @@ t.test("networks follow the state, and a failure is reported and retried", async
   t.same(applied.at(-1)?.networks, []);
 });
 
+t.test("frequent changes do not postpone the periodic check of the host", async (t) => {
+  const store = new MemoryStore("n1");
+  const founding = { clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1"), level: PROGRAM_LEVEL };
+  await store.propose({ type: "cluster.init", ...founding, network: lan }, { actor: "test" });
+  let checks = 0;
+  const fabric: Fabric = { mode: "bridged", apply: async (_, fullResync) => ((checks += Number(fullResync)), new Map()) };
+  const clock = new ManualClock();
+  const networks = new NetworkReconciler({ nodeId: "n1", store, fabric, resolve: async () => ["192.0.2.1"], clock, log: silentLogger });
+  await networks.start(createControllers(t, clock, store));
+  for (let i = 0; i < 7; i++) {
+    clock.advance(10_000);
+    await store.propose(createFirewall({ name: `f${i}`, vms: ["web"], allow: ["tcp/80"] }), { actor: "test" });
+    await networks.applied();
+  }
+  t.equal(checks, 3, "at the start, and every 30 seconds");
+  await networks.stop();
+});
+
 t.test("a LAN link is reported once it has stayed down, or up", async (t) => {
   const store = new MemoryStore("n1");
   const founding = { clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1"), level: PROGRAM_LEVEL };
   await store.propose({ type: "cluster.init", ...founding, network: { ...lan, lan: { bridge: "br0" } } }, { actor: "test" });
-  const fabric: Fabric = { mode: "bridged", apply: async () => new Map() };
+  let passes = 0;
+  const fabric: Fabric = { mode: "bridged", apply: async () => (passes++, new Map()) };
   const clock = new ManualClock();
   let link: string | null = null;
   const deps = { nodeId: "n1", store, fabric, resolve: async () => ["192.0.2.1"], checkLink: () => link, clock, log: silentLogger };
@@ -207,5 +226,6 @@ t.test("a LAN link is reported once it has stayed down, or up", async (t) => {
     await new Promise(setImmediate);
   }
   t.same(reported, ["6000 true", "12000 false"]);
+  t.equal(passes, 2, "the host is checked as soon as its link is back");
   await networks.stop();
 });
