@@ -24,7 +24,7 @@ import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
 import { checkSubnetConflict6, ipv6RollbackScript, ipv6SetupScript, listHostSubnets6 } from "./ipv6-host.ts";
 import { type FdbEntry, lanSteps, type Link, type LinkCommands, planLinks, checkMtu } from "./links.ts";
 import { formatRoute, LIST_LISTENERS, parseListeningPorts, parseRoutes, type Route, ROUTES_PATH } from "./host-interfaces.ts";
-import { buildRuleset, LIST_TABLES, NFT_TABLES } from "./nftables.ts";
+import { buildRuleset, LIST_TABLES, listDeclaredTables } from "./nftables.ts";
 import { bridgeAddress, interfaceNames } from "./interface-names.ts";
 import { createNetworkRunner, type RunNetworkTool } from "./programs.ts";
 import { forgetLeasesScript, LIST_OBSERVED_LEASES, parseObservedLeases } from "./rules/dhcp-snooping.ts";
@@ -274,7 +274,7 @@ export class LinuxFabric implements Fabric {
     const rules = possible.networks.length === 0 ? tables : `${tables}add chain ip roost ${nameVersionChain(tables)}\n`;
     const listed = await this.#run(LIST_TABLES);
     // Host firewalls may flush all rules when they start.
-    if (NFT_TABLES.some((table) => this.#rules.includes(`table ${table} {`) && !listed.includes(`table ${table} {`))) this.#rules = "";
+    if (listDeclaredTables(this.#rules).some((table) => !listed.includes(`table ${table} {`))) this.#rules = "";
     if (!hasLoadedVersion("ip roost", listed, this.#rules)) this.#rules = "";
     this.#firewalls.noteTables(listed);
     await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules);

@@ -34,7 +34,12 @@ export const GUARD_RULES = [
 export const LIST_TABLES = ["nft", "list", "chains"] as const;
 
 /** Each family of nftables has tables of its own. */
-export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost", VDC_TABLE] as const;
+const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost", VDC_TABLE] as const;
+
+/** The tables, as `FAMILY NAME`, to which a ruleset adds chains. */
+export function listDeclaredTables(rules: string): string[] {
+  return [...rules.matchAll(/^(?:table|add chain) (\S+ \S+)/gm)].map(([, table = ""]) => table);
+}
 
 export function buildRuleset(wanted: NodeNetworks): string {
   // "add" makes "delete" succeed where there was no table.

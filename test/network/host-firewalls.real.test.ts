@@ -36,6 +36,9 @@ t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
   t.not(await listRules(), current);
   t.same(await site.apply(), []);
   t.equal(await listRules(), current, "old rules from a saved ruleset are replaced");
+  t.equal(await site.sh("h1", "nft delete table inet roost_limits"), "");
+  await site.apply();
+  t.equal(await listRules(), current, "any table that is missing comes back");
   const listHandles = (): Promise<string> => site.sh("h1", "nft --handle list ruleset | grep -o 'handle.*'");
   const handles = await listHandles();
   await site.apply();
