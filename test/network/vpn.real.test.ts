@@ -6,6 +6,8 @@ import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { VpnService } from "../../src/agent/edge/vpn.ts";
 import { systemClock } from "../../src/base/clock.ts";
+import { killStaleProcess } from "../../src/base/process/pid.ts";
+import { tapName } from "../../src/model/network/network.ts";
 import { formatPeerConfig, KEY_PLACEHOLDER, type Vpn, type VpnPeer } from "../../src/model/edge/vpn.ts";
 import { isInstalled } from "../../src/network/programs.ts";
 import { generateKeys, WIREGUARD } from "../../src/network/wireguard.ts";
@@ -113,5 +115,13 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
     await service.configure(log.state, log.state.edges.get("office")!);
     t.notOk(await hosts.canReach("laptop", web));
     t.notMatch(await edge.namespace.run(["ip", "route"]), "192.168.10.0");
+  });
+
+  await t.test("it starts again on the same node after its namespace has lost its holder", async (t) => {
+    const names = log.state.edges.get("office")!.ports.map(({ ip }) => tapName(ip));
+    await killStaleProcess(join(edge.namespace.dir, "namespace.pid"));
+    await edge.namespace.deletePorts(names);
+    await edge.namespace.remove(names);
+    await t.resolves(start(2));
   });
 });

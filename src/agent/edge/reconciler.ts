@@ -44,8 +44,8 @@ interface ClaimFile {
 interface Instance extends LocalEdge, ClaimFile, ReturnType<EdgeReconcilerDeps["open"]> {
   /** An earlier agent started it, so it may be serving. */
   isAdopted: boolean;
-  /** The ports as they were created, as text. */
-  layout?: string;
+  /** The ports as they were created, as text. Null until all of them are complete. */
+  layout: string | null;
   /** Monotonic times: of the last `start`, and since when its status cannot be read. */
   startedMs: number;
   failingSinceMs?: number;
@@ -53,6 +53,8 @@ interface Instance extends LocalEdge, ClaimFile, ReturnType<EdgeReconcilerDeps["
 }
 
 const CLAIM_FILE = "claim.json";
+/** Tells the next agent an edge's `layout`. */
+const LAYOUT_FILE = "layout.json";
 const POLL_MS = 1_000;
 /** Services see changes to other objects this much later at most, so that a busy cluster does not keep them configuring. */
 const COALESCE_MS = 50;
@@ -85,7 +87,9 @@ export class EdgeReconciler {
     for (const id of (await nullIfMissing(readdir(this.#deps.dir))) ?? []) {
       const text = await nullIfMissing(readFile(join(this.#deps.dir, id, CLAIM_FILE), "utf8"));
       // Without a complete file, it either has no ports yet or has lost them.
-      this.#track(id, text?.endsWith("\n") === true ? (JSON.parse(text) as ClaimFile) : { kind: "vpn", generation: 0, ports: [] }, true);
+      const claim: ClaimFile = text?.endsWith("\n") === true ? (JSON.parse(text) as ClaimFile) : { kind: "vpn", generation: 0, ports: [] };
+      const local = this.#track(id, claim, true);
+      local.layout = await nullIfMissing(readFile(join(this.#deps.dir, id, LAYOUT_FILE), "utf8"));
     }
   }
 
@@ -197,6 +201,8 @@ export class EdgeReconciler {
       if (service === undefined) throw new RoostError({ kind: "unsupported", what: `edges of kind ${kind}` });
       await this.#deps.applyNetworks();
       if (!local.isStarted) await namespace.prepare(ports);
+      local.layout ??= JSON.stringify(ports);
+      if (isNew) await writeFile(join(namespace.dir, LAYOUT_FILE), local.layout);
       await service.configure(store.view(), edge).catch((thrown: unknown) => {
         // The previous configuration is still serving, and `serve` reports the problem.
         if (!local.isAdopted && !local.isStarted) throw thrown;
@@ -208,7 +214,6 @@ export class EdgeReconciler {
       await namespace.activate(ports);
       await service?.activate?.();
     });
-    local.layout ??= JSON.stringify(ports);
     local.startedMs = clock.monotonicMs();
     local.announceUntilMs ??= local.startedMs + ANNOUNCE_MS;
   }
@@ -218,8 +223,6 @@ export class EdgeReconciler {
     const local = this.#locals.get(edge.id)!;
     const service = local.service!;
     const ports = listNamespacePorts(store.view(), edge);
-    // A network's gateway, prefix or MTU has changed.
-    if (JSON.stringify(ports) !== local.layout) return this.#giveUp(edge, "");
     if (clock.monotonicMs() - local.startedMs >= RESYNC_MS) return await this.#start(edge);
     if (await this.#giveUpIfBroken(edge, ports)) return;
     // If it fails, the ports are gone, and the next pass notices.
@@ -252,7 +255,7 @@ export class EdgeReconciler {
       await local.namespace.deletePorts(local.ports);
       // Without ports it is harmless, so a program that cannot be stopped does not keep the edge from moving.
       await local.service?.stop().catch(logFailure(this.#deps.log, "failed to stop an edge's service", { edgeId: id }));
-      await local.namespace.remove();
+      await local.namespace.remove(local.ports);
       this.#locals.delete(id);
     }
     const reply = await this.#deps.keeper.unregister({ vmId: toClaimId(id), generation: keptGeneration });
@@ -267,7 +270,8 @@ export class EdgeReconciler {
   }
 
   #track(id: string, claim: ClaimFile, isAdopted: boolean): Instance {
-    const local = { ...claim, ...this.#deps.open(join(this.#deps.dir, id), claim.kind), isAdopted, isStarted: false, startedMs: 0 };
+    const opened = this.#deps.open(join(this.#deps.dir, id), claim.kind);
+    const local = { ...claim, ...opened, isAdopted, isStarted: false, layout: null, startedMs: 0 };
     this.#locals.set(id, local);
     return local;
   }
@@ -299,8 +303,9 @@ export class EdgeReconciler {
 
   /** A namespace is never repaired in place: the service would not know that its rules, routes or sockets went with the old ports. */
   async #giveUpIfBroken(edge: Edge, ports: readonly NamespacePort[]): Promise<boolean> {
-    if (!(await this.#locals.get(edge.id)!.namespace.isBroken(ports))) return false;
-    this.#deps.log.warn("an edge has lost its network interfaces; restarting it", { edgeId: edge.id });
+    const { layout, namespace } = this.#locals.get(edge.id)!;
+    if (layout === JSON.stringify(ports) && !(await namespace.isBroken(ports))) return false;
+    this.#deps.log.warn("an edge's network interfaces are missing or out of date; restarting it", { edgeId: edge.id });
     this.#giveUp(edge, "");
     return true;
   }

@@ -36,6 +36,11 @@ const START_HOLDER = ["setsid", "--fork", "sh", "-c", "echo $$; exec sleep infin
 
 const SYSCTLS = "cd /proc/sys/net/ipv4; echo 1 > conf/default/arp_ignore; echo 0 > ip_forward";
 
+/** A port's name makes it unique, because wireguard-go keeps all namespaces' sockets in one directory. */
+export function toWireguardName(port: string): string {
+  return port.replace("rg", "wg");
+}
+
 export class EdgeNamespace {
   /** For the files of the edge's service. It is deleted with the namespace. */
   readonly dir: string;
@@ -109,8 +114,8 @@ export class EdgeNamespace {
     await deleteLinksIn(this.#host, names);
   }
 
-  /** Deletes the ports and the namespace. Stop the programs inside first. */
-  async remove(): Promise<void> {
+  /** Deletes the ports and the namespace. Stop the programs inside first. `names` are as for `deletePorts`. */
+  async remove(names: readonly string[] = []): Promise<void> {
     this.#pid = (await readPidFile(this.#pidPath))?.pid ?? 0;
     if (this.#pid !== 0) {
       // The kernel would delete them with the namespace, but only some time later, and never while wireguard-go runs inside.
@@ -120,6 +125,8 @@ export class EdgeNamespace {
         links.map(({ ifname }) => (/^(eth|wg)/.test(ifname) ? `link delete dev ${ifname}\n` : "")).join(""),
       );
     }
+    // Without its holder, the namespace cannot be entered. wireguard-go also exits when its socket is deleted.
+    for (const name of names) await rm(`/var/run/wireguard/${toWireguardName(name)}.sock`, { force: true });
     await killStaleProcess(this.#pidPath);
     await rm(this.dir, { recursive: true, force: true });
   }

@@ -3,7 +3,7 @@ import { ignore } from "../../base/failures.ts";
 import type { Command } from "../../base/process/privileges.ts";
 import { tapName } from "../../model/network/network.ts";
 import { addWireguardInterface, formatSyncCommand, WIREGUARD } from "../wireguard.ts";
-import type { EdgeNamespace } from "./namespace.ts";
+import { type EdgeNamespace, toWireguardName } from "./namespace.ts";
 
 /** WireGuard rejects a session that is older than this, and a peer with a keepalive renews it every two minutes. */
 const SESSION_MS = 180_000;
@@ -12,10 +12,10 @@ export class EdgeWireguard {
   readonly device: string;
   readonly #namespace: EdgeNamespace;
 
-  /** @param ip of one of the edge's ports. It makes the name unique, because wireguard-go keeps all namespaces' sockets in one directory. */
+  /** @param ip of one of the edge's ports */
   constructor(namespace: EdgeNamespace, ip: string) {
     this.#namespace = namespace;
-    this.device = tapName(ip).replace("rg", "wg");
+    this.device = toWireguardName(tapName(ip));
   }
 
   /** Creates the interface if it is missing. Returns its private key if it has one, so that changing a peer never has to wait for a voter. */

@@ -78,7 +78,8 @@ async function setUp(t: Test) {
   /** The clock advances by `stepMs` at each check. */
   const until = (what: string, isDone: () => boolean, stepMs = 0) =>
     waitFor(what, () => (clock.advance(stepMs), isDone()), 30_000, { everyMs: 2 });
-  return { store, clock, calls, hooks, faults, open, edge, until, status, restartKeeper: () => void (keeper = newKeeper()) };
+  const { state } = log;
+  return { state, store, clock, calls, hooks, faults, open, edge, until, status, restartKeeper: () => void (keeper = newKeeper()) };
 }
 
 const fail = (): never => {
@@ -147,6 +148,33 @@ for (const isAdopted of [false, true])
     t.notOk(calls.includes("prepare"));
     t.notOk(calls.includes("activate"));
   });
+
+t.test("a new agent does not adopt ports that the last one left unfinished", async (t) => {
+  const { calls, hooks, open, edge, until } = await setUp(t);
+  const first = await open();
+  await new Promise<void>((resolve) => {
+    hooks["prepare"] = () => (resolve(first.stop()), fail());
+    first.start();
+  });
+  delete hooks["prepare"];
+  (await open()).start();
+  await until("the release or a report", () => edge()?.nodeId === null || edge()?.status !== undefined);
+  t.notOk(calls.includes("activate"));
+});
+
+t.test("a new agent does not adopt ports whose network has changed meanwhile", async (t) => {
+  const { state, calls, open, edge, until } = await setUp(t);
+  const first = await open();
+  first.start();
+  await until("a report", () => edge()?.status !== undefined);
+  await first.stop();
+  calls.length = 0;
+  const key = edge()!.ports[0]!.networkId;
+  state.write({ table: "networks", key, row: { ...state.networks.get(key)!, subnet6: "fd00:1::/64" } });
+  (await open()).start();
+  await until("the release or the adoption", () => edge()?.nodeId === null || calls.includes("activate"));
+  t.notOk(calls.includes("activate"));
+});
 
 for (const [hook, stepMs] of [
   ["configure", 0],
