@@ -1,6 +1,11 @@
 /** A floating IP from a LAN, with real packets. The slower cases are in nat.long.test.ts. */
 import t from "tap";
-import { addGuest, connect, DESK, makeBridgedSite, migrate, serveEcho, startNat } from "./nat.ts";
+import { NatService } from "../../src/agent/edge/nat.ts";
+import { listNamespacePorts } from "../../src/agent/edge/service.ts";
+import { systemClock } from "../../src/base/clock.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import { tapName } from "../../src/model/network/network.ts";
+import { addGuest, connect, DESK, makeBridgedSite, migrate, serveEcho, startNat, waitForSteering } from "./nat.ts";
 
 const WWW = "10.99.0.100";
 
@@ -20,6 +25,20 @@ t.test("connections in both directions survive a migration and a handover", asyn
   await migrate(site, "web", 2);
   t.same(await exchange(), [DESK, WWW], "after the migration");
   await first.stop();
-  await startNat(t, site, "www", 2);
+  const { namespace } = await startNat(t, site, "www", 2);
   t.same(await exchange(), [DESK, WWW], "after the handover");
+
+  const { state } = site.log;
+  const edge = state.edges.get("www")!;
+  const adopter = new NatService({ namespace, clock: systemClock, log: silentLogger, readEdgeKey: async () => "" });
+  await adopter.configure(state, edge);
+  await adopter.readStatus();
+  t.same(await exchange(), [DESK, WWW], "after a new agent has adopted it");
+
+  const inner = edge.ports[1]!;
+  await site.sh("h2", `ip link set ${tapName(inner.ip)} down`);
+  await waitForSteering(site, inner.mac, false);
+  await namespace.activate(listNamespacePorts(state, edge));
+  await waitForSteering(site, inner.mac, true);
+  t.same(await exchange(), [DESK, WWW], "after its port was down");
 });
