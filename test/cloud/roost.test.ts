@@ -8,7 +8,7 @@ import { openCloudDriver } from "../../src/cloud/drivers.ts";
 import { RemoteCluster } from "../../src/cloud/roost/client.ts";
 import { RoostDriver } from "../../src/cloud/roost/driver.ts";
 import { LABELS } from "../../src/cloud/roost/labels.ts";
-import type { CloudSpec } from "../../src/model/cloud/cloud.ts";
+import type { CloudSpec, CloudVm } from "../../src/model/cloud/cloud.ts";
 import { cloudContract } from "../contract/cloud.ts";
 import { catchError, LIMITS } from "../support/api/users.ts";
 import { startOtherCluster } from "./other-cluster.ts";
@@ -162,4 +162,26 @@ t.test("a cluster that keeps inventing instances does not fill the leader's memo
     await driver.list();
   }
   t.ok(asked <= 2_000, `it still asks about ${asked} earlier ones`);
+});
+
+t.test("an instance that is in the other cluster's trash, or that its state has lost, is not terminated", async (t) => {
+  const { cloud, cluster, root, tenantToken } = await startOtherCluster(t);
+  const vms: CloudVm[] = [];
+  const driver = new RoostDriver({ ...IDLE_CONTEXT, cloud: { ...cloud, secret: tenantToken }, clusterId: "home", listVms: () => vms });
+  t.teardown(() => driver.close());
+  const listStates = async (): Promise<string[]> => (await driver.list()).map(({ state }) => state);
+  const { id } = await driver.launch({ ...SPEC, tunnelPort: null });
+  vms.push({ id: SPEC.vmId, instance: { id, generation: 1 } } as CloudVm);
+  await cluster.settle();
+  const { state } = cluster.store;
+  const row = [...state.vms.values()][0]!;
+  state.write({ table: "vms", key: row.id, row: null });
+  t.same(await listStates(), []);
+  state.write({ table: "vms", key: row.id, row });
+  await root.call("VmService", "DeleteVm", { vm: row.id }, LIMITS);
+  await cluster.settle();
+  t.same(await listStates(), ["stopped"]);
+  await root.call("VmService", "EmptyTrash", { vms: [row.id] }, LIMITS);
+  await cluster.settle();
+  t.same(await listStates(), ["terminated"]);
 });

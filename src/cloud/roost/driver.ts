@@ -57,11 +57,20 @@ export class RoostDriver implements CloudDriver {
     const instances = await this.#toInstances(pages.flatMap(({ vms }) => vms));
     const listed = new Set(instances.map(({ id }) => id));
     const nowMs = this.#context.clock.monotonicMs();
+    const inUse = new Set<string>();
+    for (const { id: vmId, instance } of this.#context.listVms()) {
+      if (instance.id === undefined) continue;
+      inUse.add(instance.id);
+      if (!this.#seen.has(instance.id)) this.#seen.set(instance.id, { vmId, generation: instance.generation });
+    }
     const unlisted = [...this.#seen].filter(([id]) => !listed.has(id));
     for (const [id] of unlisted.splice(0, unlisted.length - MAX_UNLISTED)) this.#seen.delete(id);
     for (const [id, seen] of unlisted) {
       // Without a proof it is only missing, which must not hide the others.
-      if (seen.terminatedAtMs === undefined && (await this.#findVm(id).catch(ignore("RoostError", "unknown"))) !== null) continue;
+      const state =
+        seen.terminatedAtMs === undefined ? await this.#findFate(id, inUse.has(id)).catch(ignore("RoostError", null)) : "terminated";
+      if (state === "stopped") instances.push({ ...seen, id, state, tunnelEndpoint: null });
+      if (state !== "terminated") continue;
       if (nowMs - (seen.terminatedAtMs ??= nowMs) > TERMINATED_LISTED_MS) this.#seen.delete(id);
       else instances.push(toTerminated(id, seen));
     }
@@ -192,7 +201,7 @@ export class RoostDriver implements CloudDriver {
   }
 
   /**
-   * Null proves that the instance is terminated: the read is linearizable, the other cluster removes a VM's row only after its claim has ended,
+   * Null proves that the instance is not running: the read is linearizable, the other cluster removes a VM's row only after its claim has ended,
    * and the token could see the row if it existed.
    */
   async #findVm(id: string): Promise<RemoteVm | null> {
@@ -204,9 +213,24 @@ export class RoostDriver implements CloudDriver {
     return vm;
   }
 
+  /**
+   * The state of an instance that is not listed, or null if it is unknown. A VM whose instance is terminated starts again with a new disk. But
+   * the other cluster can bring an instance back from its trash, and forgets newer ones if its state is restored.
+   */
+  async #findFate(id: string, isInUse: boolean): Promise<"stopped" | "terminated" | null> {
+    if ((await this.#findVm(id)) !== null) return null;
+    if (!isInUse) return "terminated";
+    const { vmId } = parseId(id);
+    const trash = await this.#remote.call("VmService", "ListTrash", LINEARIZABLE);
+    if (trash.vms.some((vm) => vm.id === vmId)) return "stopped";
+    const past = await this.#remote.call("VmService", "GetVmHistory", { ...LINEARIZABLE, vm: vmId }).catch(nullIf("not-found"));
+    return past?.deleted === true ? "terminated" : null;
+  }
+
   async #requireVm(id: string): Promise<RemoteVm> {
     const vm = await this.#findVm(id);
-    if (vm === null || vm.desired === "deleted") throw invalid("id", `VM ${id} of the other cluster has been deleted`);
+    if (vm === null || vm.desired === "deleted")
+      throw invalid("id", `VM ${id} of the other cluster has been deleted`, "look for it in the trash there");
     return vm;
   }
 
