@@ -262,16 +262,24 @@ function watchPrivateFiles(view: View, fail: Fail): Watcher {
   };
 }
 
-/** A copy does not join a load balancer by the labels that it has inherited. */
+/** A copy does not join a load balancer by the labels that it has inherited. Nor does a VM that was replaced while it was in the trash. */
 function watchCopies(view: View, fail: Fail): Watcher {
+  const check = (vmId: string): void => {
+    const copy = view.vms.get(vmId)?.definition;
+    if (copy === undefined || copy.labels["load-balancer"] === "none") return;
+    for (const balancer of view.loadBalancers.values())
+      if (!balancer.vms.includes(copy.name) && matchesSelector(balancer, copy)) fail(`copies: ${copy.name} joined ${balancer.name}`);
+  };
   return ({ command }) => {
+    if (command.type === "vm.undelete") {
+      const old = view.trash.get(command.vmId)?.vm;
+      const isReplaced = old !== undefined && (old.member !== undefined || view.vmIdByName.has(old.definition.name));
+      return isReplaced ? () => check(old.id) : undefined;
+    }
     if (command.type !== "vm.clone") return;
     const original = view.snapshots.get(command.from.id)?.config?.definition.name;
-    const copies = command.vms.map(({ definition }) => definition).filter(({ name }) => name !== original);
     return () => {
-      for (const copy of copies.filter(({ labels }) => labels["load-balancer"] !== "none"))
-        for (const balancer of view.loadBalancers.values())
-          if (!balancer.vms.includes(copy.name) && matchesSelector(balancer, copy)) fail(`copies: ${copy.name} joined ${balancer.name}`);
+      for (const { id, definition } of command.vms) if (definition.name !== original) check(id);
     };
   };
 }

@@ -17,6 +17,8 @@ import { mapSliced } from "../../base/async/time-slicing.ts";
 import type { Command } from "../../state/commands.ts";
 import { ignoring } from "../../base/failures.ts";
 import { proposeInBatches } from "../batches.ts";
+import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -59,6 +61,11 @@ function listIdentityChanges(before: Vm, after: Vm): string[] {
   );
 }
 
+function listExclusions(view: View, before: Vm, { definition }: Vm): string[] {
+  if (isDeepEqual(before.definition.labels, definition.labels)) return [];
+  return excludeFromTraffic(view, definition).warnings;
+}
+
 export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
   async UndeleteVm({ vm, name, requestId }, context) {
     if (name !== "" && !isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
@@ -69,7 +76,9 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
     const after = context.store.view();
     const row = after.vms.get(id);
     if (row === undefined) return { vm: null, warnings: [] };
-    return { vm: toVm(after, row, context.identity), warnings: listIdentityChanges(view.trash.get(id)?.vm ?? row, row) };
+    const before = view.trash.get(id)?.vm ?? row;
+    const warnings = [...listIdentityChanges(before, row), ...listExclusions(after, before, row)];
+    return { vm: toVm(after, row, context.identity), warnings };
   },
 
   ListTrash: serveRead(async (view, _request, context) => {

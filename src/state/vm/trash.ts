@@ -29,6 +29,7 @@ import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
 import { addNameToFirewalls } from "../network/firewalls.ts";
+import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 
 /** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
@@ -76,6 +77,7 @@ function takeFromTrash(tx: Transaction, vmId: string, why: Message): TrashedVm {
 
 /** Restores the VM, stopped, with its definition, disks, addresses and policies. */
 export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">): CommandResult {
+  const member = tx.get("trash", vmId)?.vm.member;
   const { vm, policyIds } = takeFromTrash(tx, vmId, msg("restored-by", { actor: tx.envelope.actor }));
   const definition = reallocateLeases(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
   if (tx.state.vmIdByName.has(definition.name))
@@ -92,12 +94,16 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   requireBlockDevicesFree(tx, vmId, definition.disks);
   // A VM that was restored from its backup meanwhile has its system UUID.
   const twin = findTwin(tx, vm);
-  const own = { ...vm, definition: twin === undefined ? definition : { ...definition, smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) } };
-  const row = reassessHa(tx, own);
+  const uuid = twin !== undefined && { smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) };
+  // Beside its successor, it would serve old data.
+  const isReplaced = member !== undefined || twin !== undefined || tx.state.vmIdByName.has(vm.definition.name);
+  const { labels } = isReplaced ? excludeFromTraffic(tx.state, definition) : definition;
+  const row = reassessHa(tx, { ...vm, definition: { ...definition, ...uuid, labels } });
   tx.putVm(row);
   addVolumes(tx, row);
   addNameToFirewalls(tx, vm.definition.name, definition.name, getVdcName(definition));
-  for (const id of policyIds) {
+  const servicePolicyIds = tx.get("services", member?.serviceId ?? "")?.roles.flatMap((role) => role.policyIds) ?? [];
+  for (const id of policyIds.filter((one) => !servicePolicyIds.includes(one))) {
     const policy = tx.get("policies", id);
     if (policy !== undefined) tx.put("policies", id, { ...policy, members: [...policy.members, vmId], revision: tx.index });
   }

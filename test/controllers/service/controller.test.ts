@@ -525,3 +525,14 @@ tap.test("a deployment is not rolled back once a member has data in a cloud", as
   await pass(30);
   t.match([task(), vm("shop-db-1")], [{ state: "failed" }, { state: "running" }]);
 });
+
+tap.test("a former member gets neither the traffic nor the placement rules of its service", async (t) => {
+  const { apply, pass, roost, store, vm } = await open(t);
+  await apply(shop({ web: "count: 2, load-balancer: {port: 80}, placement: [{rule: prefer, place: different-nodes}]" }));
+  await pass(10);
+  await roost("service scale shop web=1");
+  await pass(10);
+  await roost("vm undelete shop-web-2");
+  t.equal(vm("shop-web-2").definition.labels["load-balancer"], "none");
+  t.same([...store.state.policies.values()][0]?.members, [vm("shop-web-1").id]);
+});
