@@ -21,6 +21,8 @@ import { resolveGuestContext } from "../../model/vm/placeholders.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
 
 const MAX_BACKOFF_MS = 30_000;
+/** A listing does not show that a guest has run and stopped again, so a rollback trusts the snapshot that undoes it only for this long. */
+const MAX_UNDO_AGE_MS = 60_000;
 
 type Handler = (run: CloudJob) => Promise<void>;
 
@@ -36,8 +38,13 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   },
   "power-on": {
     run: powerOn,
-    // If only the cloud was unreachable, the guest may have been serving for hours. The next start, or the monitor, gives it a claim.
-    undo: async (run) => (CLOUD_TRAITS[run.session.cloud.driver].hypervisor && run.task.cancel === null ? undefined : await powerOff(run)),
+    async undo(run) {
+      // If only the cloud was unreachable, the guest may have been serving for hours. The next start, or the monitor, gives it a claim.
+      if (CLOUD_TRAITS[run.session.cloud.driver].hypervisor && run.task.cancel === null) return;
+      // So may one whose start a restored state shows as unfinished.
+      if (run.vm.desired.power === "on" && predatesRecovery(run.session.effects.store.view().cluster, run.task.createdAtMs)) return;
+      await powerOff(run);
+    },
   },
   shutdown: {
     async run(run) {
@@ -176,6 +183,8 @@ async function revertToSnapshot(run: CloudJob): Promise<void> {
   await run.call(async (driver) => {
     if ((await session.list()).some(({ id, state }) => id === run.instanceId && state === "running"))
       throw precondition("vm-state", "the VM was started in its cloud during the rollback", hint);
+    if (Math.abs(session.effects.clock.wallMs() - (task.jobs[0]?.sentAtMs ?? 0)) > MAX_UNDO_AGE_MS)
+      throw precondition("vm-state", "the rollback has waited for so long that the VM may have run in its cloud meanwhile", hint);
     await getSnapshots(driver).revert(run.instanceId, getSnapshotParams(job).rollback!.snapshotId);
   });
 }

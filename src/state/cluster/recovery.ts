@@ -14,6 +14,7 @@ import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.
 import { trackUpToDate } from "../../model/ceph/rollback.ts";
 import { msg } from "../../model/messages/message.ts";
 import { holdDeletion } from "../retention/hold.ts";
+import { interruptCloudTasks } from "../cloud/recovery.ts";
 import { interruptRollouts } from "../service/services.ts";
 
 /** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
@@ -84,6 +85,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   // The attempt belongs to the old generation, and no node is working on it.
   for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, msg("interrupted-by-recovery", { why }));
   interruptRollouts(tx, msg("interrupted-by-recovery", { why }));
+  interruptCloudTasks(tx, msg("interrupted-by-recovery", { why }));
   forgetReports(tx, why);
   forgetScans(tx);
   holdDeletion(tx, { kind: "recovery" });

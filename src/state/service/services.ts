@@ -234,6 +234,11 @@ export function interruptRollouts(tx: Transaction, why: Message): void {
     const task = findOpenTask(tx, service);
     if (task?.action === "deploy-service" || task?.action === "update-service") abandonTask(tx, task, why);
     if (listRoleStatus(tx.state, service).some(isUpdating)) putService(tx, { ...service, halted: service.halted ?? why });
+    // The service may have been started again since, and its members in a cloud have kept running.
+    if (task?.action === "stop-service" && listMembers(tx.state, service).some(({ instance }) => instance !== undefined)) {
+      abandonTask(tx, task, why);
+      switchPower(tx, requireService(tx, service.id), "on");
+    }
   }
 }
 

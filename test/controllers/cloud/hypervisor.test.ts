@@ -265,3 +265,18 @@ await t.test("a move that was unfinished in a restored state does not touch the 
   const original = { kind: "vsphere", cloudId: vm("erp").instance!.cloudId, instanceId, shutsDown: true, movesHome: true } as const;
   await t.rejects(openVsphereVm(context, original, []), /may have ended after the restored state/);
 });
+
+await t.test("a rollback does not continue after a wait in which the guest may have run", async (t) => {
+  const { addHypervisor, pass, roost } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  const erp = vc.addForeignVm("erp", "stopped");
+  await roost("cloud adopt vc erp");
+  await roost("snapshot create erp clean");
+  await pass(4);
+  vc.fault = () => (vc.snapshots.get(erp.id)?.length === 2 ? "throttled" : null);
+  await roost("snapshot rollback erp clean --yes");
+  await pass(70);
+  vc.fault = () => null;
+  await pass(40);
+  t.same(vc.reverts, []);
+});
