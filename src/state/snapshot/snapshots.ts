@@ -61,7 +61,7 @@ function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapshot): Co
       name: kind === "volume" ? volumeName(requireUsableVolume(tx, sourceId)) : tx.requireVm(sourceId).definition.name,
     },
     vdc: source.vdc,
-    config: source.config,
+    config: kind === "template" && tx.requireVm(sourceId).member !== undefined ? withoutServiceLabels(source.config) : source.config,
     disks: disks.map(({ disk, volume }) => ({
       target: kind === "volume" ? "" : disk.target,
       volumeId: volume.id,
@@ -85,6 +85,13 @@ function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapshot): Co
     cause: nameSnapshot(snapshot),
   });
   return { ids: [id], taskIds: [task] };
+}
+
+/** With them, every VM from a member's template would get the traffic of that service. */
+function withoutServiceLabels(config: Snapshot["config"]): Snapshot["config"] {
+  if (config === null) return null;
+  const { service: _service, role: _role, ...labels } = config.definition.labels;
+  return { ...config, definition: { ...config.definition, labels } };
 }
 
 /** @param sourceId ignored for a template, whose name is unique in the cluster */

@@ -536,3 +536,12 @@ tap.test("a former member gets neither the traffic nor the placement rules of it
   t.equal(vm("shop-web-2").definition.labels["load-balancer"], "none");
   t.same([...store.state.policies.values()][0]?.members, [vm("shop-web-1").id]);
 });
+
+tap.test("the template of a member lacks the labels that its service selects", async (t) => {
+  const { deploy, pass, roost, store } = await open(t);
+  await deploy(shop());
+  await roost("service stop shop");
+  await pass(10);
+  await roost("template create base --from-vm shop-web-1");
+  t.same([...store.state.snapshots.values()][0]?.config?.definition.labels, { version: "v1" });
+});
