@@ -91,7 +91,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "network/dhcp-servers.ts": 1,
     "network/edge/certificates.ts": 1,
     "network/edge/haproxy.ts": 1,
-    "network/edge/namespace.ts": 1,
+    "network/edge/namespace.ts": 2,
     "network/flush-guard.ts": 1,
     "raft/transport/checkpoint-file.ts": 3,
     "storage/backup/backends/dir.ts": 1,
