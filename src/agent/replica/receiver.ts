@@ -110,15 +110,16 @@ export class ReplicaReceiver {
     });
   }
 
-  /** Returns false if a file is missing. */
+  /** Returns false if a file is missing. The others are still merged, because they go to the trash, where nothing completes a merge. */
   async #mergePoint({ point }: DiskReplica): Promise<boolean> {
     if (point?.nodeId !== this.#deps.nodeId) return true;
+    let isComplete = true;
     for (const { volume, pool, increments } of await this.#findFiles(point.disks)) {
       if (volume.state !== "ready") continue;
-      if ((await pool.stat(volume.file)) === null) return false;
-      await increments.merge(volume.file, point.number);
+      if ((await pool.stat(volume.file)) === null) isComplete = false;
+      else await increments.merge(volume.file, point.number);
     }
-    return true;
+    return isComplete;
   }
 
   async #stage(peerId: string, { disks, point }: DiskReplica, request: SyncRequest, signal: AbortSignal): Promise<void> {

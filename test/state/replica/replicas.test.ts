@@ -571,3 +571,17 @@ t.test("a disk without a replica is not copied again from a file that has become
   log.ok(cluster.promotion(), { origin: "n3" });
   t.hasStrict(log.vm("v").definition.disks[1], { source: null, sizeBytes: GIB });
 });
+
+t.test("if a file of the replica is missing, the others get the last sync before they go to the trash", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  const [missing, remaining] = cluster.replica.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.file);
+  const merged: string[] = [];
+  const increments = { merge: async (file: string) => merged.push(file) };
+  const pools = async () => new Map([["local", { stat: async (file: string) => (file === missing ? null : {}), increments }]]);
+  const store = { view: () => log.state, read: async () => log.state, subscribe: () => () => {} };
+  const receiver = new ReplicaReceiver({ nodeId: "n3", store, pools } as unknown as ReceiverDeps);
+  const request = { vmId: "v", revision: cluster.replica.revision, disks: [] };
+  t.same(await receiver.receive("n2", request, new AbortController().signal), { isLost: true });
+  t.same(merged, [remaining]);
+});
