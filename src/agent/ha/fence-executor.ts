@@ -9,7 +9,7 @@ import { runInBackground } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import { type PowerFence, type PowerOffProof, powerOff } from "../../fencing/driver.ts";
-import type { FenceDevice, Fencing } from "../../model/ha/fencing.ts";
+import { type FenceDevice, type Fencing, findWrongMachine } from "../../model/ha/fencing.ts";
 import type { View } from "../../model/view.ts";
 import { nodeIdSuffix, nodeRequestId } from "../../state/requests/deduplication.ts";
 import type { Command } from "../../state/commands.ts";
@@ -104,9 +104,9 @@ export class FenceExecutor {
     const fencing = await this.#confirm(nodeId, run);
     const reasons: string[] = [];
     for (const level of groupByLevel(fencing)) {
-      const wrong = fencing.failures?.find(({ device, isWrongMachine }) => isWrongMachine && level.some(({ name }) => name === device));
+      const wrong = level.find(({ name }) => findWrongMachine(fencing, name) !== undefined);
       if (wrong !== undefined) {
-        reasons.push(`device ${wrong.device} proves nothing, because it reported that the power was off while the node was responding`);
+        reasons.push(`device ${wrong.name} proves nothing, because it reported that the power was off while the node was responding`);
         continue;
       }
       try {

@@ -3,16 +3,17 @@ import { delay } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import { readPowerState } from "../../fencing/driver.ts";
-import { describeWrongMachine, type FenceDevice, type FenceFailure, FENCING_LIMITS, type Fencing } from "../../model/ha/fencing.ts";
+import { type FenceDevice, type FenceFailure, FENCING_LIMITS, type Fencing, findWrongMachine } from "../../model/ha/fencing.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { isResponsive } from "../../model/node/node.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import type { FenceExecutorDeps } from "./fence-executor.ts";
 
 /** A BMC may lock its account after several failed logins in a short time. */
 const INTERVAL_MS = 300_000;
-/** A BMC drops a request now and then, and a host that has just lost power still counts as responding for some seconds. */
+/** A BMC drops a request now and then. */
 const CONFIRM_AFTER_MS = 30_000;
 const READ_TIMEOUT_MS = 10_000;
 
@@ -41,8 +42,12 @@ export function createFenceMonitor(deps: Deps): Controller<Fencing> {
       testedAtMs.set(nodeId, clock.monotonicMs());
       let failures = await testDevices(deps, fencing, signal);
       if (!failures.every(isAmong(known))) {
-        await delay(clock, CONFIRM_AFTER_MS, signal);
+        // A host that has just lost power counts as responding for `ha.suspectMs`, and a new leader counts from its election.
+        const { term } = store.leadership();
+        const suspectMs = failures.some(({ isWrongMachine }) => isWrongMachine) ? getSettings(store.view())["ha.suspectMs"] : 0;
+        await delay(clock, CONFIRM_AFTER_MS + suspectMs, signal);
         failures = keepConfirmed(failures, await testDevices(deps, fencing, signal));
+        if (suspectMs > 0 && store.leadership().term !== term) return { afterMs: CONFIRM_AFTER_MS };
       }
       if (failures.length !== known.length || !failures.every(isAmong(known)))
         await store.propose({ type: "fencing.tested", nodeId, revision, failures }, { actor: `node:${deps.nodeId}` });
@@ -74,7 +79,8 @@ function keepConfirmed(first: readonly FenceFailure[], second: readonly FenceFai
   });
 }
 
-async function testDevices(deps: Deps, { nodeId, devices }: Fencing, signal: AbortSignal): Promise<FenceFailure[]> {
+async function testDevices(deps: Deps, fencing: Fencing, signal: AbortSignal): Promise<FenceFailure[]> {
+  const { nodeId, devices } = fencing;
   // Without quorum, a node that is off would still count as responding.
   const view = await deps.store.read({ timeoutMs: READ_TIMEOUT_MS });
   const failures: FenceFailure[] = [];
@@ -84,9 +90,16 @@ async function testDevices(deps: Deps, { nodeId, devices }: Fencing, signal: Abo
   };
   for (const device of devices) {
     signal.throwIfAborted();
+    // No test can clear it: the device passes as soon as the other machine is on again. Only an operator can, by setting it again.
+    const wrong = findWrongMachine(fencing, device.name);
+    if (wrong !== undefined) {
+      failures.push(wrong);
+      continue;
+    }
     try {
       const power = await readPowerState(await deps.open(nodeId, device), device.timeoutMs, deps.clock, signal);
-      if (power === "off") addFailure(device, describeWrongMachine(nodeName(view, nodeId)), true);
+      if (power === "off")
+        addFailure(device, `it reported that the power was off while node ${nodeName(view, nodeId)} was responding`, true);
     } catch (error) {
       addFailure(device, asRoostError(error).message, false);
     }

@@ -4,7 +4,14 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import { sortKeys } from "../../base/sort-keys.ts";
 import { sealDevice } from "../../cluster/secrets/vault.ts";
 import { validateFenceOptions, requirePowerAgent } from "../../model/ha/fence-options.ts";
-import { describeWrongMachine, validateFenceDevice, type FenceDevice, FENCING_LIMITS, type Fencing } from "../../model/ha/fencing.ts";
+import {
+  describeWrongMachine,
+  validateFenceDevice,
+  type FenceDevice,
+  FENCING_LIMITS,
+  type Fencing,
+  findWrongMachine,
+} from "../../model/ha/fencing.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -76,7 +83,9 @@ async function testDevice(
   const { name, level, agent } = device;
   try {
     const power = await queryPower(context, device);
-    return { name, level, agent, power, problem: checkSameMachine(node, power) ?? "" };
+    const wrong = findWrongMachine(context.store.view().fencing.get(node.id), name);
+    const earlier = wrong === undefined ? "" : `${wrong.reason}; check its address and outlet, and set it again`;
+    return { name, level, agent, power, problem: checkSameMachine(node, power) ?? earlier };
   } catch (error) {
     return { name, level, agent, power: "", problem: asRoostError(error).message };
   }

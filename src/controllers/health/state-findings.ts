@@ -84,14 +84,16 @@ export function guardianFindings(view: View): Finding[] {
 export function fenceDeviceFindings(view: View): Finding[] {
   return [...view.fencing.values()].flatMap(({ nodeId, failures = [] }) => {
     const name = nodeName(view, nodeId);
-    return failures.map(({ device, reason }): Finding => ({
+    return failures.map(({ device, reason, isWrongMachine }): Finding => ({
       code: "fence-device",
       severity: "warning",
       where: name,
       subject: `fence device ${device}`,
       about: { kind: "node", name },
       what: reason,
-      do: `repair the device, or correct it with \`roost node fencing set ${name}\`; roost tests it again within 5 minutes`,
+      do: isWrongMachine
+        ? `check that it controls this host, then set it again with \`roost node fencing set ${name}\`; until then, roost does not use it`
+        : `repair the device, or correct it with \`roost node fencing set ${name}\`; roost tests it again within 5 minutes`,
     }));
   });
 }

@@ -157,6 +157,11 @@ export function hasWorkingLevel(fencing: Fencing | undefined): boolean {
   return devices.some(({ level }) => failing.every((device) => device.level !== level));
 }
 
+/** Set if the device has reported that the power was off while its node was responding. */
+export function findWrongMachine(fencing: Fencing | undefined, name: string): FenceFailure | undefined {
+  return fencing?.failures?.find(({ device, isWrongMachine }) => isWrongMachine && device === name);
+}
+
 export function describeWrongMachine(nodeName: string): string {
   return `the device reports that the power is off, but node ${nodeName} is responding, so the device must control a different machine`;
 }

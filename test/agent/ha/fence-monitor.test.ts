@@ -11,10 +11,10 @@ import { CommandLog, diskIn, pool } from "../../state/log.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
 
-const clock: Clock = { ...systemClock, after: (_, run) => systemClock.after(0, run) };
+const instantClock: Clock = { ...systemClock, after: (_, run) => systemClock.after(0, run) };
 
 /** n1 has the device `bmc`, and a VM that needs it. */
-function setUp() {
+function setUp(clock = instantClock) {
   const log = CommandLog.withNodes(3, { keeperCannotKill: true });
   for (const [key, row] of log.state.nodes) log.state.write({ table: "nodes", key, row: { ...row, role: "voter" } });
   log.ok(pool("shared", true));
@@ -82,5 +82,30 @@ t.test("a result is ignored if the devices have changed, or the node has failed"
   log.ok({ type: "fencing.tested", nodeId: "n1", revision: revision - 1, failures });
   log.suspect("n1");
   log.ok({ type: "fencing.tested", nodeId: "n1", revision, failures });
+  t.equal(getRow().failures, undefined);
+});
+
+for (const responses of [["on"], ["error", "error"], ["error", "off"]] as const) {
+  t.test(`a device of another machine is not trusted again after: ${responses.join(", ")}`, async (t) => {
+    const { monitor, getRow, judge, setDevice } = setUp();
+    await monitor(["off", "off"]);
+    await monitor([...responses]);
+    t.equal(getRow().failures?.[0]?.isWrongMachine, true);
+    t.equal(judge(), "no-proof");
+    setDevice("bmc");
+    await monitor([]);
+    t.equal(judge(), "protected", "until an operator sets it again");
+  });
+}
+
+t.test("a host that has lost power is not taken for another machine while it still counts as responding", async (t) => {
+  const suspectMs = 60_000;
+  const after: Clock["after"] = (delayMs, run) => {
+    if (delayMs > suspectMs) log.suspect("n1");
+    return systemClock.after(0, run);
+  };
+  const { log, monitor, getRow } = setUp({ ...systemClock, after });
+  log.ok({ type: "setting.set", key: "ha.suspectMs", value: suspectMs });
+  await monitor(["off", "off"]);
   t.equal(getRow().failures, undefined);
 });
