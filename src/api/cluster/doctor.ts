@@ -94,7 +94,7 @@ async function removeLeftover(context: CallContext, nodeId: string, { kind, id }
 }
 
 /** Alerts with these codes come from src/controllers/alert/sources.ts, and only the leader decides whether they last. */
-const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup"]);
+const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup", "inspection-failed"]);
 
 function findResolvedAlerts(view: View, findings: readonly Finding[], checkedNodes: readonly string[]): string[] {
   const present = new Set(findings.map(findingKey));

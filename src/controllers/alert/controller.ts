@@ -2,7 +2,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, getErrorCode, type RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { logFailure } from "../../base/failures.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
 import type { Store } from "../../cluster/store.ts";
@@ -41,6 +40,17 @@ export interface AlertDeps {
   log: Logger;
 }
 
+function describeFailedInspection(reason: string): Problem {
+  return {
+    code: "inspection-failed",
+    severity: "error",
+    where: "cluster",
+    subject: "inspection",
+    what: `problems such as a lost disk raise no alert, because inspecting the nodes keeps failing: ${reason}`,
+    do: "run `roost doctor` for details",
+  };
+}
+
 export function createAlertController(deps: AlertDeps): Controller {
   const { store, vault, listProblems, inspect, send, newId, clock, log } = deps;
   let ownTerm = -1;
@@ -48,24 +58,35 @@ export function createAlertController(deps: AlertDeps): Controller {
   /** Null until this leader's first inspection. No alert can be resolved before that. */
   let inspected: Problem[] | null = null;
   let inspectAtMs = 0;
+  /** The inspections that have failed since the last one that succeeded. */
+  let failures: { count: number; reason: string } | null = null;
   const retries = new Map<string, { atMs: number; pauseMs: number }>();
 
   const startInspection = (term: number): void => {
     inspectAtMs = clock.monotonicMs() + INSPECT_MS;
     inspect().then(
       (found) => {
-        if (term === ownTerm) inspected = found;
+        if (term !== ownTerm) return;
+        inspected = found;
+        failures = null;
       },
-      logFailure(log, "failed to inspect the nodes; will retry", { level: "debug" }),
+      (thrown: unknown) => {
+        if (term !== ownTerm) return;
+        failures = { count: (failures?.count ?? 0) + 1, reason: asRoostError(thrown).message };
+        inspectAtMs = clock.monotonicMs() + REINSPECT_MS;
+        // A leader that steps down fails once.
+        log[failures.count > 1 ? "warn" : "debug"]("failed to inspect the nodes; will retry", { reason: failures.reason });
+      },
     );
   };
 
   const change = async (view: View, term: number): Promise<void> => {
     // An inspection that ends meanwhile belongs to the next check.
     const lastInspection = inspected;
+    const failing = failures !== null && failures.count > 1 ? [describeFailedInspection(failures.reason)] : [];
     const current = await listProblems(view);
     // The state is newer than the last inspection, so it wins.
-    const changes = tracker.check([...(lastInspection ?? []), ...current], listOpenAlerts(view));
+    const changes = tracker.check([...(lastInspection ?? []), ...failing, ...current], listOpenAlerts(view));
     const begin = changes.begin.map(({ id = newId(), problem }) => ({ id, problem }));
     const end = lastInspection === null ? [] : changes.ended;
     if (begin.length + end.length > 0) await store.propose({ type: "alert.change", begin, end }, { actor: "leader", term });
@@ -126,6 +147,7 @@ export function createAlertController(deps: AlertDeps): Controller {
         ownTerm = term;
         tracker = new AlertTracker();
         inspected = null;
+        failures = null;
         // By then, a node that failed together with the old leader is marked unreachable.
         inspectAtMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
       }

@@ -3,7 +3,7 @@ import { capitalize } from "../../base/text/words.ts";
 import { formatCheckTitle } from "./ceph-checks.ts";
 
 /** Problems that do not come from an inspection of the nodes. */
-type AlertCode = "alarm" | "backup" | "no-leader" | "node" | "quorum" | "recovery" | "room" | "unasked";
+type AlertCode = "alarm" | "backup" | "inspection-failed" | "no-leader" | "node" | "quorum" | "recovery" | "room" | "unasked";
 
 export type ProblemCode = keyof typeof TITLES;
 export type FindingCode = Exclude<ProblemCode, AlertCode>;
@@ -60,6 +60,7 @@ const TITLES = {
   "held-trash": () => "The trash may hold data that is still needed",
   hypervisor: ({ where }) => `The hypervisor on ${where} is not working`,
   "ignored-setting": ({ subject }) => `The setting ${subject} has no effect`,
+  "inspection-failed": () => "The leader cannot inspect the nodes",
   "job-waits": ({ subject }) => `Blocked ${subject}`,
   keeper: ({ where }) => `The keeper on ${where} is not responding`,
   "key-unconfirmed": ({ subject }) => `The ${subject} has not been confirmed`,

@@ -69,6 +69,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "hold-filling-store": backups("store filling up"),
   hypervisor: disks("not checked"),
   "ignored-setting": NOT_DATA,
+  "inspection-failed": "The protection report inspects the nodes itself.",
   "job-waits": HAS_OTHER_FINDING,
   keeper: IN_HA_VERDICT,
   "key-unconfirmed": backups("key not saved"),

@@ -23,7 +23,7 @@ const problem = (subject: string, severity: Problem["severity"] = "error"): Prob
 async function world() {
   const { store, server } = await testCluster(1);
   const clock = new ManualClock();
-  const found: { now: Problem[]; inspected: Problem[] } = { now: [], inspected: [] };
+  const found: { now: Problem[]; inspected: Problem[] | Error } = { now: [], inspected: [] };
   const sent: string[] = [];
   const messages: AlertNotification[] = [];
   let broken: string | null = null;
@@ -32,7 +32,7 @@ async function world() {
       store,
       vault: server.vault,
       listProblems: () => found.now,
-      inspect: async () => found.inspected,
+      inspect: () => (found.inspected instanceof Error ? Promise.reject(found.inspected) : Promise.resolve(found.inspected)),
       async send({ by }, _secret, message) {
         if (broken !== null) throw new Error(broken);
         messages.push(message);
@@ -215,4 +215,17 @@ t.test("no text from a node keeps out other alerts", async (t) => {
   const hostile: Required<Problem> = { ...texts, code: "orphan-volume", severity: "error", about, storedIn: { pool: huge } };
   found.now = [problem("pool a"), hostile];
   t.match(await look(2), [/began pool a/]);
+});
+
+t.test("an inspection that keeps failing is an alert, but a single failure is only retried", async (t) => {
+  const { found, look, propose } = await world();
+  await propose(webhook("ops"));
+  found.inspected = new Error("broken");
+  t.strictSame(await look(2), []);
+  found.inspected = [problem("volume x")];
+  t.strictSame(await look(5), ["ops: began volume x"]);
+  found.inspected = new Error("broken");
+  t.strictSame(await look(8), ["ops: began inspection"]);
+  found.inspected = [problem("volume x")];
+  t.strictSame(await look(5), ["ops: ended inspection"]);
 });
