@@ -63,7 +63,7 @@ export function useDoctor(isWanted: boolean): ReadonlySignal<QueryResult<Diagnos
     return isRelevant;
   };
   return useLoader(isWanted ? "/doctor" : "", [PERIODIC, invalidate], async (left) => {
-    if (last.current?.findings.length === 0) return last.current;
+    if (last.current?.findings.length === 0 && last.current.unreachableNodes.length === 0) return last.current;
     return (last.current = await read<DiagnoseResponse__Output>("/doctor", {}, left));
   });
 }
@@ -80,5 +80,22 @@ export function mergeProblems(
   const lasting = (alerts ?? []).filter(({ id, endedAtMs }) => endedAtMs === 0 && !resolved.has(id));
   const known = new Set(lasting.map(findingKey));
   const all = [...lasting, ...findings.filter((finding) => !known.has(findingKey(finding)))];
-  return all.toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
+  const explained = new Set(all.flatMap(({ code, location }) => (["node", "node-down", "unasked"].includes(code) ? location : [])));
+  const uninspected = (diagnosis?.unreachableNodes ?? []).filter(({ node }) => !explained.has(node)).map(describeUninspected);
+  return [...all, ...uninspected].toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
+}
+
+/** The leader raises the same alert, but only after its own next inspection. */
+function describeUninspected({ node, reason }: { node: string; reason: string }): Finding__Output {
+  return {
+    code: "unasked",
+    severity: "warning",
+    location: node,
+    subject: `node ${node}`,
+    title: `Node ${node} could not be inspected`,
+    message: reason,
+    hint: "",
+    object: { kind: "node", name: node },
+    remedies: [],
+  };
 }
