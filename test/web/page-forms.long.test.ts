@@ -208,7 +208,7 @@ const CASES: Record<string, Case> = {
   },
   ...listSnapshotCases(must),
   replaceDisk: {
-    before: () => alert({ code: "lost-volume", ...findingSubject("vm", "shop1") }),
+    before: () => alert({ code: "lost-volume", item: "vda", ...findingSubject("vm", "shop1") }),
     at: "/alerts",
     press: ["Replace the disk of shop1"],
     fill: { confirmation: "shop1" },

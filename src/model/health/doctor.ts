@@ -453,6 +453,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         where,
         storedIn,
         ...findingSubject("vm", vm.definition.name),
+        item: disk.target,
         what: `volume ${name} no longer exists in ${where}`,
         do: vm.claim === null ? describeRecovery(view, vm, disk) : RESCUE_FIRST,
       });

@@ -56,7 +56,7 @@ export function listRemedies(view: View, { code, where, about, item = "" }: Prob
     case "disk-trouble":
       return vm?.state === "paused" ? [remedy("vm unpause", [name])] : [];
     case "lost-volume":
-      return vm?.claim === null && !view.diskReplicas.has(vm.id) ? [remedy("vm replace-disk", [name])] : [];
+      return vm?.claim === null && !view.diskReplicas.has(vm.id) && item !== "" ? [remedy("vm replace-disk", [name, item])] : [];
     case "recovery":
       return unreachableRemedies(view, view.nodes.get(vm?.claim?.nodeId ?? ""));
     case "node":

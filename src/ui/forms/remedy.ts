@@ -70,7 +70,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "vm move-disks": vmOpener(moveDisks),
   "vm set": (name, remedy) =>
     vmOpener("memory" in remedy.options ? changeMemory : "cpus" in remedy.options ? changeCpus : changeVm)(name, remedy),
-  "vm replace-disk": vmOpener(replaceDisk),
+  "vm replace-disk": (name, remedy) => vmOpener((vm) => replaceDisk(vm, remedy.arguments[1]))(name, remedy),
   "node fence": nodeOpener(fenceNode),
   "node enable": nodeOpener((node) => actionForm("node", "EnableNode", node)),
   "node undrain": nodeOpener((node) => actionForm("node", "UndrainNode", node)),

@@ -75,7 +75,7 @@ export function captureImage(vm: Vm): Form {
   });
 }
 
-export function replaceDisk(vm: Vm): Form {
+export function replaceDisk(vm: Vm, lostTarget = ""): Form {
   const disks = (vm.definition?.disks ?? []).filter((disk) => !isCd(disk) && isOwnDiskMessage(disk));
   return form({
     title: `Replace a lost disk on ${vm.name}`,
@@ -84,7 +84,7 @@ export function replaceDisk(vm: Vm): Form {
     verb: "Replace disk",
     isFinal: true,
     confirms: vm.name,
-    fields: { disk: { label: "Disk", options: choices(disks.map(({ target }) => target)) } },
+    fields: { disk: { label: "Disk", options: choices([lostTarget, ...disks.map(({ target }) => target)]), isNeeded: true } },
     call: ({ disk }) => post(`/vms/${vm.id}/replace-disks`, { disks: [disk] }),
     command: ({ disk }) => formatCommand(["vm", "replace-disk", vm.name, disk]),
   });
