@@ -51,6 +51,7 @@ export const comments: Readonly<Record<string, string>> = {
   "ApplyRebalanceResponse.numbers": "The numbers of the queued migrations.",
   "ApplyServiceRequest.definition": "Required.",
   "ApplyServiceRequest.dryRun": "Change nothing, and return the service as it would be.",
+  "ApplyServiceRequest.ifRevision": "Refuse the request unless the service is at this revision. With 0, it must not exist yet.",
   "ApplyServiceResponse.change": "One of: created, changed, unchanged.",
   "ApplyServiceResponse.definition": "As GetService returns it.",
   "ApplyServiceResponse.losses": "The members that are replaced or removed although they may hold data. Ask the user about them after a dry run.",

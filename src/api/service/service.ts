@@ -1,5 +1,5 @@
 /** Services: groups of VMs that are deployed, scaled and updated as one. */
-import { invalid, notFound } from "../../base/errors.ts";
+import { alreadyExists, invalid, notFound } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { Service as ServiceMessage } from "../../gen/roost/v1/service.ts";
 import { SERVICE_ACTIONS } from "../../model/service/actions.ts";
@@ -58,7 +58,7 @@ function requireFewNewMembers(context: CallContext, view: View, spec: ServiceSpe
 }
 
 export const serviceService: ApiHandlers<"ServiceService"> = {
-  async ApplyService({ definition, requestId }, context) {
+  async ApplyService({ definition, requestId, ifRevision }, context) {
     if (definition === null) throw invalid("definition", "expected the definition of a service");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = tryFindService(view, definition.name);
@@ -67,9 +67,10 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     // First, so that later errors reveal nothing about another vdc.
     requireRole(context.identity, view, { right: "operator", scope: vdc, what: "applying a service" });
     const cached = findCachedResult(context, view, requestId);
+    if (cached === null && ifRevision === 0 && before !== undefined) throw alreadyExists("service", definition.name);
     const built = cached === null ? await pauseIfSlow(() => buildApplyCommand(context, view, { ...definition, vdc }, before)) : null;
     if (built !== null) requireFewNewMembers(context, view, built.command.spec, resolveCounts(built.command, before));
-    const result = cached ?? (await propose(context, built!.command, requestId));
+    const result = cached ?? (await propose(context, { ...built!.command, ...(ifRevision ? { revision: ifRevision } : {}) }, requestId));
     const isNew = context.store.view().tasks.get(result.taskIds?.[0] ?? "")?.action === "deploy-service";
     const outcome = result.ids?.length === 0 ? "unchanged" : isNew ? "created" : "changed";
     const { warnings = [], losses = [] } = built ?? {};

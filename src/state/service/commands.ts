@@ -37,6 +37,8 @@ export const SERVICE_COMMANDS = {
     counts: record(wholeNumber),
     loadBalancers: list(LOAD_BALANCER.schema),
     policies: list(POLICY.schema),
+    /** The revision of the service that the user has edited. */
+    revision: optional(wholeNumber),
   }),
   /** `purge` is only for `deleted`: the members bypass the trash. */
   "service.power": command({ serviceId: text, power: oneOf("on", "off", "deleted"), purge: optional(flag) }),

@@ -33,8 +33,13 @@ const POWER_ACTIONS = { on: "start-service", off: "stop-service", deleted: "dele
 
 /** The result's `ids` are empty if nothing has changed. */
 export function applySpec(tx: Transaction, command: Command<"service.apply">): CommandResult {
-  const { spec } = command;
+  const { spec, revision } = command;
   const before = tx.get("services", spec.id) && requireLiveService(tx, spec.id);
+  if (revision !== undefined && before?.revision !== revision) {
+    if (before === undefined) throw notFound("service", spec.name);
+    const hint = "it was changed or scaled in the meantime; reload it and try again";
+    throw conflict("revision-mismatch", `service ${spec.name} is at revision ${before.revision}, not ${revision}`, hint);
+  }
   requireTenantLimits(tx, spec);
   if (before === undefined) return createService(tx, command);
   if (before.vdc !== spec.vdc) throw invalid("vdc", "cannot be changed after the service is created");

@@ -20,6 +20,7 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
     Object.fromEntries(
       vdcs.map((vdc) => [vdc, values[`vdc-${vdc}`] ?? "none"] as const).filter(([vdc, role]) => role !== (before[vdc] ?? "none")),
     );
+  const getChangedRole = ({ role }: Record<string, string>): string | undefined => (role === (grants?.role || "none") ? undefined : role);
   return {
     title: `Edit roles for ${name}`,
     about: "Changes take effect immediately. Roles in a vdc apply in addition to the cluster role.",
@@ -29,8 +30,12 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
       role: { ...roleField("Cluster role", grants?.role), isWide: true },
       ...Object.fromEntries(vdcs.map((vdc) => [`vdc-${vdc}`, roleField(`Role in vdc ${vdc}`, before[vdc])])),
     },
-    call: (values) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role: values["role"], vdcs: listChanges(values) } } }),
-    command: (values) => formatCommand(["user", "set", name], { role: values["role"] ?? "", vdc: listPairs(listChanges(values)) }),
+    call: (values) => ({
+      method: "PATCH",
+      path: `/users/${id}`,
+      body: { grants: { role: getChangedRole(values), vdcs: listChanges(values) } },
+    }),
+    command: (values) => formatCommand(["user", "set", name], { role: getChangedRole(values), vdc: listPairs(listChanges(values)) }),
   };
 }
 

@@ -71,7 +71,10 @@ export interface Form<Key extends string = string> {
   blockers?(response: never): string[];
   /** Fields from the dry run's response to add to the call, so that it is refused if the plan has changed since. */
   pin?(response: never): object;
-  /** The fields show current values, so the form cannot be submitted until one changes. */
+  /**
+   * The fields show current values, so the form cannot be submitted until one changes. `call` must send a revision, or only the changed
+   * values. Otherwise it would undo what someone else has changed while the form was open.
+   */
   edits?: true;
   /** The action is disruptive or cannot be undone, so the form cannot be submitted until the dry run is shown. */
   isFinal?: true;

@@ -57,13 +57,18 @@ export function changeNode(node: Node): Form {
       return {
         method: "PATCH",
         path: `/nodes/${node.id}`,
-        body: { zone, setLabels: set, removeLabels: removed, ...(voter === mayVote ? {} : { voter: voter === "yes" }) },
+        body: {
+          ...(zone !== node.zone && { zone }),
+          setLabels: set,
+          removeLabels: removed,
+          ...(voter === mayVote ? {} : { voter: voter === "yes" }),
+        },
       };
     },
     command({ zone, labels, voter }) {
       const { set, removed } = diffPairs("labels", node.labels, labels);
       return formatCommand(["node", "set", node.name], {
-        zone,
+        zone: zone !== node.zone && zone,
         label: [...listPairs(set), ...removed.map((key) => `${key}-`)],
         ...(voter === mayVote ? {} : { voter: voter === "yes", "no-voter": voter === "no" }),
       });

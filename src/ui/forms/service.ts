@@ -41,12 +41,13 @@ function parseServiceFile(text: string): ServiceDefinition {
   return input;
 }
 
-function applyForm(text: string, parts: Pick<Form, "title" | "about" | "verb" | "edits">): Form {
+/** @param ifRevision 0 for a new service */
+function applyForm(text: string, ifRevision: number, parts: Pick<Form, "title" | "about" | "verb" | "edits" | "isFinal">): Form {
   return form({
     ...parts,
     // Errors are listed below the form, where they keep the name of their field.
     fields: { file: { label: "Service file", value: text, lines: 16, isWide: true, isNeeded: true } },
-    call: ({ file }) => post("/services", { definition: parseServiceFile(file) }),
+    call: ({ file }) => post("/services", { definition: parseServiceFile(file), ifRevision }),
     command: ({ file }) => withInput("roost service apply --file -", `${file}\n`),
     warnings: ({ losses, warnings }: ApplyServiceResponse__Output) => [...losses, ...warnings],
     redirectTo: ({ file }) => `/services/${encodeURIComponent(parseServiceFile(file).name ?? "")}`,
@@ -56,7 +57,7 @@ function applyForm(text: string, parts: Pick<Form, "title" | "about" | "verb" | 
 /** Asks for one role, which is the common case, or for a whole service file. */
 export async function createService(): Promise<Form> {
   const about = "If any member fails to start, the whole deployment is rolled back.";
-  const fromFile = applyForm(EXAMPLE, { title: "Create service", about, verb: "Create service" });
+  const fromFile = applyForm(EXAMPLE, 0, { title: "Create service", about, verb: "Create service" });
   const { images } = await read<ListImagesResponse__Output>("/images");
   const { templates } = await read<ListTemplatesResponse__Output>("/templates");
   const sources = [...templates.map(({ name }) => `template ${name}`), ...images.map(({ name }) => `image ${name}`)];
@@ -92,9 +93,10 @@ function toServiceFile({ name, source = "", cpus, memory = "", count, max, port 
 }
 
 export async function editService({ id, name }: Service__Output): Promise<Form> {
-  const { definition } = await read<GetServiceResponse__Output>(`/services/${id}`);
+  const { definition, service } = await read<GetServiceResponse__Output>(`/services/${id}`);
   const about = "Members whose definition changes are replaced one at a time. The update stops at the first that does not become ready.";
-  return applyForm(toYaml(writeServiceFile(definition ?? {})), { title: `Edit ${name}`, about, verb: "Save changes", edits: true });
+  const parts = { title: `Edit ${name}`, about, verb: "Save changes", edits: true, isFinal: true } as const;
+  return applyForm(toYaml(writeServiceFile(definition ?? {})), service!.revision, parts);
 }
 
 export function scaleService({ id, name }: Service__Output, role: ServiceRole__Output): Form {
@@ -104,6 +106,7 @@ export function scaleService({ id, name }: Service__Output, role: ServiceRole__O
     about: "Members that are removed first leave the load balancer, and get time to finish their work.",
     verb: "Scale role",
     edits: true,
+    isFinal: true,
     fields: { count: { label: "Members", value: String(role.wanted), isNeeded: true, help: range, faults: /count/ } },
     call: ({ count }) => post(`/services/${id}/scale`, { counts: { [role.name]: parseField({ type: "integer" }, [count], "count") } }),
     command: ({ count }) => formatCommand(["service", "scale", name, `${role.name}=${count}`]),

@@ -195,6 +195,9 @@ export interface ApplyServiceRequest__Output {
   requestId: string;
   /** Change nothing, and return the service as it would be. */
   dryRun: boolean;
+  /** Refuse the request unless the service is at this revision. With 0, it must not exist yet. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
 }
 export type ApplyServiceRequest = Sent<ApplyServiceRequest__Output>;
 

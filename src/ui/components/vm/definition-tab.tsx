@@ -81,14 +81,25 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
       return { ...EMPTY_STATE, refusal: error };
     }
   };
-  const withoutDryRuns = useDryRun(text.value === before ? null : () => change(true), (next) => (answer.value = next), [text.value]);
+  const previewedText = useSignal(before);
+  const showPreview = (next: DryRunState): void => {
+    answer.value = next;
+    previewedText.value = text.value;
+  };
+  const withoutDryRuns = useDryRun(text.value === before ? null : () => change(true), showPreview, [text.value]);
   const apply = async (): Promise<void> => {
     const done = await withoutDryRuns(change(false));
     if (done.refusal === null) close();
     else answer.value = done;
   };
   const { refusal } = answer.value;
-  const blocked = text.value === before ? "nothing has changed yet" : refusal !== null ? "the definition has errors" : null;
+  const obstacles: [is: boolean, why: string][] = [
+    [text.value === before, "nothing has changed yet"],
+    // Only the dry run says that an edit removes a disk.
+    [text.value !== previewedText.value, "the dry run has not finished yet"],
+    [refusal !== null, "the definition has errors"],
+  ];
+  const blocked = obstacles.find(([is]) => is)?.[1] ?? null;
   return (
     <div class="stack">
       <textarea

@@ -1,0 +1,84 @@
+/** In a real browser, a form changes only what its user has seen and meant, and a page does not hide what could not be checked. */
+import "../support/real/private-network.ts";
+import t from "tap";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { fillForm, navigate, serveSite, submitForm } from "../support/web/browser.ts";
+import { openForm } from "../support/web/form-case.ts";
+import { createShell } from "../support/web/shell.ts";
+
+t.setTimeout(300_000);
+const cluster = await autoCluster(2, 8 * 1024);
+const { store, server, nodeIds } = cluster;
+const { state } = store;
+const shell = await createShell(t, cluster);
+const web = await serveSite(t, cluster);
+const { page } = await web.open();
+
+async function must(line: string): Promise<void> {
+  const { code, err } = await shell(line, "");
+  if (code !== 0) throw new Error(`${line}: ${err}`);
+  await cluster.settle();
+}
+
+const formatService = (memory: string): string => `{ name: blog, roles: { web: { vm: { cpus: 1, memory: ${memory} }, count: 1 } } }`;
+
+await must(`roost service apply --file - <<END\n${formatService("128MiB")}\nEND`);
+await must("roost vm create db --memory 128MiB --disk 1GiB --stopped");
+await must("roost vm set db --add-disk 2GiB");
+await must("roost vm start db");
+
+t.test("creating a service does not replace one with the same name", async (t) => {
+  await openForm(page, { at: "/services", press: ["Create service"], would: null });
+  await fillForm(page, { type: "file", file: formatService("192MiB") });
+  t.match(await page.locator("dialog[open]", { hasText: /update service|already exists/ }).innerText(), "already exists");
+});
+
+t.test("editing a service does not remove the members that were added meanwhile", async (t) => {
+  await openForm(page, { at: "/services/blog", press: ["Edit definition"], would: null });
+  await must("roost service scale blog web=2");
+  await fillForm(page, { file: formatService("128MiB") });
+  t.match(await page.locator("dialog[open]", { hasText: /This would|not possible/ }).innerText(), "is at revision");
+});
+
+t.test("editing a node keeps the zone that was set meanwhile", async (t) => {
+  await openForm(page, { at: "/nodes/n2", press: ["Edit node"], would: null });
+  await must("roost node set n2 --zone b");
+  await submitForm(page, { labels: "rack=r1" });
+  t.has(state.nodes.get(nodeIds[1]!), { zone: "b", labels: { rack: "r1" } });
+});
+
+t.test("a definition cannot be saved before its dry run", async (t) => {
+  await navigate(page, "/vms/db?tab=definition");
+  await page.click("text=Edit definition");
+  await page.route("**/v1/vms/*", (route) => (route.request().method() === "PUT" ? undefined : route.continue()));
+  await page.fill("textarea", "{ name: db, cpus: 1, memory: 128MiB }");
+  t.ok(await page.getByRole("button", { name: "Save changes" }).isDisabled());
+  await page.unrouteAll();
+  await page.goto(web.origin);
+});
+
+t.test("a node that could not be inspected needs attention", async (t) => {
+  const { inspect } = server.dialer;
+  t.teardown(() => void (server.dialer.inspect = inspect));
+  server.dialer.inspect = () => Promise.reject(new Error("no route"));
+  await navigate(page, "/alerts");
+  t.match(await page.innerText("main"), "Node n2 could not be inspected");
+});
+
+t.test("the remedy for a lost disk selects that disk", async (t) => {
+  await must("roost vm stop db --force --yes");
+  const [first] = state.vms.get(state.vmIdByName.get("db")!)!.definition.disks;
+  const volumes = [{ poolId: "p", name: state.volumes.get(first!.volumeId!)!.file, allocatedBytes: 1 }];
+  const blank = await server.subsystems.vms.inspect();
+  for (const nodeId of nodeIds) cluster.inspections.set(nodeId, { ...blank, nodeId, listedPoolIds: ["p"], volumes });
+  await openForm(page, { at: "/alerts", press: ["Replace the disk of db"], would: null });
+  t.equal(await page.inputValue("#form-disk"), "vdb");
+});
+
+t.test("editing roles does not restore one that was revoked meanwhile", async (t) => {
+  for (const line of ["vdc create shop", "user create ann --role admin", "user create bob --role admin"]) await must(`roost ${line}`);
+  await openForm(page, { at: "/users", press: ["Actions for bob", "Edit roles"], row: "bob", would: null });
+  await must("roost user set bob --role viewer");
+  await submitForm(page, { "vdc-shop": "operator" });
+  t.same(state.users.get(state.userIdByName.get("bob")!)?.grants, { role: "viewer", vdcs: { shop: "operator" } });
+});
