@@ -460,6 +460,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         where,
         storedIn,
         ...findingSubject("vm", vm.definition.name),
+        item: disk.target,
         what: `volume ${name} ${loss} in ${where}`,
         do: vm.claim === null || loss === "is empty" ? describeRecovery(view, vm, disk) : RESCUE_FIRST,
       });
