@@ -10,6 +10,9 @@ import { getGuest } from "../vm/guest.ts";
 import { hasRunSinceStop } from "../vm/lifecycle.ts";
 import type { Vm } from "../vm/vm.ts";
 
+/** The comparison is quadratic, and runs in an applier. With more restarts than this under way, another one has to wait. */
+const MAX_RIVALS = 64;
+
 /** The VM as the scheduler will see it after the shutdown, which applies its pending changes. */
 export function toRestarted(vm: Vm, definition = vm.nextDefinition ?? vm.definition): Vm {
   return { ...vm, definition, claim: null, desired: { ...vm.desired, nodeId: null } };
@@ -20,8 +23,10 @@ export function toRestarted(vm: Vm, definition = vm.nextDefinition ?? vm.definit
  * @param vm from `toRestarted`
  */
 export function competesWithRestarts(view: View, vm: Vm): boolean {
+  if (holdsItsPlace(view, vm)) return false;
   const others = listRestartingVms(view).filter(({ id }) => id !== vm.id);
   if (others.length === 0) return false;
+  if (others.length > MAX_RIVALS) return true;
   const losesNode = (one: Vm, before: readonly Vm[], after: readonly Vm[]): boolean =>
     !holdsItsPlace(view, one) && !isSureOfNode(view, one, after) && isSureOfNode(view, one, before);
   const all = [...others, vm];

@@ -7,6 +7,7 @@ import { checkPlacement, type PlacementOptions, type Rejection, rejection } from
 import { findSourceBlocker } from "./migration-blockers.ts";
 import { isHardPolicy, listPolicyMembers, listVmPolicies, type LocationOverrides, otherMemberNodes, type Policy } from "./policy.ts";
 import { Reservations } from "./reservations.ts";
+import { hasRunSinceStop } from "../vm/lifecycle.ts";
 
 export function listSameNodePolicies(view: View, { id }: Vm): Policy[] {
   return listVmPolicies(view, id).filter(
@@ -21,8 +22,9 @@ export function listFollowers(view: View, vm: Vm, where?: LocationOverrides): Vm
   return [...ids].flatMap((id) => (id === vm.id ? [] : view.vms.get(id)!));
 }
 
-/** The followers that have to leave a drained node together with the VM. A failover does not wait for them. */
+/** The followers that have to leave a drained node together with the VM. A failover, or a restart after a crash, does not wait for them. */
 export function listDrainedFollowers(view: View, vm: Vm, where?: LocationOverrides): Vm[] {
+  if (vm.claim === null && hasRunSinceStop(vm)) return [];
   const source = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "");
   if (source === undefined || vm.state === "recovering" || (source.state !== "draining" && source.drain === undefined)) return [];
   return listFollowers(view, vm, where).filter(

@@ -160,3 +160,15 @@ for (const target of ["n1", "n3"])
     await run();
     t.same(listPlaces(), ["running away", "running away"], "with restarts");
   });
+
+t.test("a member that crashes during a drain does not wait for one that cannot leave", async (t) => {
+  const log = CommandLog.withNodes(2);
+  log.running("a", "n2");
+  log.running("b", "n2", { requirements: "name == 'n2'" });
+  log.ok(TOGETHER);
+  log.state.write({ table: "nodes", key: "n2", row: { ...log.state.nodes.get("n2")!, state: "draining" } });
+  const a = log.vm("a");
+  log.state.write({ table: "vms", key: "a", row: { ...a, state: "pending", claim: null, homeNodeId: "n2" } });
+  const { placements } = planPlacements(log.state, { vms: ["a"], mode: "batch", kind: "start", scoring: null }, "seed");
+  t.match(placements, [{ nodeId: "n1" }]);
+});
