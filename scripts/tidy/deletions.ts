@@ -133,7 +133,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
   },
   primitive: {
     "agent/backup/store-jobs.ts": 1,
-    "agent/vm/disks/disks.ts": 5,
+    "agent/vm/disks/disks.ts": 6,
     "agent/volume/jobs.ts": 8,
     "base/files/no-follow.ts": 1,
     "controllers/cloud/jobs.ts": 1,

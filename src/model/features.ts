@@ -58,14 +58,14 @@ interface AuditArea extends Required<Pick<Feature, "name" | "guides" | "commands
 
 // oxfmt-ignore
 export const AUDIT_AREAS: readonly AuditArea[] = [
-  { name: "VM life cycle, hardware and migration", isExperimental: true, guides: ["create-vms", "updating-vms", "vm-hardware", "migrate-vms"], commands: ["vm"] },
+  { name: "VM life cycle, hardware and migration", isExperimental: true, guides: ["create-vms", "updating-vms", "vm-hardware", "migrate-vms", "policies"], commands: ["vm"] },
   { name: "HA, fencing, replicas and maintenance", isExperimental: true, guides: ["ha", "fencing", "replicas", "maintenance"], commands: ["ha", "node fencing", "node drain"] },
   { name: "Volumes, images, snapshots, clones and templates", isExperimental: true, guides: ["volumes", "images", "snapshots", "templates"], commands: ["volume", "image", "snapshot", "template"] },
   { name: "Backups and restores", isExperimental: true, guides: ["backups", "restore"], commands: ["backup", "restore"] },
   { name: "Ceph, managed and external", isExperimental: true, guides: ["cluster-storage", "ceph"], commands: ["storage", "pool create"] },
   { name: "iSCSI, LVM and ZFS", isExperimental: true, guides: ["iscsi", "san", "lvm-and-zfs"], commands: ["pool create"] },
   { name: "Networks, firewalls, edges and certificates", isExperimental: true, guides: ["networks", "firewalls", "floating-ips", "load-balancers", "vpn", "certificates"], commands: ["network", "firewall", "ip", "lb", "vpn", "certificate"] },
-  { name: "Services, schedules, clouds, vSphere and datacenters", isExperimental: true, guides: ["services", "schedules", "clouds", "vsphere", "datacenters"], commands: ["service", "schedule", "cloud", "datacenter"] },
+  { name: "Services, schedules, clouds, vSphere and datacenters", isExperimental: true, guides: ["services", "schedules", "clouds", "ec2", "vsphere", "datacenters"], commands: ["service", "schedule", "cloud", "datacenter"] },
   { name: "Imports, exports, Terraform, virsh and OpenNebula", isExperimental: true, guides: ["import-vms", "export-vms", "terraform", "virsh", "opennebula"], commands: ["vm import", "vm export", "terraform", "onevm"] },
   { name: "Access, tenants, quotas and the threat model", isExperimental: true, guides: ["access", "quotas"], commands: ["user", "vdc"] },
   { name: "Membership, upgrades and recovery of the cluster", isExperimental: true, guides: ["nodes", "upgrade", "state-backups", "quorum-loss"], commands: ["node", "upgrade", "cluster"] },
