@@ -13,6 +13,7 @@ import type { RoostCommand } from "../../command.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { isDryRun, printChanges, printWarnings } from "../../io.ts";
+import { EXIT, Exit, printError } from "../../exit.ts";
 
 const POLL_MS = 1_000;
 const MODES = ["status", "follow", "resume", "cancel"] as const;
@@ -55,12 +56,15 @@ export function addRebootCommand(cluster: RoostCommand): void {
       const follows = options.wait && given !== "status" && given !== "cancel";
       const reboot = follows ? await follow(session, first) : first;
       if (session.isStructured) await session.print(session.json("GetRebootResponse")({ reboot }));
-      if (follows && reboot?.state === "stopped")
-        throw precondition(
+      if (follows && reboot?.state === "stopped") {
+        const error = precondition(
           "reboot-stopped",
           `${describeReboot(reboot).replace(/^T/, "t")}: ${reboot.reason}`,
           "fix the cause, then run `roost cluster reboot --resume`, with any option that the cause names; or run `roost cluster reboot --cancel`",
         );
+        printError(session.io, error);
+        throw new Exit(EXIT.goal);
+      }
       if (!session.isStructured) session.io.out(`${reboot === null ? "There has been no rolling reboot" : formatReboot(reboot)}.\n`);
     });
 }
