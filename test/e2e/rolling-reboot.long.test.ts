@@ -48,6 +48,7 @@ t.test("all hosts reboot, and the guest does not", { skip: await labSkipReason()
   const [stopped] = await Promise.all([cluster.roostOn(n1, ["cluster", "reboot", "--yes"], 4 * SOON_MS), reboot(n2)]);
   t.comment(stopped.stderr);
   t.match(stopped.stderr, /stopped at n3 \(2 of 3\)[^]*no space left[^]*--resume/);
+  t.equal(stopped.code, 8, "it was accepted, so this is no refusal");
   await rm(inLab("broken-n3"));
   await cluster.roostOn(n1, ["cluster", "reboot", "--resume", "--no-wait"]);
   await reboot(n3);
