@@ -59,7 +59,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "disk-larger-than-its-pool.txt",
   },
   "a missing TPM file becomes a new TPM": {
-    edits: [["agent/vm/disks/disks.ts", "(isNvram(step.disk) && !isTpmState(step.disk))", "(MUTATED ? isNvram(step.disk) : $&)"]],
+    edits: [["agent/vm/disks/disks.ts", "isUefiVariables(step.disk)", "(MUTATED ? isNvram(step.disk) : $&)"]],
     causes: "wrong data",
     script: "missing-tpm-file.txt",
   },
