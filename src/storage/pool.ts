@@ -222,7 +222,7 @@ export interface VolumeHolder {
 export interface AttachRequest {
   format: VolumeFormat | null;
   exclusive: boolean;
-  /** Another program's overlay may be based on the volume. Otherwise that is refused, because the latest data would be in the overlay. */
+  /** Accepts a volume that has a newer overlay, unless `exclusive` is set. By default that is refused, because the latest data is in the overlay. */
   mayBeBase?: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;

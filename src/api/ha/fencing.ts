@@ -4,14 +4,7 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import { sortKeys } from "../../base/sort-keys.ts";
 import { sealDevice } from "../../cluster/secrets/vault.ts";
 import { validateFenceOptions, requirePowerAgent } from "../../model/ha/fence-options.ts";
-import {
-  describeWrongMachine,
-  validateFenceDevice,
-  type FenceDevice,
-  FENCING_LIMITS,
-  type Fencing,
-  findWrongMachine,
-} from "../../model/ha/fencing.ts";
+import { validateFenceDevice, type FenceDevice, FENCING_LIMITS, type Fencing, findWrongMachine } from "../../model/ha/fencing.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -139,7 +132,7 @@ async function verifyDevice(context: CallContext, node: Node, device: FenceDevic
 /** If the device belongs to another machine, its proof would let VMs run twice. */
 function checkSameMachine(node: Node, power: "on" | "off"): string | null {
   if (power === "on" || !isResponsive(node)) return null;
-  return describeWrongMachine(node.name);
+  return `the device reports that the power is off, but node ${node.name} is responding, so the device must control a different machine`;
 }
 
 function fromMessage(message: FenceDevice__Output | null): FenceDevice {

@@ -162,10 +162,6 @@ export function findWrongMachine(fencing: Fencing | undefined, name: string): Fe
   return fencing?.failures?.find(({ device, isWrongMachine }) => isWrongMachine && device === name);
 }
 
-export function describeWrongMachine(nodeName: string): string {
-  return `the device reports that the power is off, but node ${nodeName} is responding, so the device must control a different machine`;
-}
-
 /** A fencing attempt that may still switch the node off. */
 export function findOpenAttempt(fencing: Fencing | undefined): FenceAttempt | null {
   return fencing?.attempt?.state === "open" ? fencing.attempt : null;

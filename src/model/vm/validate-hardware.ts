@@ -102,7 +102,7 @@ export function validateHardware(definition: VmDefinition, errors: Validator): v
 }
 
 /** What QEMU refuses on the PC machines that roost builds. An adopted VM, a plugin or a cloud may allow more. */
-export function checkMachineLimits(definition: VmDefinition): Violation[] {
+export function validateMachineLimits(definition: VmDefinition): Violation[] {
   const { hypervisor = DEFAULT_HYPERVISOR, arch, cpu, cpus, memoryMib, maxMemoryMib, machineType = "" } = definition;
   if (hypervisor !== DEFAULT_HYPERVISOR || arch !== "x86_64") return [];
   const violations: Violation[] = [];

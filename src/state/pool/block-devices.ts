@@ -1,6 +1,5 @@
 /** A SAN has no lock that keeps a second VM from writing to a LUN, so the state must. Other block devices are treated alike. */
 import { precondition } from "../../base/errors.ts";
-import { FINISHED_STATES } from "../../model/task/task.ts";
 import { type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
@@ -9,6 +8,7 @@ import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { needsSource } from "../../model/volume/volume.ts";
 import { requireNoTaskOnSources } from "../volume/in-place.ts";
 import { describeOtherVm } from "../../model/access/vdc.ts";
+import { listArrivingDisks } from "../volume/file-owners.ts";
 
 /**
  * Call it wherever a VM gets disks.
@@ -26,13 +26,11 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, wanted: V
       [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
       !(disk.shareable && other.shareable);
     // A clone, rollback or restore changes the VM's disks only when it is complete.
-    const pendingIds = tx
-      .rows("tasks", ({ state }) => !FINISHED_STATES.has(state))
-      .flatMap(({ copy }) => (copy?.destination.kind === "vm" && copy.destination.disks.some(isConflict) ? copy.destination.vmId : []));
-    const [user] = tx.rows(
-      "vms",
-      (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || listDisksNeedingSource(tx, vm).some(isConflict)),
-    );
+    const pendingIds = listArrivingDisks(tx).flatMap((arriving) => (isConflict(arriving.disk) ? arriving.vmId : []));
+    // This runs for every VM, so the cheap test comes first.
+    const hasConflict = (vm: Vm): boolean =>
+      listDefinitions(vm).some((definition) => definition.disks.some(isConflict)) && listDisksNeedingSource(tx, vm).some(isConflict);
+    const [user] = tx.rows("vms", (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || hasConflict(vm)));
     if (user !== undefined)
       throw precondition(
         "device-in-use",

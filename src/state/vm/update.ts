@@ -3,7 +3,7 @@ import { alreadyExists, conflict, invalid, precondition, throwIfInvalid, type Vi
 import { formatCauses, formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
-import { checkMachineLimits } from "../../model/vm/validate-hardware.ts";
+import { validateMachineLimits } from "../../model/vm/validate-hardware.ts";
 import { countCpus } from "../../model/vm/cpu-share.ts";
 import { findHotAdd, listHotplugKeys } from "../../model/vm/hardware.ts";
 import { checkCapacity, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
@@ -191,7 +191,7 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
 /** The VM's next start may be a failover. A host that is already running it beyond a limit does not have that limit. */
 function requireMachineLimitsKept(vm: Vm, wanted: VmDefinition): void {
   if (vm.claim === null || vm.instance !== undefined || vm.hardware !== undefined) return;
-  if (checkMachineLimits(vm.definition).length === 0) throwIfInvalid(checkMachineLimits(wanted), "nothing was changed");
+  if (validateMachineLimits(vm.definition).length === 0) throwIfInvalid(validateMachineLimits(wanted), "nothing was changed");
 }
 
 /** The guest uses added vCPUs, memory and CPU shares at once, so the node that it runs on must have them. */

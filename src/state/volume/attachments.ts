@@ -26,7 +26,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { listUserNames } from "./in-place.ts";
+import { listDependentVmNames } from "./in-place.ts";
 import { findTaskUsing } from "../task/volumes.ts";
 import { takeFromTrash } from "./volumes.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
@@ -217,7 +217,7 @@ export function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: st
       why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`,
       hint: "list unfinished tasks with `roost task list --open`",
     };
-  const users = listUserNames(tx, volume);
+  const users = listDependentVmNames(tx, volume);
   if (users.length > 0) return { why: `it is used as a disk source by ${formatList(users)}`, hint: "remove these disks first" };
   const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
   if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;

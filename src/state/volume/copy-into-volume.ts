@@ -7,7 +7,7 @@ import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { listUserNames } from "./in-place.ts";
+import { listDependentVmNames } from "./in-place.ts";
 import { copyIntoVm } from "./copy-into-vm.ts";
 import { type CopySource, findAttachment, requireUsableVolume, selectDisks } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
@@ -50,7 +50,7 @@ export function copyIntoVolume(
     return { ids: [old.id], taskIds };
   }
   // They would keep using the old file, until the trash deletes it.
-  const users = listUserNames(tx, old);
+  const users = listDependentVmNames(tx, old);
   if (users.length > 0) {
     const hint = "remove these disks first";
     throw precondition("volume-is-source", `volume ${volumeName(old)} is used as a disk source by ${formatList(users)}`, hint);

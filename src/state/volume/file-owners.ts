@@ -30,10 +30,14 @@ export function findVmsByFile(tx: Transaction, reference: string): Vm[] {
 }
 
 /** The disks that unfinished rollbacks, restores and clones give their VMs when they end. */
-export function listArrivingDisks(tx: Transaction): { vdc: string; disk: DiskDefinition }[] {
+export function listArrivingDisks(tx: Transaction): { vmId: string; vdc: string; disk: DiskDefinition }[] {
   return tx
     .rows("tasks", ({ endedAtMs, copy }) => endedAtMs === null && copy !== undefined)
-    .flatMap(({ vdc, copy }) => (copy?.destination.kind === "vm" ? copy.destination.disks.map((disk) => ({ vdc, disk })) : []));
+    .flatMap(({ vdc, copy }) => {
+      if (copy?.destination.kind !== "vm") return [];
+      const { vmId, disks } = copy.destination;
+      return disks.map((disk) => ({ vmId, vdc, disk }));
+    });
 }
 
 /** One command can ask about hundreds of disks. */

@@ -5,6 +5,7 @@ import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { listVolumeUsers, type Volume, volumeName, volumeReference } from "../../model/volume/volume.ts";
 import { findCopyTask, findTaskUsing } from "../task/volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { listArrivingDisks } from "./file-owners.ts";
 
 /** A copy would mix the data of two instants, and a rollback would move the file to the trash while the guest is using it. */
 export function requireNoTaskOnSources(tx: Transaction, vmId: string, disks: readonly DiskDefinition[]): void {
@@ -22,7 +23,7 @@ export function requireNoTaskOnSources(tx: Transaction, vmId: string, disks: rea
 }
 
 /** The names of the VMs that need the volume, or are about to. */
-export function listUserNames(tx: Transaction, volume: Volume): string[] {
+export function listDependentVmNames(tx: Transaction, volume: Volume): string[] {
   const users = [...listVolumeUsers(tx.state, volume), ...listArrivingUsers(tx, volume, (disk) => !isOwnDisk(disk))];
   return [...new Set(users.map(({ definition }) => definition.name))];
 }
@@ -34,9 +35,8 @@ export function listArrivingWriters(tx: Transaction, volume: Volume): Vm[] {
 /** The VMs that get such a disk when their rollback, restore or clone ends, or that this command creates with one. */
 function listArrivingUsers(tx: Transaction, volume: Volume, matches: (disk: DiskDefinition) => boolean): Vm[] {
   const isUse = (disk: DiskDefinition): boolean => disk.source === volumeReference(volume) && matches(disk);
-  const replaced = tx
-    .rows("tasks", ({ endedAtMs }) => endedAtMs === null)
-    .flatMap(({ copy }) => (copy?.destination.kind === "vm" && copy.destination.disks.some(isUse) ? copy.destination.vmId : []))
-    .flatMap((id) => tx.get("vms", id) ?? []);
+  const replaced = listArrivingDisks(tx)
+    .filter(({ disk }) => isUse(disk))
+    .flatMap(({ vmId }) => tx.get("vms", vmId) ?? []);
   return [...replaced, ...tx.writtenRows("vms").filter(({ id, definition }) => !tx.state.vms.has(id) && definition.disks.some(isUse))];
 }

@@ -14,7 +14,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { listUserNames } from "./in-place.ts";
+import { listDependentVmNames } from "./in-place.ts";
 import { change } from "../vm/update.ts";
 import { copyIntoVolume } from "./copy-into-volume.ts";
 import { getVolumeSource, requireUsableVolume } from "./copy-sources.ts";
@@ -88,7 +88,7 @@ export function resize(tx: Transaction, { volumeId, sizeBytes }: Command<"volume
     return changeVm(tx, vm, volume, { disks: disks.map((disk) => (disk.volumeId === volume.id ? { ...disk, sizeBytes } : disk)) });
   }
   requireUsableVolume(tx, volume.id);
-  const users = listUserNames(tx, volume);
+  const users = listDependentVmNames(tx, volume);
   if (users.length > 0)
     throw precondition("volume-is-source", `volume ${volumeName(volume)} is used as a disk source by ${formatList(users)}`);
   if (volume.backing !== undefined)

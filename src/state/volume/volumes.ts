@@ -22,7 +22,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { listUserNames } from "./in-place.ts";
+import { listDependentVmNames } from "./in-place.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, findTaskUsing, startDeletion } from "../task/volumes.ts";
@@ -192,7 +192,7 @@ export function requireDeletable(tx: Transaction, volume: Volume): void {
     throw precondition("volume-not-ready", `${what} is still being created`, hint);
   }
   // roost does not own a file that is used in place. It only drops the row, along with the last VM that uses it.
-  const users = listUserNames(tx, volume);
+  const users = listDependentVmNames(tx, volume);
   if (users.length > 0) {
     const hint = "first delete these VMs, or eject it from them with `roost vm set VM --cdrom none`";
     throw precondition("volume-in-use", `${what} is in use by ${formatList(users)}`, hint);

@@ -40,7 +40,8 @@ await t.test("a start that fails is not undone by cutting the power", async (t) 
   await roost("vm stop web");
   await pass(8);
   await roost("vm start web");
-  while (aws.instances[0]?.state === "stopped") await pass(0.25);
+  for (let step = 0; step < 240 && aws.instances[0]?.state === "stopped"; step++) await pass(0.25);
+  t.not(aws.instances[0]?.state, "stopped");
   aws.fault = () => "denied";
   await recover().then(changeLeader);
   await pass(3);
