@@ -395,7 +395,7 @@ const RECOVERY_KEY = `${HOME}/recovery-key`;
 
 function upgrade(pick: Picker): string {
   if (pick.chance(30)) return `bad-upgrade ${pick.node()} ${pick.oneOf("broken", "forged")}`;
-  if (pick.chance(20)) return `rolling-upgrade ${pick.node()}`;
+  if (pick.chance(20)) return `${pick.oneOf("rolling-upgrade", "unanswered-upgrade")} ${pick.node()}`;
   const fault = pick.oneOf(
     "kill-upgrade",
     "interrupt",

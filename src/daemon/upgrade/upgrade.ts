@@ -3,7 +3,7 @@ import { mkdir, readlink, rename, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
-import { ignore } from "../../base/failures.ts";
+import { ignore, isExpected } from "../../base/failures.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { selfCommand } from "../../base/process/self.ts";
@@ -258,7 +258,18 @@ function agentConfig({ options }: RunningAgent): NodeConfig {
 /** Parks the node's VMs. If the cluster cannot record that, or would lose quorum, the agent keeps running. */
 async function requestStop({ data }: NodeConfig): Promise<void> {
   const client = createClient({ endpoints: [socketPath(data)] });
-  await client.call("NodeService", "StopAgent", { keepQuorum: true }, { timeoutMs: 3 * CALL_TIMEOUT_MS }).finally(() => client.close());
+  try {
+    await client.call("NodeService", "StopAgent", { keepQuorum: true }, { timeoutMs: 3 * CALL_TIMEOUT_MS });
+  } catch (thrown) {
+    // Without a response the agent may be stopping, and if the upgrade ended here, nothing would start it again.
+    if (!isExpected(thrown, ["timeout", "unreachable"]) || !(await exitsInTime(data))) throw thrown;
+  } finally {
+    client.close();
+  }
+}
+
+function exitsInTime(data: string): Promise<boolean> {
+  return waitForAgentExit({ data }).then(() => true, ignore("timeout", false));
 }
 
 /** Stops an agent that may be unresponsive. */
@@ -267,8 +278,7 @@ async function killAgent(config: NodeConfig): Promise<void> {
   const agent = await findRunningAgent(config.data);
   if (agent === null) return;
   sendSignal(agent.pid, "SIGTERM");
-  const hasExited = await waitForAgentExit(config).then(() => true, ignore("timeout", false));
-  if (!hasExited) sendSignal(agent.pid, "SIGKILL");
+  if (!(await exitsInTime(config.data))) sendSignal(agent.pid, "SIGKILL");
 }
 
 export async function waitForAgentExit({ data }: Pick<NodeConfig, "data">): Promise<void> {

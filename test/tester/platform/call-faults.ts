@@ -1,4 +1,4 @@
-/** Makes a single call to a hypervisor, a pool or an S3 server fail. The calls of all nodes count. */
+/** Makes a single call to a hypervisor, a pool or an S3 server fail, or loses the response to an API call. The calls of all nodes count. */
 import { precondition, RoostError, unavailable } from "../../../src/base/errors.ts";
 import { currentProcess, type Simulation } from "./kernel.ts";
 

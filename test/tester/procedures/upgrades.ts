@@ -8,17 +8,13 @@ import { expectGuestsUndisturbed, expectVmsBack, type Procedure, requireRefusal,
 const UPGRADE_LIMIT_MS = 5 * 60_000;
 
 export const UPGRADE_PROCEDURES = {
-  /** Every node gets the new version, and the VMs keep running. */
-  async "rolling-upgrade"(run, hosts, node) {
-    const checkGuests = expectGuestsUndisturbed(run, "an upgrade");
-    const version = chooseVersion(run);
-    await run.require(`upgrade ${hosts.publishRelease(version, "good")} --all`, node);
-    requireVersions(
-      run,
-      hosts,
-      NODES.map(() => version),
-    );
-    checkGuests();
+  "rolling-upgrade": upgradeAll,
+
+  /** The agent stops, but the upgrade never gets its response. */
+  async "unanswered-upgrade"(run, hosts, node) {
+    await run.step("fail-call api.StopAgent 1 lost");
+    await upgradeAll(run, hosts, node);
+    await run.step("repair");
   },
 
   /** One node is upgraded, and goes back to the binary that it has kept. */
@@ -78,6 +74,19 @@ export const UPGRADE_PROCEDURES = {
     );
   },
 } satisfies Record<string, Procedure>;
+
+/** Every node gets the new version, and the VMs keep running. */
+async function upgradeAll(run: Run, hosts: Hosts, node: string): Promise<void> {
+  const checkGuests = expectGuestsUndisturbed(run, "an upgrade");
+  const version = chooseVersion(run);
+  await run.require(`upgrade ${hosts.publishRelease(version, "good")} --all`, node);
+  requireVersions(
+    run,
+    hosts,
+    NODES.map(() => version),
+  );
+  checkGuests();
+}
 
 /** Higher than any earlier one, even after a state restore. */
 function chooseVersion(run: Run): string {

@@ -8,6 +8,7 @@ import { normalizeSerial } from "../../../../src/base/rpc/peer-certificate.ts";
 import { Connection, findListener, requireListener } from "../connection.ts";
 import { currentProcess } from "../kernel.ts";
 import type { GrpcServer } from "../roost/rpc.ts";
+import { takeCallFailure } from "../call-faults.ts";
 
 type CallArguments = [path: string, encode: (request: object) => Buffer, decode: (bytes: Buffer) => object, request: object];
 type Limits = [metadata: real.Metadata, options: { deadline: number }];
@@ -124,6 +125,7 @@ class Client {
         if (method.kind === "duplex") return { code: STATUS.UNIMPLEMENTED, details: "duplex calls are not simulated" };
         const responses =
           method.kind === "unary" ? [await method.call(method.decode(bytes), info)] : method.call(method.decode(bytes), info);
+        if (takeCallFailure(`api.${path.split("/")[2]}`) === "lost") return { code: STATUS.UNAVAILABLE, details: "Connection dropped" };
         for await (const response of responses) {
           if (cancelled.signal.aborted) break;
           const encoded = Buffer.from(method.encode(response));
