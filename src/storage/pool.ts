@@ -382,7 +382,7 @@ export interface PoolMembers {
   /** Whether its claim has been released, or ended by a proof. Like a removal, that is final. */
   hasEnded(holder: VolumeHolder): boolean;
   /** Whether the holder is a VM that still has this claim. One that the state does not know has neither ended nor a claim. */
-  hasClaim?(holder: VolumeHolder): boolean;
+  hasClaim(holder: VolumeHolder): boolean;
   /** The IDs of the tasks and VMs that may be about to open a volume on this node. */
   listWork(): string[];
   /** True if the holder is a VM that no longer has this volume, so that its node is about to release it. Absent: nobody waits for that. */
@@ -513,6 +513,15 @@ export async function whileSpaceLasts(
   const full = new AbortController();
   const check = (status: PoolStatus): unknown => status.available && requireFreeSpace(storage.pool, status, 0);
   const abort = (error: unknown): void => full.abort(error);
-  using _ = setInterval(() => void storage.status().then(check).catch(abort), SPACE_POLL_MS);
+  // One poll at a time, because they would pile up on storage that is slow to respond.
+  let pending: Promise<unknown> | undefined;
+  const poll = (): void => {
+    pending ??= storage
+      .status()
+      .then(check)
+      .catch(abort)
+      .finally(() => (pending = undefined));
+  };
+  using _ = setInterval(poll, SPACE_POLL_MS);
   await work(AbortSignal.any([full.signal, signal ?? full.signal])).finally(() => full.signal.throwIfAborted());
 }

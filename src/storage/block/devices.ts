@@ -193,7 +193,7 @@ export class Devices {
     const { nodeId: ownId, members } = this.options;
     const matches = (user: DeviceUser): boolean => user.owner !== READER.owner && chooses(user);
     const isExpendable = ({ owner, generation, isWriter }: DeviceUser): boolean =>
-      (!isWriter && members?.hasClaim?.({ owner, generation }) !== true) ||
+      (!isWriter && members?.hasClaim({ owner, generation }) !== true) ||
       owner === JOB.owner ||
       generation < (catalog.fences.get(owner) ?? 0) ||
       members?.hasEnded({ owner, generation }) === true;

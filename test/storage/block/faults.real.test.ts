@@ -26,6 +26,7 @@ async function setUp(t: Test, shared: boolean) {
     listFailed: () => [],
     isRemoved: () => false,
     hasEnded: () => false,
+    hasClaim: () => false,
     listWork: () => [],
     noteInUse: () => {},
     listDeleted: async (names) => [...names],

@@ -41,6 +41,7 @@ function openOn(host: string, row: Pool, options: Partial<OpenOptions> = {}): Pr
     listFailed: () => [],
     isRemoved: (id) => id !== host,
     hasEnded: () => false,
+    hasClaim: () => false,
     listWork: () => ["the test"],
     noteInUse: () => {},
     listDeleted: async () => [],
