@@ -26,11 +26,9 @@ export function requireBlockDevicesFree(tx: Transaction, vmId: string, wanted: V
       [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
       !(disk.shareable && other.shareable);
     // A clone, rollback or restore changes the VM's disks only when it is complete.
-    const pendingIds = listArrivingDisks(tx).flatMap((arriving) => (isConflict(arriving.disk) ? arriving.vmId : []));
-    // This runs for every VM, so the cheap test comes first.
-    const hasConflict = (vm: Vm): boolean =>
-      listDefinitions(vm).some((definition) => definition.disks.some(isConflict)) && listDisksNeedingSource(tx, vm).some(isConflict);
-    const [user] = tx.rows("vms", (vm) => vm.id !== vmId && (pendingIds.includes(vm.id) || hasConflict(vm)));
+    const arriving = listArrivingDisks(tx).flatMap((one) => (isConflict(one.disk) ? (tx.get("vms", one.vmId) ?? []) : []));
+    const present = tx.find("vms", "bySourceFile", disk.source ?? "").filter((vm) => listDisksNeedingSource(tx, vm).some(isConflict));
+    const user = [...present, ...arriving].find(({ id }) => id !== vmId);
     if (user !== undefined)
       throw precondition(
         "device-in-use",
