@@ -27,7 +27,7 @@ import { describeStartWait } from "../model/vm/start-order.ts";
 import { listLocalDisks } from "../model/volume/disk-transfer.ts";
 import { listHostDisks } from "../model/volume/host-disk.ts";
 import { getHypervisor, listNeededFeatures } from "../model/placement/hypervisor.ts";
-import { checkFollowers, listDrainedFollowers } from "../model/placement/same-node.ts";
+import { checkCompanions, listDrainedCompanions } from "../model/placement/same-node.ts";
 
 export interface FilterContext extends PlacementContext {
   readonly request: PlanRequest;
@@ -128,7 +128,7 @@ const haReserveFilter: Filter = {
 };
 
 function checkDrainedGroup(context: FilterContext, vm: Vm, node: Node): Rejection | null {
-  return checkFollowers(context.view, vm, listDrainedFollowers(context.view, vm, context.where), node, context);
+  return checkCompanions(context.view, vm, listDrainedCompanions(context.view, vm, context.where), node, context);
 }
 
 /** In order: the first filter that refuses a node gives the reason. */

@@ -15,7 +15,7 @@ import { getScorer, type Scorer } from "./scoring/scorers.ts";
 import type { PlanKind, Scoring } from "./types.ts";
 import { checkDevicesFree } from "../model/placement/host-devices.ts";
 import { checkHugePages, needsScarceHardware } from "../model/placement/huge-pages.ts";
-import { checkFollowers, listDrainedFollowers, listFollowers } from "../model/placement/same-node.ts";
+import { checkCompanions, listDrainedCompanions, listCompanions } from "../model/placement/same-node.ts";
 
 /** Requests that the fixed filters and the preferences treat alike. */
 export interface RequestClass {
@@ -121,10 +121,10 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
     const at: MemberNodes = (policy) => others.get(policy) ?? NO_NODES;
     const blocked = new Uint8Array(arena.nodes.length);
     const tiers = new Float64Array(arena.nodes.length);
-    const drained = listDrainedFollowers(context.view, vm, where);
+    const drained = listDrainedCompanions(context.view, vm, where);
     const { mode, vms } = context.request;
     const waiting =
-      mode === "batch" ? listFollowers(context.view, vm, where).filter(({ id, claim }) => claim === null && vms.includes(id)) : [];
+      mode === "batch" ? listCompanions(context.view, vm, where).filter(({ id, claim }) => claim === null && vms.includes(id)) : [];
     for (const i of own.eligible) {
       const node = arena.nodes[i]!;
       blocked[i] = groups.some((policy) => isHardPolicy(policy) && !satisfiesPolicy(context.view, policy, node, at(policy)))
@@ -143,16 +143,16 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
   };
 }
 
-/** True if node `i` could take the followers after the VM and after what the plan has placed so far. */
-function canFollow(context: FilterContext, arena: Arena, vm: Vm, followers: readonly Vm[], i: number): boolean {
-  if (followers.length === 0) return true;
+/** True if node `i` could take the companions after the VM and after what the plan has placed so far. */
+function canFollow(context: FilterContext, arena: Arena, vm: Vm, companions: readonly Vm[], i: number): boolean {
+  if (companions.length === 0) return true;
   const { view, usage, pinning } = context;
   const node = arena.nodes[i]!;
   const counted = usage === undefined ? sumClaims(view, node.id) : nodeUsage(usage, node.id);
   const memoryMib = arena.cells[i * WIDTH + USED_MEMORY]! - counted.memoryMib;
   const cpus = arena.cells[i * WIDTH + USED_CPUS]! - counted.cpus;
   const inFlight = new Map([[node.id, { ...context.inFlight?.get(node.id), memoryMib, cpus }]]);
-  return checkFollowers(view, vm, followers, node, { usage, pinning, inFlight, where: arena.where }) === null;
+  return checkCompanions(view, vm, companions, node, { usage, pinning, inFlight, where: arena.where }) === null;
 }
 
 /** Outweighs everything else, because the members that cannot follow stay down. */

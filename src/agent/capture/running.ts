@@ -28,7 +28,7 @@ import {
 } from "./context.ts";
 import type { Source } from "./sources.ts";
 import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
-import { listOpenTasks } from "../../model/task/conflicts.ts";
+import { mayHaveImage } from "../../model/vm/memory-image.ts";
 
 const HOLD_RETRY_MS = 50;
 const WATCH_INTERVAL_MS = 500;
@@ -54,15 +54,9 @@ interface FileCopy {
 
 /** True if the guest is running or paused, and it is not being migrated, reconfigured or suspended. */
 export function isSteady(view: View, vm: Vm): boolean {
-  const isChanging = vm.migration !== undefined || vm.plugging !== undefined || hasSuspendBegun(view, vm);
+  // A suspend waits for the VM's earlier backups and copies. If they waited for it too, none would ever finish.
+  const isChanging = vm.migration !== undefined || vm.plugging !== undefined || mayHaveImage(view, vm.id);
   return (vm.state === "running" || vm.state === "paused") && !isChanging;
-}
-
-/** A suspend waits for the VM's earlier backups and copies. If they waited for it too, none would ever finish. */
-function hasSuspendBegun(view: View, vm: Vm): boolean {
-  if (vm.memoryImage === undefined) return false;
-  const own = listOpenTasks(view, vm.id);
-  return !own.some(({ action, state }) => action === "suspend" && state === "waiting");
 }
 
 export class RunningCapture {

@@ -24,7 +24,7 @@ import {
  * The provider's private data in Terraform's state. `isUnfinished`: the last apply failed or was interrupted after its change was accepted.
  * `drifted`: what the last refresh found, if its inputs differ from `remote`.
  */
-type Memo = (Applied & { hasDrifted: boolean; drifted?: Values | undefined; isUnfinished: boolean }) | null;
+type Memo = (Applied & { drifted?: Values | undefined; isUnfinished: boolean }) | null;
 
 export interface Outcome {
   state: Values | null;
@@ -48,10 +48,10 @@ export async function read(session: Session, type: ResourceType, state: Values, 
   if (remote === null) return { state: null, memo: null };
   const hasDrifted = memo !== null && !hasSameInputs(type.attributes, remote, memo.remote);
   // The state may still have a change that someone has undone since.
-  const stored = memo?.hasDrifted === true ? withConfigured(type.attributes, state, memo.config) : state;
+  const stored = memo?.drifted !== undefined ? withConfigured(type.attributes, state, memo.config) : state;
   return {
     state: refresh(type.attributes, remote, stored, memo?.config, memo?.remote),
-    memo: memo && { ...memo, hasDrifted, drifted: hasDrifted ? remote : undefined },
+    memo: memo && { ...memo, drifted: hasDrifted ? remote : undefined },
   };
 }
 
@@ -80,7 +80,8 @@ export async function plan(session: Session, dryRuns: DryRuns, change: Change, r
     dryRuns.add(type, config);
     return { state: planUnknown(attributes, config), memo: null, diagnostics: toWarnings(warnings) };
   }
-  if (memo?.hasDrifted === false && !memo.isUnfinished && isDeepStrictEqual(config, memo.config)) return { state: prior, memo };
+  const isAsApplied = memo !== null && memo.drifted === undefined && !memo.isUnfinished;
+  if (isAsApplied && isDeepStrictEqual(config, memo.config)) return { state: prior, memo };
 
   const replacements = [
     ...listImmutableChanges(attributes, config, prior, memo),
@@ -152,7 +153,7 @@ export async function apply(session: Session, change: Change, planned: Values | 
   }
   return {
     state: fillUnknown(type.attributes, planned, remote),
-    memo: { config: pickConfigured(type.attributes, wanted, config), remote, hasDrifted: false, isUnfinished: errors.length > 0 },
+    memo: { config: pickConfigured(type.attributes, wanted, config), remote, isUnfinished: errors.length > 0 },
     diagnostics: [...toWarnings(written.warnings), ...errors],
   };
 }

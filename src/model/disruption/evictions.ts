@@ -5,7 +5,7 @@ import { checkPlacement, findLocalPool, getSettings } from "../placement/constra
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { Reservations } from "../placement/reservations.ts";
-import { checkFollowers, listDrainedFollowers } from "../placement/same-node.ts";
+import { checkCompanions, listDrainedCompanions } from "../placement/same-node.ts";
 import { toRestarted } from "./restarts.ts";
 
 export class Evictions {
@@ -48,9 +48,9 @@ export class Evictions {
     const stopped = toRestarted(vm);
     if (findLocalPool(view, stopped.definition) !== null) return undefined;
     const options = { usage: view.usage, inFlight: this.#reserved.byNode };
-    const followers = listDrainedFollowers(view, vm, this.#reserved.where);
+    const companions = listDrainedCompanions(view, vm, this.#reserved.where);
     const suits = (node: Node): boolean =>
-      (checkPlacement(view, stopped, node, options) ?? checkFollowers(view, stopped, followers, node, options)) === null;
+      (checkPlacement(view, stopped, node, options) ?? checkCompanions(view, stopped, companions, node, options)) === null;
     return this.#targets.find((node) => node.id !== vm.claim?.nodeId && suits(node));
   }
 }

@@ -16,34 +16,34 @@ export function listSameNodePolicies(view: View, { id }: Vm): Policy[] {
 }
 
 /** The other members of the VM's groups that are not bound to a node yet. */
-export function listFollowers(view: View, vm: Vm, where?: LocationOverrides): Vm[] {
+export function listCompanions(view: View, vm: Vm, where?: LocationOverrides): Vm[] {
   const unbound = listSameNodePolicies(view, vm).filter((policy) => otherMemberNodes(view, policy, vm, where).size === 0);
   const ids = new Set(unbound.flatMap((policy) => listPolicyMembers(view, policy)));
   return [...ids].flatMap((id) => (id === vm.id ? [] : view.vms.get(id)!));
 }
 
-/** The followers that have to leave a drained node together with the VM. A failover, or a restart after a crash, does not wait for them. */
-export function listDrainedFollowers(view: View, vm: Vm, where?: LocationOverrides): Vm[] {
+/** The companions that have to leave a drained node together with the VM. A failover, or a restart after a crash, does not wait for them. */
+export function listDrainedCompanions(view: View, vm: Vm, where?: LocationOverrides): Vm[] {
   if (vm.claim === null && hasRunSinceStop(vm)) return [];
   const source = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "");
   if (source === undefined || vm.state === "recovering" || (source.state !== "draining" && source.drain === undefined)) return [];
-  return listFollowers(view, vm, where).filter(
+  return listCompanions(view, vm, where).filter(
     ({ id, homeNodeId, claim, desired }) =>
       (claim?.nodeId ?? homeNodeId) === source.id && (desired.power === "on" || source.drain?.restarting.includes(id) === true),
   );
 }
 
-/** Why the node could not take all the followers after the VM, or null. It does not name them, because they may belong to another vdc. */
-export function checkFollowers(view: View, vm: Vm, followers: readonly Vm[], node: Node, options: PlacementOptions): Rejection | null {
-  if (followers.length === 0) return null;
+/** Why the node could not take all the companions after the VM, or null. It does not name them, because they may belong to another vdc. */
+export function checkCompanions(view: View, vm: Vm, companions: readonly Vm[], node: Node, options: PlacementOptions): Rejection | null {
+  if (companions.length === 0) return null;
   const before = options.inFlight?.get(node.id);
   const reserved = new Reservations(before === undefined ? [] : [[node.id, before]]);
   reserved.addExpected(view, vm, node);
-  for (const follower of followers) {
-    const moved = findSourceBlocker(view, follower) === null ? withoutHomeNode(view, follower) : follower;
+  for (const companion of companions) {
+    const moved = findSourceBlocker(view, companion) === null ? withoutHomeNode(view, companion) : companion;
     const refusal = checkPlacement(view, moved, node, { ...options, inFlight: reserved.byNode });
     if (refusal !== null) return rejection("vm-policy", node, `the other VMs of its same-node policy could not follow (${refusal.code})`);
-    reserved.addExpected(view, follower, node);
+    reserved.addExpected(view, companion, node);
   }
   return null;
 }

@@ -15,7 +15,7 @@ import type { Transaction } from "../transaction.ts";
 import { getDiskVolume, swapFile } from "../volume/copy-rows.ts";
 import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { listReplicatedDisks, MAX_NAME_PREFIX, requireReplica } from "./replicas.ts";
-import { isStranded } from "./lost-source.ts";
+import { isCutOffFromDisks } from "./lost-source.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { joinMessages, listNames, msg } from "../../model/messages/message.ts";
 import { hasPassedToOtherVdc } from "../access/file-references.ts";
@@ -47,7 +47,7 @@ function requireStranded(tx: Transaction, vm: Vm): void {
   const { name } = vm.definition;
   const home = tx.requireNode(vm.homeNodeId ?? "").name;
   if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
-  if (!isStranded(tx, vm, requireReplica(tx, vm.id)))
+  if (!isCutOffFromDisks(tx, vm, requireReplica(tx, vm.id)))
     throw precondition(
       "source-healthy",
       `the disks of VM ${name} are on ${home}, which is responding and reports no problem with them`,

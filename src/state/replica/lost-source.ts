@@ -15,7 +15,7 @@ export function markSourceLost(tx: Transaction, { id, generation, definition, ho
 }
 
 /** True if the VM cannot use its own disks: their node is down, their pool is unavailable, or they were found to be lost. */
-export function isStranded(tx: Transaction, vm: Vm, replica: DiskReplica | null): boolean {
+export function isCutOffFromDisks(tx: Transaction, vm: Vm, replica: DiskReplica | null): boolean {
   return !isNodeUp(tx, vm.homeNodeId) || findLostPool(tx.state, vm) !== null || replica?.sourceLost !== undefined;
 }
 

@@ -17,7 +17,7 @@ import type { Change } from "../settle.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardVolume, getDiskVolume } from "../volume/copy-rows.ts";
-import { isNodeUp, isStranded, markSourceLost } from "./lost-source.ts";
+import { isNodeUp, isCutOffFromDisks, markSourceLost } from "./lost-source.ts";
 import { getMaxLossMs } from "../../model/vm/max-loss.ts";
 import { isStopRefused } from "../../model/volume/data-loss.ts";
 import { cancelVmTasks } from "../task/effects.ts";
@@ -155,7 +155,7 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
     source?.state === "ready" &&
     source.removed === undefined &&
     (source.role.kind === "standalone" || tx.get("vms", vmId)?.desired.deleted === false);
-  const isOnlyCopy = isNeeded && copy.state === "ready" && (vm === undefined || isStranded(tx, vm, replica));
+  const isOnlyCopy = isNeeded && copy.state === "ready" && (vm === undefined || isCutOffFromDisks(tx, vm, replica));
   if (!isOnlyCopy && !mayHaveFailedOver(tx, copy)) return void discardVolume(tx, copy, msg("replica-not-needed"));
   tx.put("volumes", copy.id, null);
   const file = { file: volumeReference(copy), node: tx.requireNode(copy.nodeId ?? "").name };
@@ -195,7 +195,7 @@ function listVolumeIds(replica: DiskReplica | null): string[] {
 function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskReplica | null {
   const sources = listReplicatedDisks(tx, vm);
   // While the VM's own disks are out of reach, the replica may be the only copy that is left.
-  const isWanted = vm.definition.ha.maxLoss !== undefined || (isStranded(tx, vm, before) && (before?.point ?? null) !== null);
+  const isWanted = vm.definition.ha.maxLoss !== undefined || (isCutOffFromDisks(tx, vm, before) && (before?.point ?? null) !== null);
   if (sources.length === 0 || !isWanted || (vm.desired.deleted && vm.desired.keepDisks !== true)) return null;
   const row: DiskReplica = { vmId: vm.id, nodeId: null, disks: [], point: null, revision: tx.index, ...before };
   const canHold = (nodeId: string | null): boolean => nodeId !== vm.homeNodeId && tx.get("nodes", nodeId ?? "")?.state !== "removed";
@@ -205,7 +205,7 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   if (row.point !== null && !canHold(row.point.nodeId)) row.point = null;
   if (row.point === null) for (const key of ["isBehind", "sourceLost"] as const) delete row[key];
   const isDeleted = vm.desired.deleted || tx.get("trash", vm.id) !== undefined;
-  if (!isStranded(tx, vm, row) || vm.claim !== null || isDeleted || !isNodeUp(tx, row.point?.nodeId)) delete row.failover;
+  if (!isCutOffFromDisks(tx, vm, row) || vm.claim !== null || isDeleted || !isNodeUp(tx, row.point?.nodeId)) delete row.failover;
   row.disks = sources.map((disk) => planDisk(tx, vm, disk, row));
   if (vm.claim === null) row.stoppedAtMs ??= getStopTime(tx, vm);
   else delete row.stoppedAtMs;
@@ -244,7 +244,7 @@ function protectPoint(tx: Transaction, vm: Vm, sources: readonly DiskDefinition[
     const wanted = toSource(tx, vm, disk);
     return row.disks.some((known) => known.target === disk.target && !isSameSource(known, wanted));
   });
-  const wasInDoubt = failure !== undefined || isStranded(tx, tx.state.vms.get(vm.id) ?? vm, row);
+  const wasInDoubt = failure !== undefined || isCutOffFromDisks(tx, tx.state.vms.get(vm.id) ?? vm, row);
   const isGivenUp = sources.some(({ target }) => vm.givenUp?.includes(target) === true && !wasGivenUp(tx, vm.id, target));
   if (point !== null && (sourceLost !== undefined || isGivenUp || (isReplaced && wasInDoubt))) row.point = { ...point, isOnlyCopy: true };
   if (isGivenUp) delete row.failover;

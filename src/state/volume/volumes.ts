@@ -27,7 +27,7 @@ import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, findTaskUsing, startDeletion } from "../task/volumes.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
-import { isStranded } from "../replica/lost-source.ts";
+import { isCutOffFromDisks } from "../replica/lost-source.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { requireWritersStopped } from "./copy-sources.ts";
@@ -225,7 +225,7 @@ export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null 
 export function listOnlyCopies(tx: Transaction, nodeId: string): { volumeId: string; what: string }[] {
   const isKept = ({ state, nodeId: place }: Volume): boolean =>
     state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
-  const isLastCopy = (vm: Vm | undefined): boolean => vm !== undefined && isStranded(tx, vm, tx.get("diskReplicas", vm.id) ?? null);
+  const isLastCopy = (vm: Vm | undefined): boolean => vm !== undefined && isCutOffFromDisks(tx, vm, tx.get("diskReplicas", vm.id) ?? null);
   const describe = (volume: Volume): string => {
     if (volume.role.kind === "replica") return `the disk replica of VM ${tx.requireVm(volume.role.ownerId).definition.name}`;
     const snapshot = tx.get("snapshots", findOwnerId(volume, "snapshot") ?? "");
