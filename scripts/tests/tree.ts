@@ -16,6 +16,9 @@ const PROSE = /\.md$|^docs\/images\//;
 /** Like the checks, it reads all other test files. */
 const TIDY = "test/tidy.test.ts";
 const TEST_FILE = /\.(test|bench|soak)\.ts$/;
+const TESTER_DIR = "test/tester/";
+/** These take hours together. Those outside the random tester do not use it, so their results outlast each lesson that it learns. */
+const SLOW_TEST = /\.(long|emulated)\.test\.ts$/;
 const KEY_LENGTH = 12;
 
 export class Tree {
@@ -24,6 +27,7 @@ export class Tree {
   readonly #root: string;
   readonly #hashByPath: ReadonlyMap<string, string>;
   readonly #keyWithoutTests: string;
+  readonly #keyWithoutTester: string;
 
   /** Returns null outside a Git repository, where nothing says which files belong to the tree. */
   static read(root: string): Tree | null {
@@ -43,7 +47,9 @@ export class Tree {
     this.#root = root;
     this.#hashByPath = hashByPath;
     this.key = toKey([...hashByPath]);
-    this.#keyWithoutTests = toKey([...hashByPath].filter(([path]) => !TEST_FILE.test(path)));
+    const shared = [...hashByPath].filter(([path]) => !TEST_FILE.test(path));
+    this.#keyWithoutTests = toKey(shared);
+    this.#keyWithoutTester = toKey(shared.filter(([path]) => !path.startsWith(TESTER_DIR)));
   }
 
   /** A result counts for as long as this stays the same. */
@@ -51,7 +57,8 @@ export class Tree {
     if (kind === "check" || name === TIDY) return this.key;
     const imports = readFileSync(join(this.#root, name), "utf8").matchAll(/"(\.[^"]*\.test\.ts)"/g);
     const paths = [name, ...Array.from(imports, ([, path = ""]) => join(dirname(name), path))];
-    return toKey([this.#keyWithoutTests, paths.map((path) => this.#hashByPath.get(path))]);
+    const sharedKey = SLOW_TEST.test(name) && !name.startsWith(TESTER_DIR) ? this.#keyWithoutTester : this.#keyWithoutTests;
+    return toKey([sharedKey, paths.map((path) => this.#hashByPath.get(path))]);
   }
 }
 

@@ -2,13 +2,14 @@
 // @slow
 import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import t, { type Test } from "tap";
 import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { isAlive, readProcess } from "../../scripts/lab/processes.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LEDGER_PATH, readLedger } from "../../scripts/tests/ledger.ts";
+import { Tree } from "../../scripts/tests/tree.ts";
 
 /** Loading tap would take most of the time, so these files print its output themselves. */
 const PASS = `console.log("ok 1 - a # time=1ms\\n# { total: 1, pass: 1 }");`;
@@ -59,6 +60,20 @@ t.test("a result lasts until a file changes that could affect it", async (t) => 
   t.same(repository.verify("--all").ran.toSorted(), ["a", "c"], "a test file affects itself and its importers");
   repository.write("src/main.ts", "");
   t.match(repository.verify("--status"), { code: 1, out: /3 of 3 have not passed/ }, "any other file affects all, even if it is untracked");
+});
+
+t.test("a change to the random tester keeps the results of the slow tests that do not use it", async (t) => {
+  const names = ["test/a.test.ts", "test/a.long.test.ts", "test/a.emulated.test.ts", "test/tester/a.long.test.ts"];
+  const repository = new Repository(t, Object.fromEntries(names.map((name) => [name, PASS])));
+  const before = Tree.read(repository.root)!;
+  repository.write("test/tester/model.ts", "");
+  const after = Tree.read(repository.root)!;
+  const discarded = names.filter((name) => before.getKey({ name, kind: "test" }) !== after.getKey({ name, kind: "test" }));
+  t.same(discarded, ["test/a.test.ts", "test/tester/a.long.test.ts"]);
+
+  const outside = globSync("{src,scripts,test}/**/*.{ts,tsx}", { cwd: CHECKOUT }).filter((path) => !path.startsWith("test/tester/"));
+  const users = outside.filter((path) => /"\.[^"]*\/tester[/.]/.test(readFileSync(join(CHECKOUT, path), "utf8")));
+  t.same(users.toSorted(), ["scripts/tester.ts", "test/bench/tester.bench.ts"], "which is safe, because nothing else imports it");
 });
 
 t.test("failures run first, and a pass after one is flaky", async (t) => {
