@@ -1,9 +1,10 @@
 /**
- * What a large state costs three real agents, compared with a new cluster: `scale [NODES] [VMS]`, 100 and 4,000 by default.
+ * What a large state costs three real agents, compared with a new cluster: `scale [NODES] [VMS] [IDLE SECONDS]`, 100, 4,000 and 60 by default.
  *
  * The state also has as many finished tasks, responses and decisions as the settings keep. The added nodes have no agents, so they are unreachable,
  * and nothing that judges the cluster's health is measured here. `reads` and `page` do that, on a healthy cluster.
  */
+// @smoke 5 20 5
 import "../support/real/private-network.ts";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -17,13 +18,13 @@ import { BenchAgents, type StateBackup } from "../support/real/bench-agents.ts";
 import { median, rssMb, processCpuMs } from "./etcd/measure.ts";
 import { enlarge } from "./scale/state.ts";
 
-const [nodes = "100", vms = "4000"] = process.argv.slice(2);
+const [nodes = "100", vms = "4000", idleSeconds = "60"] = process.argv.slice(2);
 /** The rows stand for two address leases of each VM. */
 const SIZE = { nodes: Number(nodes), vms: Number(vms), rows: 2 * Number(vms) };
 const NAMES = ["n1", "n2", "n3"];
 const CALL = { timeoutMs: 60_000 };
 /** Collecting garbage takes a fiftieth of the time at most, and a second for a large heap. */
-const IDLE_MS = 60_000;
+const IDLE_MS = 1_000 * Number(idleSeconds);
 const PUTS_MS = 8_000;
 const CALLS = 25;
 

@@ -1,9 +1,10 @@
 /**
- * Tasks through the whole engine: three real agents with simulated VMs. openSession.
+ * Tasks through the whole engine: three real agents with simulated VMs.
  *
- * `npm run bench -- tasks [SESSIONS]`. API → Raft → scheduler → orchestrator → worker → answers, with logs that are fsynced; the simulated
+ * `npm run bench -- tasks [SESSIONS] [VMS]`. API → Raft → scheduler → orchestrator → worker → answers, with logs that are fsynced; the simulated
  * driver takes no time, so what is measured is the engine. All of it shares the CPUs of one machine.
  */
+// @smoke 16 20
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { join } from "node:path";
@@ -14,7 +15,7 @@ import { State } from "../../src/state/state.ts";
 import { BenchAgents } from "../support/real/bench-agents.ts";
 import { CommandLog } from "../state/log.ts";
 
-const [sessions = 16] = process.argv.slice(2).map(Number);
+const [sessions = 16, vms = 1_000] = process.argv.slice(2).map(Number);
 const LIMIT_MS = 120_000;
 
 const agents = await BenchAgents.create(() => ({ ROOST_SIMULATED_CPUS: "64", ROOST_MEMORY: "262144" }));
@@ -29,7 +30,7 @@ async function main(): Promise<void> {
   const client = createClient({ endpoints: [join(agents.dataOf("n1"), "roost.sock")] });
   await agents.cli("n1", "settings", "set", "openSession", String(sessions));
   await rate(client, "warm", 50, false);
-  for (const count of [1, 100, 1_000]) await rate(client, `vm${count}`, count, true);
+  for (const count of [1, Math.ceil(vms / 10), vms]) await rate(client, `vm${count}`, count, true);
   await createWhileBusy(client);
   client.close();
 }
@@ -77,12 +78,12 @@ async function createWhileBusy(client: RpcClient): Promise<void> {
   await agents.cli("n1", "settings", "set", "openSession", "1");
   await create(
     client,
-    Array.from({ length: 1_000 }, (_, i) => `busy-${i}`),
+    Array.from({ length: vms }, (_, i) => `busy-${i}`),
   );
   const times: number[] = [];
   let open = await openTasks(client, 1_000);
   const before = open;
-  for (let i = 0; i < 400 && open >= 200; i++) {
+  for (let i = 0; i < 400 && open >= vms / 5; i++) {
     const fromMs = performance.now();
     await create(client, [`one-${i}`]);
     times.push(performance.now() - fromMs);

@@ -97,7 +97,8 @@ function listVmCases(): Record<string, Case | Case[]> {
   const bare = (i: number): object => ({ name: `new${i}`, vdc: VDC });
   const dryRun = serviceDefinition("roost.v1.VmService")["StartVm"]!;
   return {
-    ...simple("GetVmHistory WatchVm StopVm RestartVm PauseVm SuspendVm DeleteVm QuiesceVm UnquiesceVm", running),
+    ...simple("GetVmHistory WatchVm StopVm RestartVm PauseVm SuspendVm DeleteVm QuiesceVm", running),
+    UnquiesceVm: { request: running, endsWith: "not-quiesced" },
     ...simple("StartVm DownloadVm", stopped),
     ListVms: [
       { request: { withHa: true, labels: Object.entries(LABELS).map((pair) => pair.join("=")) } },
