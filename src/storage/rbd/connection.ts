@@ -36,6 +36,7 @@ export class RbdConnection {
   readonly prefix: string;
   #login: Promise<Login> | null = null;
   #entity = "";
+  #isClosed = false;
 
   constructor(pool: Pool, options: ResolvedOpenOptions) {
     this.pool = pool;
@@ -96,7 +97,9 @@ export class RbdConnection {
     }
   }
 
+  /** It is final. Otherwise a sweep that is still running would log in again, and leave the key on this host. */
   async close(): Promise<void> {
+    this.#isClosed = true;
     const login = (await settled(this.#login)) ?? null;
     this.#login = null;
     login?.client.close();
@@ -114,6 +117,7 @@ export class RbdConnection {
   }
 
   #logIn(): Promise<Login> {
+    if (this.#isClosed) return Promise.reject(unavailable("pool-unavailable", `pool ${this.pool.name} is no longer in use on this node`));
     const entity = this.options.cephEntity?.() ?? `client.${this.pool.settings?.["user"] ?? ""}`;
     // The previous client finishes its calls, and disconnects once it is idle.
     if (entity !== this.#entity) [this.#entity, this.#login] = [entity, null];
