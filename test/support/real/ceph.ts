@@ -2,13 +2,14 @@
 import { execFileSync, spawn } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../../../src/base/async/timeout.ts";
 import { CEPH_CLIENT } from "../../../src/model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../../src/model/pool/storage-policy.ts";
 import { CephClient, type CephConnection } from "../../../src/storage/ceph/client.ts";
+import { removeDaemons, startReaper } from "../../../scripts/lab/reaper.ts";
 
 /** For tap's `skip` option. */
 export const cephMissing = !existsSync("/usr/bin/ceph-osd") && "needs Ceph: run `node scripts/packages.ts`";
@@ -38,6 +39,7 @@ export async function startCeph({
   sizeBytes = 8 * 2 ** 30,
 } = {}): Promise<TestCeph> {
   const dir = mkdtempSync(join(tmpdir(), "roost-ceph-"));
+  startReaper("daemons", dir);
   const fsid = randomUUID();
   const osdUuid = randomUUID();
   const monitors = `v2:${address}:3300`;
@@ -69,7 +71,7 @@ export async function startCeph({
     admin.close();
     const running = daemons.filter(({ exitCode, signalCode }) => exitCode === null && signalCode === null);
     await Promise.all(running.map((daemon) => (daemon.kill("SIGKILL"), once(daemon, "exit"))));
-    rmSync(dir, { recursive: true, force: true });
+    await removeDaemons(dir);
   };
   const isReady = async (): Promise<boolean> => {
     const { pgmap } = await admin.query<{ pgmap: { pgs_by_state?: { state_name: string }[]; bytes_total: number } }>({ prefix: "status" });
