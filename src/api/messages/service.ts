@@ -46,7 +46,7 @@ export function toService(view: View, service: Service, reader: Identity, nowMs:
   const { id, name, vdc, scalings, createdAtMs, revision = 0 } = service;
   const roles = listRoleStatus(view, service);
   const task = findServiceTask(view, service);
-  const problem = findProblem(service, roles, nowMs) ?? findBalancerProblem(view, service);
+  const problem = findProblem(service, roles, nowMs)?.message ?? findBalancerProblem(view, service);
   return {
     id,
     name,

@@ -132,17 +132,18 @@ export function serviceFindings(view: View, nowMs: number): Finding[] {
   return sortedRows(view.services).flatMap((service): Finding | [] => {
     if (service.power !== "on") return [];
     const subject = findingSubject("service", service.name);
-    const todo = `see its members with \`roost service show ${service.name}\``;
+    const show = `see its members with \`roost service show ${service.name}\``;
     const roles = listRoleStatus(view, service);
     const problem = findProblem(service, roles, nowMs);
+    const todo = problem?.remedy === undefined ? show : `${show}; ${problem.remedy}`;
     const down = roles.find(({ wanted, ready }) => wanted > 0 && ready.length === 0);
     // While a task brings members up, only a problem counts.
     if (down !== undefined && (problem !== null || findServiceTask(view, service) === undefined)) {
-      const why = problem ?? down.members.map(describeMember)[0] ?? "it has no members";
+      const why = problem?.message ?? down.members.map(describeMember)[0] ?? "it has no members";
       return report("error", subject, `no member of role ${down.role.name} is ready: ${why}`, todo);
     }
     // ./scaling.ts reports members that cannot be placed, once that has lasted.
     const isUnplaced = roles.some(({ staying }) => staying.some(({ pendingReasons }) => pendingReasons.length > 0));
-    return problem === null || (isUnplaced && service.halted === undefined) ? [] : report("warning", subject, problem, todo);
+    return problem === null || (isUnplaced && service.halted === undefined) ? [] : report("warning", subject, problem.message, todo);
   });
 }

@@ -102,20 +102,42 @@ export function findServiceTask(view: Pick<View, "tasks" | "tasksByObject">, { i
   return view.tasks.get(view.tasksByObject.get(id)?.at(-1) ?? "");
 }
 
+export interface ServiceProblem {
+  message: string;
+  /** Set if the service is waiting for a user to do this. */
+  remedy?: string;
+}
+
 /** What keeps the service from reaching its definition, or null if it is only a matter of time. */
-export function findProblem(service: Service, roles: readonly RoleStatus[], nowMs: number): string | null {
-  if (service.refusal !== undefined || service.power !== "on") return service.refusal ?? null;
-  if (service.halted !== undefined && roles.some(isUpdating)) return `the update has stopped: ${formatText(service.halted)}`;
-  for (const { role, wanted, staying, outdated } of roles)
-    for (const vm of staying) {
-      const fault = findFault(service, role, vm, nowMs);
-      if (fault !== null) return fault;
-      if (vm.pendingReasons.length > 0 || ["unknown", "paused", "suspended"].includes(vm.state)) return describeMember(vm);
-      const isSurplus = staying.length > wanted && staying.every(({ definition }) => definition.protected === true);
-      if (isSurplus || (vm.definition.protected === true && outdated.includes(vm)))
-        return `VM ${vm.definition.name} cannot be ${isSurplus ? "removed" : "replaced"}, because it has deletion protection`;
+export function findProblem(service: Service, roles: readonly RoleStatus[], nowMs: number): ServiceProblem | null {
+  if (service.refusal !== undefined) return { message: service.refusal };
+  if (service.power !== "on") return null;
+  if (service.halted !== undefined && roles.some(isUpdating))
+    return {
+      message: `the update has stopped: ${formatText(service.halted)}`,
+      remedy: "continue it by applying the same or a corrected definition with `roost service apply -f FILE`",
+    };
+  for (const status of roles)
+    for (const vm of status.staying) {
+      const fault = findFault(service, status.role, vm, nowMs);
+      const problem = fault === null ? findObstacle(status, vm) : { message: fault };
+      if (problem !== null) return problem;
     }
   return null;
+}
+
+/** Why the service has to wait for a member that has no fault. */
+function findObstacle({ wanted, staying, outdated }: RoleStatus, vm: MemberVm): ServiceProblem | null {
+  const { name } = vm.definition;
+  if (vm.pendingReasons.length > 0 || vm.state === "unknown") return { message: describeMember(vm) };
+  if (vm.state === "paused") return { message: describeMember(vm), remedy: `run \`roost vm unpause ${name}\`` };
+  if (vm.state === "suspended") return { message: describeMember(vm), remedy: `run \`roost vm resume ${name}\`` };
+  const isSurplus = staying.length > wanted && staying.every(({ definition }) => definition.protected === true);
+  if (!isSurplus && !(vm.definition.protected === true && outdated.includes(vm))) return null;
+  return {
+    message: `VM ${name} cannot be ${isSurplus ? "removed" : "replaced"}, because it has deletion protection`,
+    remedy: `if the service may delete it, run \`roost vm unprotect ${name}\``,
+  };
 }
 
 export function isUpdating({ outdated }: RoleStatus): boolean {
