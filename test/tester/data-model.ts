@@ -338,6 +338,10 @@ export class DataModel {
     if (command.type === "volume.delete" && actor.startsWith("user:")) return [command.volumeId];
     if (command.type === "snapshot.delete") return listVolumes((volume) => findOwnerId(volume, "snapshot") === command.snapshotId);
     if (command.type === "image.delete") return listVolumes(({ image }) => image === command.name);
+    if (command.type === "service.step" && "vmIds" in command.step) {
+      const { vmIds } = command.step;
+      return listVolumes(({ vmId, role }) => vmIds.includes(vmId ?? "") && role.kind !== "standalone");
+    }
     if (command.type === "vm.desire" && command.action === "delete")
       return listVolumes(({ vmId, role }) => vmId === command.vmId && role.kind !== "standalone");
     return [];
@@ -369,8 +373,7 @@ export class DataModel {
     if (removed !== undefined || snapshot?.inTrash === true || snapshot?.createdBy.startsWith("schedule") === true) return true;
     // The disks of a template that a user has deleted stay for as long as something is reading them.
     if (role.kind === "snapshot" && image !== undefined && snapshot === undefined) return true;
-    const isGivenUp =
-      (vm?.desired.deleted === true && vm.desired.keepDisks !== true) || vm?.member !== undefined || vm?.restoreTest !== undefined;
+    const isGivenUp = (vm?.desired.deleted === true && vm.desired.keepDisks !== true) || vm?.restoreTest !== undefined;
     return role.kind !== "standalone" && (isGivenUp || trash.has(vmId ?? ""));
   }
 

@@ -7,6 +7,7 @@ import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { Envelope } from "../../src/state/commands.ts";
 import type { Watcher } from "./state.ts";
+import { isExcused } from "./excuses.ts";
 
 type Fail = (violation: string) => void;
 
@@ -27,8 +28,8 @@ export function watchEvictions(view: View, fail: Fail): Watcher {
   return (envelope) => {
     const { command } = envelope;
     const vm = "vmId" in command && isByProcedure(envelope) ? view.vms.get(command.vmId ?? "") : undefined;
-    // Nothing holds up `cluster shutdown` (docs/explanation/disruptions.md).
-    if (vm?.member === undefined || !isUp(vm) || !isStaying(vm) || view.cluster?.shutdown !== undefined) return;
+    if (vm?.member === undefined || !isUp(vm) || !isStaying(vm)) return;
+    if (isExcused("last member in a cluster shutdown", view.cluster?.shutdown !== undefined)) return;
     const { serviceId, role } = vm.member;
     return () => {
       const isServed = [...view.vms.values()].some((one) => one.member?.serviceId === serviceId && one.member.role === role && isUp(one));

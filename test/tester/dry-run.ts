@@ -80,8 +80,8 @@ export function findUnnamedLoss(
 /** @param events those that the real command emitted */
 export function checkSentences(words: readonly string[], { code, out, err }: CommandResult, events: readonly Event[]): string | null {
   if (code === EXIT.ok && (out + err).trim() === "") return "the dry run printed nothing";
-  // Other commands have a preview of their own, such as a diff.
-  if (!err.includes("Dry run: nothing was changed.")) return null;
+  if (!err.includes("Dry run: nothing was changed.") && (code !== EXIT.ok || isExcused("preview of its own", out.trim() !== "")))
+    return null;
   if (isExcused("preview of the cluster storage", /^storage (init|recover|disk add)/.test(words.join(" ")))) return null;
   const [first = ""] = out.split("\n");
   if (first === "Nothing would change")

@@ -11,7 +11,7 @@ import { TAGS_NAME } from "../../src/storage/dir/tags.ts";
 import { isStorageClean, listRepairs } from "./cluster-storage.ts";
 import { isExcused } from "./excuses.ts";
 import { FOREIGN_DISK } from "./foreign-disks.ts";
-import { NODES } from "./testbed.ts";
+import { HOME, NODES } from "./testbed.ts";
 import { TENANTS } from "./invariants.ts";
 import { isChange, listHints, tryFillHint } from "./hints.ts";
 import { listLockedStores, LOCK_MS } from "./object-lock.ts";
@@ -148,11 +148,13 @@ async function healStorage(run: Run): Promise<void> {
   }
 }
 
-/** Their guests check the disks. A start may fail, but must never find other data. */
+/** Their guests check the disks. A start may fail over a lost file, but must never find other data. */
 async function startStoppedVms(run: Run): Promise<void> {
+  const checkTasks = run.expectTasksToSucceed();
   for (const { state, definition, member } of run.view.vms.values())
     if (state === "stopped" && !member) await run.roost(`vm start ${definition.name}`);
   await settle(run);
+  checkTasks("starting the stopped VMs");
   await run.step("wait 0");
   await requireGuestIo(run);
 }
@@ -179,12 +181,13 @@ async function checkStoredBackups(run: Run): Promise<void> {
   const trashed = listTrashedBackups(view).map(({ backup }) => backup.id);
   if (trashed.length > 0) await run.roost(`backup undelete ${trashed.join(" ")}`);
   // Otherwise `restoreBackups` decides whether a verification or a restore finds the damage.
-  if (!retention.hasDamage)
-    for (const { name } of view.backupStores.values()) await run.roost(`backup verify --all --store ${name} --wait`);
+  for (const { id, name } of view.backupStores.values())
+    if (!retention.mayBeDamaged(id)) await run.roost(`backup verify --all --store ${name} --wait`);
   for (const { id } of retention.listStored()) {
     const backup = findAnyBackup(view, id);
     if (backup === undefined || backup.missing === true) run.fail(`data loss: backup ${id} is gone from its store`);
-    else if (backup.damaged !== undefined && !retention.hasDamage) run.fail(`data loss: backup ${id} has lost chunks without a fault`);
+    else if (backup.damaged !== undefined && !isExcused("backup on a failing disk", retention.mayBeDamaged(backup.storeId)))
+      run.fail(`data loss: backup ${id} has lost chunks without a fault`);
   }
 }
 
@@ -254,6 +257,7 @@ function listRemedies({ code, subject, message, hint }: Finding): string[] {
   const [firstVm] = subject.split(/[, ]/);
   return listHints(`${hint} ${message}`).map((command) => {
     if (code === "not-protected") return command.replace(" VM ", ` ${firstVm} `).replace("POOL", "shared");
+    if (command.startsWith("service apply ")) return command.replace("FILE", `${HOME}/${subject.replace("service ", "")}.json`);
     // The cause of a failed test is that nothing shows the boot.
     return command.startsWith("backup test ") ? `${command} --pattern booted` : command;
   });
@@ -264,12 +268,18 @@ function isAboutOutside({ code, subject, message }: Finding): boolean {
   return isExcused("finding about the outside world", (code === "degraded" || code === "not-serving") && isOutside);
 }
 
+async function deleteUnfitServices(run: Run): Promise<void> {
+  for (const { id, name, refusal } of run.view.services.values()) {
+    const members = [...run.view.vms.values()].filter(({ member }) => member?.serviceId === id);
+    const isUnfit = refusal !== undefined || members.some(({ claim, pendingReasons }) => claim === null && pendingReasons.length > 0);
+    if (!isExcused("service that fits nowhere", isUnfit)) continue;
+    for (const { definition } of members) if (definition.protected === true) await run.roost(`vm unprotect ${definition.name} --yes`);
+    await run.roost(`${DELETE_COMMANDS.services} ${name} --yes`);
+  }
+}
+
 /** Runs a command that each finding suggests, and in the next round another one, until none is left. One finding may wait for another. */
 async function followRemedies(run: Run): Promise<void> {
-  // Only its author can correct a service that fits on no node.
-  const guarded = [...run.view.vms.values()].filter(({ member, definition }) => member !== undefined && definition.protected === true);
-  for (const { definition } of guarded) await run.roost(`vm unprotect ${definition.name} --yes`);
-  await deleteRows(run, ["services"]);
   const pick = new Picker(run.view, seededRandom(0), { user: "root", step: 0, focus: { isPinned: false, maxVms: 0 } });
   const followOne = async (hints: readonly string[], turn: number): Promise<boolean> => {
     const changes = hints
@@ -285,6 +295,7 @@ async function followRemedies(run: Run): Promise<void> {
   const attempts = new Map<string, number>();
   const toKey = (finding: Finding): string => [finding.code, finding.subject, ...listRemedies(finding).filter(isChange)].join();
   for (let round = 0; run.violation === null; round++) {
+    await deleteUnfitServices(run);
     await settle(run);
     const findings = (await listFindings(run)).filter((finding) => !isAboutOutside(finding));
     if (findings.length === 0) return;
@@ -331,8 +342,9 @@ async function checkLeftovers(run: Run): Promise<void> {
     for (const row of view[table].values()) run.fail(`leftover: ${table} still has ${JSON.stringify(row)}`);
   for (const [slot, used] of view.slots) if (used > 0) run.fail(`leftover: slot ${slot} is still in use`);
   for (const { vmId } of testbed.listGuests()) run.fail(`leftover: VM ${vmId} still has a QEMU`);
-  // What a crash has left is the doctor's to find and remove. It moves volumes to the trash.
-  if ((await listFindings(run)).length > 0) {
+  const [left] = await listFindings(run);
+  if (left !== undefined) {
+    if (!isExcused("leftover of a fault", run.hasHadFaults)) run.fail(`leftover: ${left.subject}: ${left.message}`);
     await run.roost("doctor --fix --yes");
     await settle(run);
     await deleteEverything(run);

@@ -19,6 +19,8 @@ export const EXCUSES = {
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",
   "undo for a replaced VM":
     "A service may replace a member under the same name before the step begins. The second command then undoes nothing, and is a request of its own.",
+  "rolling reboot that is refused":
+    "It does not begin before the last one has ended, or if its plan shows that it would stop, and then names what is in its way.",
   "rolling reboot that stops":
     "It stops at a VM that cannot be live-migrated, or at a cost that needs consent, and says so (docs/how-to/rolling-reboot.md).",
   "restore from a store that was not scanned":
@@ -27,6 +29,8 @@ export const EXCUSES = {
     "Only voters accept a user's changes, and a node that has rejoined becomes one a moment later. It says so, and names the voters. A dry run there may pass (docs/known-limitations.md).",
 
   // Dry runs.
+  "preview of its own":
+    "Some commands print a diff or a plan in place of a sentence. It must still name every VM that stops and all that is deleted.",
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
   "member that its service removes":
     "A service replaces a broken member, or goes on with an update or a deletion, whatever command is running then.",
@@ -47,16 +51,20 @@ export const EXCUSES = {
     "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
   "removal from before the protection":
     "Deletion protection refuses requests. It does not take back one that was accepted earlier (docs/how-to/delete-vms.md).",
+  "last member in a cluster shutdown": "Nothing holds up `roost cluster shutdown` (docs/explanation/disruptions.md).",
   "update with consent": "A user has accepted the downtime of this update. That covers only the members that it replaces.",
   "update of a role that was down": "Nobody is asked about the downtime of a role that has no running member.",
 
   // Data.
   "disk that changed during a backup":
     "A backup has the disks that the VM had at some instant, so one that was added or removed meanwhile may be missing.",
-  "locked backup on a failing disk": "A lock keeps out an attacker. It does not protect a chunk from a fault of the storage itself.",
+  "backup on a failing disk":
+    "Nothing protects a chunk from a fault of its storage, not even a lock. Any backup in that store may share it.",
   "lost disk that a rollback drops": "A disk whose file a fault has destroyed has nothing to put into the trash.",
   "only copy closed by a fence":
     "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/data-loss.md).",
+  "snapshot of a VM that leaves its cloud":
+    "The cloud has its data. It goes with the instance, or stays with the original of a VM that moves home.",
   "source of a live migration":
     "Its old files are in the trash only until the guest runs on the target (docs/reference/automatic-deletions.md).",
   "expired snapshot that makes space":
@@ -68,6 +76,8 @@ export const EXCUSES = {
   "unconfirmed key": "The remedy is to store the key outside the cluster, which is not a command.",
   "finding about the outside world":
     "Simulated networks carry no packets and hosts have no devices, so no command helps. It must clear with its subject.",
+  "leftover of a fault": "What a crash has left is the doctor's to find, and `roost doctor --fix` must then move it to the trash.",
+  "service that fits nowhere": "Only its author can correct its definition, so the ending deletes it instead of following a remedy.",
   "interrupted upload": "It can be resumed for a day, and is then deleted.",
   "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;

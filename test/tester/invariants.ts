@@ -33,11 +33,10 @@ export function findVdc(row: object): string | undefined {
   return "vdc" in row && typeof row.vdc === "string" ? row.vdc : undefined;
 }
 
-/** Their rows name no vdc, and change along with a tenant's own. The cluster's row and the nodes' rows count VMs and claims. */
-const UNOWNED_TABLES: ReadonlySet<TableName> = new Set([
-  ...TABLE_NAMES.filter((name) => TABLES[name].bookkeeping === true),
-  ...(["history", "cluster", "nodes", "tasks", "leases", "edges", "diskReplicas", "vmBackupStatus", "subscriptions"] as const),
-]);
+/** Every command may write to the others. */
+const OWNED_TABLES = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
+/** The fields of the cluster's row and of the nodes' rows that count everybody's VMs, tasks and claims. */
+const COUNTERS = { revision: 0, nextVmNumber: 0, nextTaskNumber: 0, claimRevision: 0 };
 
 /** A tenant's command changes only the tenant's rows, and never takes their vdc further over a quota. */
 function watchTenants(view: State, fail: Fail): Watcher {
@@ -70,15 +69,19 @@ function watchTenants(view: State, fail: Fail): Watcher {
     const user = /^user:(\w+)/.exec(actor)?.[1] ?? "";
     if (!isTenant(user)) return;
     const before = measure(user);
-    const rows = new Map(
-      [...view.rows()].flatMap(({ table, key, row }) => (UNOWNED_TABLES.has(table) ? [] : [[`${table} ${key}`, row] as const])),
-    );
+    const tables = new Map(OWNED_TABLES.map((table) => [table, new Map<string, unknown>(view.table(table))]));
+    const findOwner = (key: string, row: object): string | undefined => {
+      const { vmId = key, holder, owner } = row as { vmId?: string; holder?: { vdc: string }; owner?: string };
+      const vm = view.vms.get(vmId) ?? tables.get("vms")!.get(vmId) ?? tables.get("trash")!.get(vmId);
+      return findVdc(row) ?? holder?.vdc ?? (vm ? findVdc(vm) : owner?.replace("user:", ""));
+    };
     return ({ changes }) => {
-      for (const { table, key, row } of changes.filter((change) => !UNOWNED_TABLES.has(change.table))) {
-        const old = rows.get(`${table} ${key}`);
+      for (const { table, key, row } of changes.filter((change) => tables.has(change.table))) {
+        const old = tables.get(table)!.get(key) as object | undefined;
+        if ((table === "cluster" || table === "nodes") && isDeepStrictEqual({ ...old, ...COUNTERS }, { ...row, ...COUNTERS })) continue;
         if (table === "policies" && isMembershipChange(old as Policy | undefined, row, user)) continue;
         for (const version of [old, row]) {
-          const owner = version ? (findVdc(version as object) ?? "the cluster") : user;
+          const owner = version ? (findOwner(key, version as object) ?? "the cluster") : user;
           if (owner !== user) fail(`tenants: ${command.type} by ${user} changed ${table} ${key}, which belongs to ${owner}`);
         }
       }

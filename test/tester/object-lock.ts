@@ -114,7 +114,7 @@ export async function attackStore(run: Run, hosts: Hosts, name: string): Promise
     const isLost =
       backup === undefined ||
       backup.missing === true ||
-      (!isIntact(backup) && !isExcused("locked backup on a failing disk", run.retention.hasDamage));
+      (!isIntact(backup) && !isExcused("backup on a failing disk", run.retention.mayBeDamaged(store.id)));
     if (isLost) run.fail(`data loss: the locked backup ${id} has not survived an attack on its store`);
   }
 }

@@ -11,7 +11,7 @@ import { attackStore } from "./object-lock.ts";
 import { useCloud } from "./procedures/clouds.ts";
 import { createRecoveryKey, CREDENTIAL_PROCEDURES, expectSecretsBack } from "./procedures/credentials.ts";
 import { GUEST_PROCEDURES } from "./procedures/guests.ts";
-import { expectGuestsUndisturbed, expectVmsBack, type Procedure, RETURN_LIMIT_MS } from "./procedures/support.ts";
+import { expectGuestsUndisturbed, expectVmsBack, type Procedure, RETURN_LIMIT_MS, type Verdict } from "./procedures/support.ts";
 import { UPGRADE_PROCEDURES } from "./procedures/upgrades.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
@@ -28,7 +28,7 @@ const PROCEDURES = {
   /** docs/how-to/state-backups.md, with a backup that is current. */
   async "restore-state"(run, hosts, node) {
     await saveState(run, node);
-    await restoreSavedState(run, hosts, node);
+    return await restoreSavedState(run, hosts, node);
   },
 
   /** The same on a host that has lost its key too, so that only the recovery key can decrypt the backup's secrets. */
@@ -80,7 +80,9 @@ const PROCEDURES = {
   async "rolling-reboot"(run, _hosts, node) {
     const boots = getBootIds(run.view);
     const areBack = expectVmsBack(run);
-    if ((await run.roost("cluster reboot --time-limit 2m --no-wait --yes", node)).code !== EXIT.ok) return;
+    const { code, err } = await run.roost("cluster reboot --time-limit 2m --no-wait --yes", node);
+    if (isExcused("rolling reboot that is refused", /cannot reboot n\d|has not finished/.test(err))) return "skipped";
+    if (code !== EXIT.ok) return run.fail(`refused: roost cluster reboot: ${err}`);
     const hasEnded = (): boolean => run.view.cluster!.reboot?.state !== "running";
     if (!(await run.waitUntil(hasEnded, 4 * RETURN_LIMIT_MS))) return run.fail("stuck: the rolling reboot does not end");
     const { state, problem = "" } = run.view.cluster!.reboot!;
@@ -132,6 +134,8 @@ const PROCEDURES = {
 
 export type ProcedureName = keyof typeof PROCEDURES;
 
+export const PROCEDURE_NAMES = Object.keys(PROCEDURES);
+
 export function isProcedure(word: string): word is ProcedureName {
   return Object.hasOwn(PROCEDURES, word);
 }
@@ -139,9 +143,8 @@ export function isProcedure(word: string): word is ProcedureName {
 export async function runProcedure(run: Run, name: ProcedureName, args: readonly string[]): Promise<void> {
   const { hosts } = run.testbed;
   if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;
-  run.checked.add(name);
   const procedure: Procedure = PROCEDURES[name];
-  await procedure(run, hosts, ...args);
+  if ((await procedure(run, hosts, ...args)) !== "skipped") run.checked.add(name);
 }
 
 async function saveState(run: Run, node: string): Promise<void> {
@@ -150,9 +153,9 @@ async function saveState(run: Run, node: string): Promise<void> {
   SAVED_STATES.set(run, saved);
 }
 
-async function restoreSavedState(run: Run, hosts: Hosts, node: string): Promise<void> {
+async function restoreSavedState(run: Run, hosts: Hosts, node: string): Promise<Verdict> {
   const saved = SAVED_STATES.get(run);
-  if (saved?.disks !== describeDisks(run.view)) return;
+  if (saved?.disks !== describeDisks(run.view)) return "skipped";
   const { nextVmNumber } = run.view.cluster!;
   await rebuildFrom(run, hosts, node, () => {
     hosts.deleteDataDirectory(node);

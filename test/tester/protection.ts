@@ -58,8 +58,7 @@ export async function checkProtection(run: Run): Promise<void> {
   const broken = listBrokenVms(run);
   const earlier = await readFindings(run);
   for (const name of listBrokenVms(run).filter((one) => broken.includes(one)))
-    if (!earlier.some(({ code, subject }) => code === "pool" || subject === `vm ${name}`))
-      run.fail(`false green: the doctor does not report VM ${name}`);
+    if (!earlier.some((finding) => isAboutVm(run.view, finding, name))) run.fail(`false green: the doctor does not report VM ${name}`);
   const knownBefore = describeBackups(run.view);
   const rows = await readRows(run);
   const isUnchanged = describeBackups(run.view) === knownBefore;
@@ -90,6 +89,13 @@ function listBrokenVms({ view, testbed, areNodesUp }: Run): string[] {
       return volume?.pool === "shared" && volume.state === "ready" && files?.includes(volume.file) === false;
     });
   return [...view.vms.values()].filter((vm) => isStuck(vm) || hasLostFile(vm)).map(({ definition }) => definition.name);
+}
+
+/** A missing pool is reported once, and not for each VM that uses it. */
+function isAboutVm(view: View, { code, subject }: Finding, name: string): boolean {
+  const { disks } = view.vms.get(view.vmIdByName.get(name)!)!.definition;
+  const pools = disks.flatMap(({ pool, source }) => [pool, source?.split("/")[0]]);
+  return subject === `vm ${name}` || (code === "pool" && pools.some((pool) => subject === `pool ${pool}`));
 }
 
 function describeBackups({ vmBackups, backupStores }: View): string {

@@ -9,6 +9,8 @@ import { getSettings } from "../../src/model/placement/constraints.ts";
 import type { Snapshot } from "../../src/model/snapshot/snapshot.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Envelope } from "../../src/state/commands.ts";
+import { listOpenTasks } from "../../src/model/task/conflicts.ts";
+import type { Volume } from "../../src/model/volume/volume.ts";
 import { isExcused } from "./excuses.ts";
 import type { Accepted, Watcher } from "./state.ts";
 
@@ -53,6 +55,11 @@ export class RetentionModel {
     this.#unasked.clear();
   }
 
+  /** `damage-chunk` hits only the first store. A copy must not carry the damage into another. */
+  mayBeDamaged(storeId: string): boolean {
+    return this.hasDamage && this.#view.backupStores.get(storeId)?.name === "store";
+  }
+
   /** The backups that the cluster must list after a scan, in the trash or outside. */
   listStored(): VmBackup[] {
     return [...this.#stored.values()].filter(({ storeId }) => this.#view.backupStores.has(storeId));
@@ -69,6 +76,7 @@ export class RetentionModel {
       backupSchedules: new Map(backupSchedules),
       schedules: new Map(schedules),
     };
+    const sources = envelope.command.type === "vm.report" ? listMigrationSources(this.#view) : [];
     return ({ changes }) => {
       const isAutomatic = !envelope.actor.startsWith("user:") && envelope.command.type !== "node.removed";
       this.#followHold(envelope);
@@ -77,7 +85,7 @@ export class RetentionModel {
         this.#checkExpiredBackups(envelope, gone);
         this.#checkSnapshots(envelope, before.snapshots);
       }
-      this.#followTrash(envelope, isAutomatic);
+      this.#followTrash(envelope, isAutomatic, sources);
       this.#followBackups(envelope, changes);
       for (const { table, key, row } of isAutomatic || envelope.acceptedLosses !== undefined ? [] : changes) {
         if (table === "backupSchedules" && row !== null) this.#noteUnaskedRule(before.backupSchedules.get(key), row);
@@ -146,9 +154,8 @@ export class RetentionModel {
     const { snapshots, vms } = this.#view;
     for (const { id, name, state, inTrash, inCloud, source } of before) {
       const now = snapshots.get(id);
-      // It goes with the instance, or stays with the original.
-      const hasLeftCloud = inCloud !== undefined && !vms.get(source.id)?.instance;
-      if (state !== "ready" || inTrash === true || hasLeftCloud || (now !== undefined && now.inTrash !== true)) continue;
+      if (state !== "ready" || inTrash === true || (now !== undefined && now.inTrash !== true)) continue;
+      if (isExcused("snapshot of a VM that leaves its cloud", inCloud !== undefined && !vms.get(source.id)?.instance)) continue;
       if (now === undefined) return this.#fail(`data loss: ${envelope.command.type} deleted snapshot ${name}`);
       this.#requireNoHold(envelope, `snapshot ${name}`);
       // Rows are in the order of their creation.
@@ -159,7 +166,7 @@ export class RetentionModel {
 
   // It does not trust the clock.
 
-  #followTrash(envelope: Envelope, isAutomatic: boolean): void {
+  #followTrash(envelope: Envelope, isAutomatic: boolean, migrationSources: readonly string[]): void {
     const { command, acceptedLosses } = envelope;
     const nowMs = this.#readTime();
     const keepMs = getSettings(this.#view)["trash.keepMs"];
@@ -170,7 +177,10 @@ export class RetentionModel {
       if (current.has(what)) continue;
       this.#trash.delete(what);
       const backupId = what.replace("backup ", "");
-      if (!isAutomatic || mayLeaveEarly(command.type, what) || this.#purged.has(backupId) || this.#view.vmBackups.has(backupId)) continue;
+      if (!isAutomatic || this.#purged.has(backupId) || this.#view.vmBackups.has(backupId)) continue;
+      if (isExcused("source of a live migration", migrationSources.includes(what))) continue;
+      if (isExcused("expired snapshot that makes space", command.type === "schedule.step" && what.startsWith("expired snapshot ")))
+        continue;
       this.#requireNoHold(envelope, what);
       if (nowMs - entry.enteredMs < entry.keepMs - TOLERANCE_MS)
         this.#fail(`data loss: ${command.type} deleted ${what} after only ${Math.round(nowMs - entry.enteredMs)} ms in the trash`);
@@ -246,9 +256,9 @@ function listTrash({ trash, volumes, snapshots, backupTrash }: View): Set<string
   ]);
 }
 
-function mayLeaveEarly(commandType: string, what: string): boolean {
-  return (
-    isExcused("source of a live migration", commandType === "vm.report" && what.startsWith("volume ")) ||
-    isExcused("expired snapshot that makes space", commandType === "schedule.step" && what.startsWith("expired snapshot "))
-  );
+/** The old files of the VMs that are being migrated, as `listTrash` names them. */
+function listMigrationSources(view: View): string[] {
+  const isSource = ({ role, lastVmId = "" }: Volume): boolean =>
+    role.kind === "copy" && listOpenTasks(view, lastVmId).some(({ action }) => action.includes("migrate"));
+  return [...view.volumes.values()].filter(isSource).map(({ id }) => `volume ${id}`);
 }

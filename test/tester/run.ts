@@ -120,6 +120,8 @@ export class Run {
   /** The first broken promise. Its kind comes before the colon. */
   violation: string | null = null;
   hasFaults = false;
+  /** Unlike `hasFaults`, it stays true after a repair, and counts the faults that need none. */
+  hasHadFaults = false;
   /** The commands and their output, and the cluster's events and warnings. */
   readonly transcript: string[] = [];
   readonly foreignDisks = new ForeignDisks();
@@ -177,7 +179,8 @@ export class Run {
       if (agent || changes.some(({ table }) => table === "tasks" || table === "services")) this.#lastTaskChangeMs = this.#nowMs;
       if (changes.some(({ table }) => table === "tasks" || table === "diskReplicas")) this.#taskSteps++;
       const isCalledLost = changes.some(({ table, row }) => table === "diskReplicas" && row?.sourceLost !== undefined);
-      if (isCalledLost && !this.testbed.hasLostFiles) fail(`false alarm: ${command.type} calls disks lost that no fault has touched`);
+      if (isCalledLost && this.testbed.lostFiles.size === 0)
+        fail(`false alarm: ${command.type} calls disks lost that no fault has touched`);
       if (command.type === "service.step" && "vmIds" in command.step)
         for (const vmId of command.step.vmIds) this.#memberSteps.push({ service: actor.slice("service:".length), vmId });
       if (actor.startsWith("user:")) this.#userCommands++;
@@ -220,6 +223,7 @@ export class Run {
       // The cluster is not idle until it has noticed.
       if (name === "guest-shutdown" || name === "kill-qemu") this.#lastTaskChangeMs = this.#nowMs;
       this.retention.hasDamage ||= name === "damage-chunk";
+      this.hasHadFaults = true;
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);
     this.testbed.checkIdleVolumes();
@@ -330,11 +334,18 @@ export class Run {
     );
   }
 
+  /** A file that a fault has destroyed still belongs to a volume or a VM. UEFI and TPM state may have no row, and is named after its VM. */
+  get #needsLostFile(): boolean {
+    const { volumes, vms, trash } = this.view;
+    const names = [...[...volumes.values()].map(({ file }) => file), ...vms.keys(), ...trash.keys()];
+    return [...this.testbed.lostFiles].some((lost) => names.some((name) => lost.includes(name)));
+  }
+
   /** Nothing is in progress, and no fault has left a trace that would justify a refusal. */
   get isHealthy(): boolean {
     const { nodes, vmBackups } = this.view;
     const areNodesFine = [...nodes.values()].every(({ state }) => state === "removed" || state === "ready") && this.arePoolsUsable;
-    const hasDamage = this.testbed.hasLostFiles || [...vmBackups.values()].some(({ damaged }) => damaged);
+    const hasDamage = this.#needsLostFile || [...vmBackups.values()].some(({ damaged }) => damaged);
     const areStoresScanned = [...this.view.backupStores.values()].every(({ scannedAtMs }) => scannedAtMs !== undefined);
     return this.isIdle && areNodesFine && !hasDamage && areStoresScanned && isStorageClean(this.view);
   }
@@ -407,17 +418,14 @@ export class Run {
     const earlierSteps = this.#memberSteps.length;
     const dry = await this.#finish(this.#start({ ...command, words: [...command.words, "--dry-run"] }));
     if (this.#userCommands !== userCommands) this.fail(`dry run: roost ${command.words.join(" ")} changed the state`);
-    const oldTasks = new Set(this.view.tasks.keys());
+    const checkTasks = this.expectTasksToSucceed();
     const isSameState = this.isIdle;
-    const werePoolsUsable = this.arePoolsUsable;
     const { index } = this.view;
     const real = await this.#finish(this.#start(command));
     const hasEnded = real.code === EXIT.ok && (await this.waitUntilIdle(DRY_RUN_LIMIT_MS));
     if (!isSameState || this.#automaticCommands !== automaticCommands) return;
     this.checked.add("dry run");
-    for (const task of this.view.tasks.values())
-      if (!oldTasks.has(task.id) && task.state === "failed" && !this.#isFailureExcused(task, werePoolsUsable))
-        this.fail(`needless failure: roost ${command.words.join(" ")}: task ${task.id} (${task.action}): ${describeError(task)}`);
+    checkTasks(`roost ${command.words.join(" ")}`);
     const events = asState(this.view)
       .events.since(index + 1, Infinity)
       .filter(({ actor }) => actor.startsWith("user:"));
@@ -430,18 +438,34 @@ export class Run {
     if (mismatch !== null) this.fail(`dry run: roost ${command.words.join(" ")}: ${mismatch}`);
   }
 
+  /** For a cluster without faults. Returns a function that checks the tasks that have been created since. */
+  expectTasksToSucceed(): (cause: string) => void {
+    const oldTasks = new Set(this.view.tasks.keys());
+    const before = { werePoolsUsable: this.arePoolsUsable, neededLostFile: this.#needsLostFile };
+    return (cause) => {
+      for (const task of this.view.tasks.values())
+        if (!oldTasks.has(task.id) && task.state === "failed" && !this.#isFailureExcused(task, before))
+          this.fail(`needless failure: ${cause}: task ${task.id} (${task.action}): ${describeError(task)}`);
+    };
+  }
+
+  /** Returns a function that says whether a service has acted on a VM since. */
+  followServices(): (vmId: string) => boolean {
+    const earlierSteps = this.#memberSteps.length;
+    return (vmId) => this.#memberSteps.slice(earlierSteps).some((step) => step.vmId === vmId);
+  }
+
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
-  #isFailureExcused(task: Task, werePoolsUsable: boolean): boolean {
+  #isFailureExcused(task: Task, { werePoolsUsable, neededLostFile }: { werePoolsUsable: boolean; neededLostFile: boolean }): boolean {
     const message = describeError(task);
     return (
       isExcused(
         "failure over a lost file",
-        this.testbed.hasLostFiles &&
-          (task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
+        neededLostFile && (task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
-      isExcused("restore test without a pattern", task.action === "test-backup") ||
+      isExcused("restore test without a pattern", task.action === "test-backup" && message.includes("no guest agent responded")) ||
       this.#isBlockedByOldFile(message)
     );
   }

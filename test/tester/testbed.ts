@@ -117,8 +117,8 @@ export interface Testbed {
   readonly setup: readonly string[];
   /** The flags that create the pool `fast`, unless it is a directory. */
   readonly localPool?: string;
-  /** A fault has destroyed a disk's file. */
-  readonly hasLostFiles: boolean;
+  /** The files that faults have destroyed. Each entry ends with the file's name. */
+  readonly lostFiles: ReadonlySet<string>;
   /** The IDs of the cluster storage's disks that a fault has destroyed. */
   readonly failedStorageDisks: readonly string[];
   readonly hosts: Hosts | null;

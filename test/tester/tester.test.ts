@@ -12,6 +12,7 @@ const { explore, formatOutcome, listMutatingMethods, readScript, replay } = awai
 const { openSimulation, openVariedSimulation } = await import("./simulated/testbed.ts");
 const { openFastTier } = await import("./fast/testbed.ts");
 const { NOT_COVERED } = await import("./operations.ts");
+const { PROCEDURE_NAMES } = await import("./procedures.ts");
 
 const STEPS = 150;
 const FAST_SEED = 2;
@@ -21,14 +22,12 @@ const CHECKS = [
   "dry run",
   "undo",
   "failover",
-  "replace-node",
-  "shut-down",
   "protection",
   "disaster node",
   "disaster pool",
   "disaster store",
   "object lock",
-  "check-restart-policy",
+  ...PROCEDURE_NAMES,
 ];
 
 const accepted = new Set<string>();

@@ -1,5 +1,5 @@
 /** What a node says about itself, to the cluster and to the doctor. */
-import { runInBackground } from "../../../src/base/failures.ts";
+import { runInBackground, isExpected } from "../../../src/base/failures.ts";
 import { VERSION } from "../../../src/base/version.ts";
 import { networkBridgeName } from "../../../src/model/network/network.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
@@ -23,7 +23,17 @@ export async function startReports({ host, store, run, propose }: Agent): Promis
   const view = store.view();
   const sayHello = (): Promise<unknown> => {
     const { run: afterRun = null, parkRevision } = view.nodes.get(nodeId)!;
-    return propose({ type: "node.hello", nodeId, run, afterRun, info: describeNode(view, host), parkRevision, ...getAddresses(host) });
+    const hello = propose({
+      type: "node.hello",
+      nodeId,
+      run,
+      afterRun,
+      info: describeNode(view, host),
+      parkRevision,
+      ...getAddresses(host),
+    });
+    // The last words of the previous agent may arrive first. A real agent tries again too.
+    return hello.catch((thrown: unknown) => (isExpected(thrown, "stale-agent") ? sayHello() : Promise.reject(thrown)));
   };
   let lastReport = "";
   const report = async (): Promise<void> => {

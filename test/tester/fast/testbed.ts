@@ -65,9 +65,7 @@ export const openFastTier: OpenTestbed = async (seed, judge) => {
     get nowMs() {
       return simulation.nowMs;
     },
-    get hasLostFiles() {
-      return storage.destroyed.size > 0;
-    },
+    lostFiles: storage.destroyed,
     failedStorageDisks: [],
     setup: [`pool create shared --path ${PATHS.shared} --shared`],
     hosts: null,

@@ -116,7 +116,7 @@ export class LabTestbed implements Testbed {
   readonly #readLogs: ReadonlyMap<string, () => string[]>;
   readonly #agents = new Map<string, object>();
   /** The names of the files that were deleted. */
-  readonly #destroyed = new Set<string>();
+  readonly lostFiles = new Set<string>();
   readonly #startMs = performance.now();
   #taskChanges = 0;
   #checkedAtTaskChanges = 0;
@@ -151,10 +151,6 @@ export class LabTestbed implements Testbed {
 
   get nowMs(): number {
     return performance.now() - this.#startMs;
-  }
-
-  get hasLostFiles(): boolean {
-    return this.#destroyed.size > 0;
   }
 
   get failedStorageDisks(): readonly string[] {
@@ -260,7 +256,7 @@ export class LabTestbed implements Testbed {
     this.#checkedAtTaskChanges = taskChanges;
     for (const [{ id, pool, file }, content] of contents) {
       if (content !== null) model.check(id, content, `volume ${pool}/${file}`);
-      else if (model.hasData(id) && !this.#destroyed.has(file)) this.#judge.fail(`data loss: ${pool}/${file} is missing`);
+      else if (model.hasData(id) && !this.lostFiles.has(file)) this.#judge.fail(`data loss: ${pool}/${file} is missing`);
     }
     return true;
   }
@@ -305,7 +301,7 @@ export class LabTestbed implements Testbed {
     // A volume manager refuses to remove a device that is in use.
     if (this.loop !== null && (this.#judge.view.vms.get(volume.vmId ?? "")?.claim ?? null) !== null) return;
     rmSync(path, { force: true });
-    this.#destroyed.add(volume.file);
+    this.lostFiles.add(volume.file);
     this.#judge.model.destroyed.add(volume.id);
   }
 

@@ -2,12 +2,12 @@
 import { CREATE_CLOUD } from "../clouds.ts";
 import type { Run } from "../run.ts";
 import { DISK_FILE, type Hosts } from "../testbed.ts";
-import { RETURN_LIMIT_MS } from "./support.ts";
+import { RETURN_LIMIT_MS, type Verdict } from "./support.ts";
 
 /** The step `use-cloud`. It needs a cluster that has no cloud yet. */
-export async function useCloud(run: Run, hosts: Hosts): Promise<void> {
+export async function useCloud(run: Run, hosts: Hosts): Promise<Verdict> {
   const { view } = run;
-  if (view.clouds.size > 0) return;
+  if (view.clouds.size > 0) return "skipped";
   const requireEffect = async (command: string, hasEffect: () => boolean): Promise<void> => {
     await run.require(command);
     if (!(await run.waitUntil(hasEffect, RETURN_LIMIT_MS))) run.fail(`no effect: roost ${command}`);

@@ -11,7 +11,7 @@ export const GUEST_PROCEDURES = {
   /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`. */
   async "check-restart-policy"(run, _hosts, name) {
     const vm = findUndisturbedVm(run, name);
-    if (vm === undefined) return;
+    if (vm === undefined) return "skipped";
     await run.step(`guest-shutdown ${name}`);
     await run.step("wait 3000");
     if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
@@ -25,7 +25,7 @@ export const GUEST_PROCEDURES = {
   /** docs/how-to/guests.md: each command has its effect in the guest, and the doctor thaws a guest that something else has frozen. */
   async "use-guest-agent"(run, hosts, name) {
     const vm = findUndisturbedVm(run, name);
-    if (vm === undefined) return;
+    if (vm === undefined) return "skipped";
     const accounts = hosts.installGuestAgent(vm.id);
     const isFrozen = (): boolean => run.testbed.listGuests().some((guest) => guest.vmId === vm.id && guest.isFrozen);
     // A node that does not run the VM has to pass the request on.
@@ -54,7 +54,7 @@ export const GUEST_PROCEDURES = {
   /** `adopt-vm NODE NAME NUMBER`, as in docs/how-to/adopt-vms.md. Whatever happens to the VM later, its disk stays (foreign-disks.ts). */
   async "adopt-vm"(run, hosts, node, name, number) {
     const pool = [...run.view.pools.values()].find(({ path }) => path === PATHS.shared || path === PATHS.local);
-    if (pool === undefined) return;
+    if (pool === undefined) return "skipped";
     const file = `vm-${number}-disk-0.raw`;
     await run.step(`foreign-disk ${node} ${pool.name} ${file}`);
     const id = hosts.defineDomain(node, { name, diskPath: `${pool.path}/${file}` });
@@ -62,7 +62,9 @@ export const GUEST_PROCEDURES = {
     if (code !== EXIT.ok) return run.fail(`refused: roost vm adopt ${name}: ${err}`);
     const sources = run.view.vms.get(id)?.definition.disks.map(({ source, clone }) => (clone ? "a copy" : source));
     if (sources?.join() !== `${pool.name}/${file}`) return run.fail(`no effect: the adopted VM ${name} does not use its disk in place`);
+    const checkTasks = run.expectTasksToSucceed();
     await run.roost(`vm start ${name} --wait --timeout 30s`);
+    checkTasks(`starting the adopted VM ${name}`);
   },
 } satisfies Record<string, Procedure>;
 

@@ -6,8 +6,11 @@ import type { Hosts } from "../testbed.ts";
 
 export const RETURN_LIMIT_MS = 3 * 60_000;
 
+/** `skipped` if the cluster lacks what the procedure needs, so that nothing was checked. */
+export type Verdict = "skipped" | void;
+
 /** @param args the words that follow its name in the script */
-export type Procedure = (run: Run, hosts: Hosts, ...args: string[]) => Promise<void> | void;
+export type Procedure = (run: Run, hosts: Hosts, ...args: string[]) => Promise<Verdict> | Verdict;
 
 /** Returns a function that waits until the HA-protected VMs that are running now are running again. */
 export function expectVmsBack(run: Run): () => Promise<void> {
@@ -23,13 +26,15 @@ export function expectGuestsUndisturbed(run: Run, cause: string): () => void {
   const { view, testbed } = run;
   const isScheduled = (id: string): boolean =>
     [...view.schedules.values()].some(({ action, vmIds }) => action === "stop" && vmIds.includes(id));
-  const before = testbed.listGuests().filter(({ vmId }) => view.vms.get(vmId)?.state === "running" && !view.vms.get(vmId)!.member);
+  const before = testbed.listGuests().filter(({ vmId }) => view.vms.get(vmId)?.state === "running");
+  const hasServiceActed = run.followServices();
   return () => {
     const now = testbed.listGuests();
     for (const { vmId, bootId } of before)
       if (
         !now.some((guest) => guest.vmId === vmId && guest.bootId === bootId) &&
-        !isExcused("VM that need not come back", isScheduled(vmId))
+        !isExcused("VM that need not come back", isScheduled(vmId)) &&
+        !isExcused("member that its service removes", hasServiceActed(vmId))
       )
         run.fail(`disturbed: VM ${view.vms.get(vmId)?.definition.name} was stopped by ${cause}`);
   };

@@ -36,9 +36,7 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     get nowMs() {
       return simulation.nowMs;
     },
-    get hasLostFiles() {
-      return guests.destroyed.size > 0;
-    },
+    lostFiles: guests.destroyed,
     failedStorageDisks: [],
     localPool: getPoolFlags(drivers, "local"),
     setup: [
