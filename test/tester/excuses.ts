@@ -49,6 +49,8 @@ export const EXCUSES = {
     "A rollback, a restore, or a move back may exceed the disk quota by what it leaves in the trash (docs/how-to/quotas.md).",
   "policy that names a tenant's VM":
     "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
+  "upkeep of the task queue":
+    "A tenant's command may queue a store's garbage collection, free a slot for a waiting task, or push a finished one out of the history.",
   "removal from before the protection":
     "Deletion protection refuses requests. It does not take back one that was accepted earlier (docs/how-to/delete-vms.md).",
   "last member in a cluster shutdown": "Nothing holds up `roost cluster shutdown` (docs/explanation/disruptions.md).",

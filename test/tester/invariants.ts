@@ -69,7 +69,7 @@ function watchTenants(view: State, fail: Fail): Watcher {
     const user = /^user:(\w+)/.exec(actor)?.[1] ?? "";
     if (!isTenant(user)) return;
     const before = measure(user);
-    const tables = new Map(OWNED_TABLES.map((table) => [table, new Map<string, unknown>(view.table(table))]));
+    const tables = new Map(OWNED_TABLES.map((table) => [table, copyRows(view.table(table))]));
     const findOwner = (key: string, row: object): string | undefined => {
       const { vmId = key, holder, owner } = row as { vmId?: string; holder?: { vdc: string }; owner?: string };
       const vm = view.vms.get(vmId) ?? tables.get("vms")!.get(vmId) ?? tables.get("trash")!.get(vmId);
@@ -82,7 +82,9 @@ function watchTenants(view: State, fail: Fail): Watcher {
         if (table === "policies" && isMembershipChange(old as Policy | undefined, row, user)) continue;
         for (const version of [old, row]) {
           const owner = version ? (findOwner(key, version as object) ?? "the cluster") : user;
-          if (owner !== user) fail(`tenants: ${command.type} by ${user} changed ${table} ${key}, which belongs to ${owner}`);
+          if (owner === user || (table === "tasks" && isExcused("upkeep of the task queue", isUpkeep(old as Task | undefined, row))))
+            continue;
+          fail(`tenants: ${command.type} by ${user} changed ${table} ${key}, which belongs to ${owner}`);
         }
       }
       const quota: Record<string, number | undefined> = { ...view.vdcs.get(user)?.quota };
@@ -94,6 +96,15 @@ function watchTenants(view: State, fail: Fail): Watcher {
       }
     };
   };
+}
+
+function copyRows(rows: TableRows<unknown>): Map<string, unknown> {
+  return new Map(Array.from(rows.keys(), (key) => [key, rows.get(key)]));
+}
+
+function isUpkeep(before: Task | undefined, after: Task | null): boolean {
+  if (before === undefined) return after?.action === "collect-garbage";
+  return after === null ? before.endedAtMs !== null : before.state === "waiting" && after.endedAtMs === null;
 }
 
 /** The size of what a rollback or restore replaces, and of the files that a move back leaves in the trash. Zero for other commands. */
