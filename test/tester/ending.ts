@@ -35,6 +35,7 @@ const DISK_START_MS = 20_000;
 /** Each attempt may itself take seconds. */
 const READ_LIMIT_MS = 10_000;
 const OUTSIDE_SUBJECT = /^(load balancer|certificate|VPN peer|receiver|host device) /;
+const EXPORT_PATH = `${HOME}/exported.yaml`;
 const UPLOAD = /^\.roost-upload\./;
 /** Some things can be deleted only after others. */
 const DELETE_ROUNDS = 4;
@@ -257,7 +258,7 @@ function listRemedies({ code, subject, message, hint }: Finding): string[] {
   const [firstVm] = subject.split(/[, ]/);
   return listHints(`${hint} ${message}`).map((command) => {
     if (code === "not-protected") return command.replace(" VM ", ` ${firstVm} `).replace("POOL", "shared");
-    if (command.startsWith("service apply ")) return command.replace("FILE", `${HOME}/${subject.replace("service ", "")}.json`);
+    if (command.startsWith("service apply ")) return command.replace("FILE", EXPORT_PATH);
     // The cause of a failed test is that nothing shows the boot.
     return command.startsWith("backup test ") ? `${command} --pattern booted` : command;
   });
@@ -308,6 +309,7 @@ async function followRemedies(run: Run): Promise<void> {
       attempts.set(toKey(finding), attempt + 1);
       if (fewestAttempts >= REMEDY_ROUNDS || round === MAX_REMEDY_ROUNDS)
         return run.fail(`finding ${code}: nothing helps ${subject}: ${message}; ${hint}`);
+      for (const command of remedies) if (command.startsWith("service export ")) await run.require(`${command} > ${EXPORT_PATH}`);
       // If the remedy is refused, its error may say what to do first.
       if (!(await followOne(remedies, attempt)) && (await followOne(run.hints, attempt >> 1))) await followOne(remedies, attempt);
     }

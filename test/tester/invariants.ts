@@ -7,12 +7,14 @@ import { findOwnerId, isInternalVolume, parseCaptureSource, type Volume } from "
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
-import { TABLE_NAMES, type TableName, TABLES } from "../../src/state/tables.ts";
+import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { watchEvictions, watchGroups, watchReplicas, watchRequestedRestarts, watchRestarts } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
 import { matchesSelector } from "../../src/model/vm/selector.ts";
+import type { Task } from "../../src/model/task/task.ts";
+import type { TableRows } from "../../src/state/table.ts";
 
 type Fail = (violation: string) => void;
 

@@ -115,7 +115,7 @@ export function findProblem(service: Service, roles: readonly RoleStatus[], nowM
   if (service.halted !== undefined && roles.some(isUpdating))
     return {
       message: `the update has stopped: ${formatText(service.halted)}`,
-      remedy: "continue it by applying the same or a corrected definition with `roost service apply -f FILE`",
+      remedy: `to continue, get its definition with \`roost service export ${service.name}\`, correct it if necessary, and run \`roost service apply -f FILE\``,
     };
   for (const status of roles)
     for (const vm of status.staying) {
