@@ -44,7 +44,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "restart-on-a-disabled-node.txt",
   },
   "a drain splits a same-node group": {
-    edits: [["model/placement/same-node.ts", "if (followers.length === 0) return null;", "if (MUTATED) return null; $&"]],
+    edits: [["model/placement/same-node.ts", "if (companions.length === 0) return null;", "if (MUTATED) return null; $&"]],
     causes: "disruption",
     script: "drain-of-a-same-node-group.txt",
   },

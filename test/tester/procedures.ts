@@ -140,6 +140,10 @@ export function isProcedure(word: string): word is ProcedureName {
   return Object.hasOwn(PROCEDURES, word);
 }
 
+export function listProcedures(script: readonly string[]): ProcedureName[] {
+  return script.map((line) => line.split(" ", 1)[0]!).filter(isProcedure);
+}
+
 export async function runProcedure(run: Run, name: ProcedureName, args: readonly string[]): Promise<void> {
   const { hosts } = run.testbed;
   if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;

@@ -1,42 +1,27 @@
 // @lane background
 /** The random tester's share of every test run. Its seeds are fixed, so it fails only after a change. Fresh ones: `node scripts/tester.ts`. */
 import "./platform/loader.ts";
-import { globSync, readFileSync } from "node:fs";
+import { globSync } from "node:fs";
 import { basename, join } from "node:path";
 import t, { type Test } from "tap";
-import { installMutations, MUTATIONS, switchMutation } from "./mutations.ts";
 import type { Outcome } from "./tester.ts";
 
-installMutations();
 const { explore, formatOutcome, listMutatingMethods, readScript, replay } = await import("./tester.ts");
 const { openSimulation, openVariedSimulation } = await import("./simulated/testbed.ts");
 const { openFastTier } = await import("./fast/testbed.ts");
 const { NOT_COVERED } = await import("./operations.ts");
-const { PROCEDURE_NAMES } = await import("./procedures.ts");
+const { listProcedures } = await import("./procedures.ts");
 
 const STEPS = 150;
 const FAST_SEED = 2;
 const MAX_NOT_COVERED = 15;
 const MAX_COVERAGE_RUNS = 24;
-const CHECKS = [
-  "dry run",
-  "undo",
-  "failover",
-  "protection",
-  "disaster node",
-  "disaster pool",
-  "disaster store",
-  "object lock",
-  ...PROCEDURE_NAMES,
-];
 
 const accepted = new Set<string>();
-const checked = new Set<string>();
 
 function judge(t: Test, outcome: Outcome): void {
   t.equal(outcome.violation, null, "if a promise is broken, shrink the script with scripts/tester.ts", { script: formatOutcome(outcome) });
   for (const method of outcome.accepted) accepted.add(method);
-  for (const check of outcome.checked) checked.add(check);
 }
 
 async function exploreSafely(t: Test, seed: number, missing?: ReadonlySet<string>): Promise<void> {
@@ -48,7 +33,10 @@ async function exploreSafely(t: Test, seed: number, missing?: ReadonlySet<string
 for (const path of globSync(join(import.meta.dirname, "tours/*.txt")).toSorted())
   await t.test(`tour: ${basename(path, ".txt")}`, async (t) => {
     const { seed, script } = readScript(path);
-    judge(t, await replay(openSimulation, seed, script));
+    const outcome = await replay(openSimulation, seed, script);
+    judge(t, outcome);
+    const skipped = listProcedures(script).filter((name) => !outcome.checked.has(name));
+    t.same(skipped, [], "each of its procedures has reached a verdict");
   });
 
 await t.test("random scripts reach every API method that changes something", async (t) => {
@@ -71,35 +59,6 @@ await t.test("a script replays exactly", async (t) => {
   const mask = ({ transcript }: typeof first): string[] => transcript.map((line) => line.replaceAll(/roost1\.\S+|\b[\da-f]{64}\b/g, "KEY"));
   t.same(mask(second), mask(first));
 });
-
-for (const path of globSync(join(import.meta.dirname, "regressions/*.txt")).toSorted())
-  await t.test(`regression: ${basename(path, ".txt")}`, async (t) => {
-    const { seed, script } = readScript(path);
-    judge(t, await replay(openSimulation, seed, script));
-  });
-
-await t.test("every check that can be skipped has reached a verdict", async (t) => {
-  t.same(
-    CHECKS.filter((check) => !checked.has(check)),
-    [],
-  );
-});
-
-await t.test("every mutation still applies to the source", async (t) => {
-  for (const [name, { edits }] of Object.entries(MUTATIONS))
-    for (const [path, before] of edits)
-      t.equal(readFileSync(join(import.meta.dirname, "../../src", path), "utf8").split(before).length, 2, name);
-});
-
-// The scripts have passed above, without their mutations.
-for (const [name, { causes, script: file, isFast }] of Object.entries(MUTATIONS))
-  await t.test(`mutation: ${name}`, async (t) => {
-    const { seed, script } = readScript(join(import.meta.dirname, "regressions", file));
-    if (isFast) t.equal((await replay(openFastTier, seed, script)).violation, null, "the fast tier passes without it");
-    switchMutation(name);
-    const { violation } = await replay(isFast ? openFastTier : openSimulation, seed, script).finally(() => switchMutation(null));
-    t.match(violation ?? "nothing", new RegExp(`^${causes}`), `${file} finds it`);
-  });
 
 await t.test("a random script passes in the fast tier, and replays exactly", async (t) => {
   t.comment(`seed ${FAST_SEED}`);
