@@ -50,6 +50,8 @@ export interface Session {
   limits: { timeoutMs: number; signal: AbortSignal };
   /** The time limit for `--wait`. */
   waitMs: number;
+  /** From `--timeout`. It overrides every default. */
+  givenTimeoutMs: number | null;
   /** Runs `work` in a session with another cluster and the same options. */
   withTarget: <T>(target: Target, work: (session: Session) => Promise<T>) => Promise<T>;
 }
@@ -58,6 +60,16 @@ const CALL_TIMEOUT_MS = 15_000;
 /** For a call that inspects the nodes. It does so several times, and a pool that hangs delays each. */
 export const INSPECTION_TIMEOUT_MS = 60_000;
 const WAIT_TIMEOUT_MS = 300_000;
+
+/** The limits for a call that takes longer than most. */
+export function getSlowLimits({ limits, givenTimeoutMs }: Session, defaultMs: number): Session["limits"] {
+  return { ...limits, timeoutMs: givenTimeoutMs ?? defaultMs };
+}
+
+/** For a command whose tasks take longer than most. */
+export function withDefaultWait(session: Session, defaultMs: number): Session {
+  return { ...session, waitMs: session.givenTimeoutMs ?? defaultMs };
+}
 
 /** Runs a command and always disconnects. Use `votersOnly` for requests with secrets, which another node's owner could capture. */
 export async function withSession(
@@ -98,6 +110,7 @@ async function runSession<T>(
     consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
     limits,
     waitMs: timeoutMs ?? WAIT_TIMEOUT_MS,
+    givenTimeoutMs: timeoutMs,
     withTarget: (other, work) => runSession(io, options, other, work),
   });
   if (!isDryRun(io)) await refreshIfStale(io, target);

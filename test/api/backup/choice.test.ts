@@ -61,6 +61,7 @@ async function setUp(t: Test) {
     backUp,
     writeStore,
     unmountNas,
+    stopAgents: agents,
     run: (line: string) => transcript(host, [line]),
   };
 }
@@ -179,6 +180,13 @@ await t.test("--all names the VMs that only another store has", async (t) => {
   const { backUp, run } = await setUp(t);
   backUp(OTHER, 3_000, { vmId: "vm-mail", vmName: "mail", storeId: "far" });
   t.match(await run("restore --all --store far --dry-run"), /only other stores have their backups: db/);
+});
+
+await t.test("--all does not take an unfinished restore for a VM that exists", async (t) => {
+  const { stopAgents, run } = await setUp(t);
+  stopAgents();
+  await run("restore db --yes");
+  t.match(await run("restore --all --yes --timeout 2s"), /timed out after 2s/);
 });
 
 await t.test("the target of a copy need not have been scanned", async (t) => {

@@ -63,10 +63,13 @@ async function scanStore(session: Session, name: string): Promise<void> {
   if (isDone !== true) printWarnings(io, [`store ${name} could not be scanned, so its last scan is used`]);
 }
 
-/** Waits until they have ended, whatever their result. */
+/** Waits until they have ended, whatever their result. Throws if one cannot be followed to its end, because its VM would count as restored. */
 export async function followOpenRestores(session: Session): Promise<void> {
   for (const task of (await listOpenTasks(session)).filter(({ action }) => action === "restore")) {
-    await settled(followTask(session, { id: task.id, name: task.objectName }));
+    await followTask(session, { id: task.id, name: task.objectName }).catch(async (thrown: unknown) => {
+      session.io.signal.throwIfAborted();
+      if ((await listOpenTasks(session)).some(({ id }) => id === task.id)) throw thrown;
+    });
     session.io.signal.throwIfAborted();
   }
 }

@@ -6,7 +6,7 @@ import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { describeSkipped } from "../../../model/backup/skipped.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { listObjects } from "../../client/objects.ts";
-import { forEachRow, type Session } from "../../client/session.ts";
+import { forEachRow, type Session, withDefaultWait } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { isDryRun, printWarnings } from "../../io.ts";
@@ -173,7 +173,7 @@ async function restoreAll(caller: Session, name: string | undefined, options: Op
   const { yes = false } = options;
   if ([name, options.backup, options.name, options.disk, options.resume].some((value) => value !== undefined))
     throw invalid("--all", "cannot be combined with a VM, `--backup`, `--name`, `--disk` or `--resume`");
-  const session = { ...caller, waitMs: Math.max(caller.waitMs, ALL_WAIT_MS) };
+  const session = withDefaultWait(caller, ALL_WAIT_MS);
   const { io, call } = session;
   // An interrupted run leaves restores behind.
   await followOpenRestores(session);

@@ -2,7 +2,7 @@
 import { type OptionValues, parseDurationOption } from "../../../base/text/option-values.ts";
 import { BOOT_TIMEOUT_MS } from "../../../model/backup/boot-test.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { forEachItem, type Session } from "../../client/session.ts";
+import { forEachItem, type Session, withDefaultWait } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { isDryRun, printWarnings } from "../../io.ts";
 
@@ -68,7 +68,7 @@ async function test(session: Session, names: string[], { pattern = "", bootTimeo
       const { task, backupId } = response;
       printWarnings(io, response.warnings, name);
       responses.push(session.json("TestBackupResponse")(response));
-      if (wait) await followTask({ ...session, waitMs: session.waitMs + bootTimeoutMs }, { id: task, name });
+      if (wait) await followTask(withDefaultWait(session, session.waitMs + bootTimeoutMs), { id: task, name });
       if (session.isStructured || isDryRun(io)) return;
       if (!wait) return io.out(`${name}: testing backup ${backupId}; follow it with \`roost task watch ${task}\`\n`);
       const { backup } = await call("BackupService", "GetBackup", { backup: backupId });

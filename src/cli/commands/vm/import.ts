@@ -8,7 +8,7 @@ import type { ImportPlan__Output, ImportVmResponse, ImportVmResponse__Output } f
 import { PLAN_SECTIONS } from "../../../model/import/source.ts";
 import { resolveTarget } from "../../client/context.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { forEachItem, type GlobalOptions, type Session, withSession } from "../../client/session.ts";
+import { forEachItem, type GlobalOptions, type Session, withSession, withDefaultWait } from "../../client/session.ts";
 import { uploadFile } from "../../client/upload.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
@@ -171,7 +171,7 @@ async function runImport(io: Io, command: RoostCommand, handlers: Handlers, requ
     });
   }
   await withSession(io, command, async (given) => {
-    const session = options.timeout === undefined ? { ...given, waitMs: WAIT_TIMEOUT_MS } : given;
+    const session = withDefaultWait(given, WAIT_TIMEOUT_MS);
     const needsNoUpload =
       !isLocal || (checksum === "" && (await resolveTarget(io, options)).tls === undefined && (await canNodeRead(session, request)));
     if (needsNoUpload) return await startImport(session, request, options.wait === true);
