@@ -21,7 +21,7 @@ const TIMEOUTS_MS: Readonly<Record<Tier, number>> = {
 const IDLE_TIMEOUT_MS = 60 * MINUTE_MS;
 
 /** If it started in its turn, it would still be running at idle priority after the exclusive lane, and keep a real test waiting. */
-const LONGEST_TEST = "test/tester/tester.test.ts";
+const LONGEST_TEST = "test/tester/mutations.test.ts";
 
 /** What all but the fast tier need. It is built first, so that concurrent tests do not race to build it. */
 const PREREQUISITES = [
