@@ -246,7 +246,9 @@ export class Run {
   /** Repeats the command with `--accept-loss` if it asks for that. */
   async acceptAnyLoss(line: string, node?: string): Promise<CommandResult> {
     const result = await this.roost(line, node);
-    return /`--accept-loss \w+`/.test(result.err) ? await this.roost(`${line} --accept-loss ${this.#lossCode}`, node) : result;
+    // `vm failover` takes the flag without a code.
+    const [, consent] = /`(--accept-loss \w+)`/.exec(result.err) ?? /pass `(--accept-loss)`/.exec(result.err) ?? [];
+    return consent === undefined ? result : await this.roost(`${line} ${consent}`, node);
   }
 
   /** Leaves out those that wait for a user: for a VM that fits nowhere, or for a member that its service may not touch. */

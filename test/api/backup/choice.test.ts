@@ -61,6 +61,7 @@ async function setUp(t: Test) {
     backUp,
     writeStore,
     unmountNas,
+    host,
     stopAgents: agents,
     run: (line: string) => transcript(host, [line]),
   };
@@ -183,10 +184,11 @@ await t.test("--all names the VMs that only another store has", async (t) => {
 });
 
 await t.test("--all does not take an unfinished restore for a VM that exists", async (t) => {
-  const { stopAgents, run } = await setUp(t);
+  const { host, stopAgents, run } = await setUp(t);
   stopAgents();
   await run("restore db --yes");
-  t.match(await run("restore --all --yes --timeout 2s"), /timed out after 2s/);
+  const { err } = await host.run("restore --all --yes --timeout 2s".split(" "), { nowMs: Date.now });
+  t.match(err, /timed out after 2s/);
 });
 
 await t.test("the target of a copy need not have been scanned", async (t) => {
