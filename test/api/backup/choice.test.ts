@@ -186,7 +186,7 @@ await t.test("--all names the VMs that only another store has", async (t) => {
 await t.test("--all does not take an unfinished restore for a VM that exists", async (t) => {
   const { host, stopAgents, run } = await setUp(t);
   stopAgents();
-  await run("restore db --yes");
+  await run(`restore db --backup ${NEW} --yes`);
   const { err } = await host.run("restore --all --yes --timeout 2s".split(" "), { nowMs: Date.now });
   t.match(err, /timed out after 2s/);
 });
