@@ -14,6 +14,7 @@ import { type Column, type Format, isHumanFormat, parseFormat, printList, printV
 import { sanitizingClient } from "./sanitizing-client.ts";
 import { consentingClient } from "./consent.ts";
 import { parseDurationOption } from "../../base/text/option-values.ts";
+import { RoostError } from "../../base/errors.ts";
 
 export interface GlobalOptions {
   output: string;
@@ -50,7 +51,7 @@ export interface Session {
   limits: { timeoutMs: number; signal: AbortSignal };
   /** The time limit for `--wait`. */
   waitMs: number;
-  /** From `--timeout`. It overrides every default. */
+  /** From `--timeout`. */
   givenTimeoutMs: number | null;
   /** Runs `work` in a session with another cluster and the same options. */
   withTarget: <T>(target: Target, work: (session: Session) => Promise<T>) => Promise<T>;
@@ -61,14 +62,22 @@ const CALL_TIMEOUT_MS = 15_000;
 export const INSPECTION_TIMEOUT_MS = 60_000;
 const WAIT_TIMEOUT_MS = 300_000;
 
-/** The limits for a call that takes longer than most. */
-export function getSlowLimits({ limits, givenTimeoutMs }: Session, defaultMs: number): Session["limits"] {
+/** The limits for a call that has a default timeout of its own. */
+export function getCallLimits({ limits, givenTimeoutMs }: Session, defaultMs: number): Session["limits"] {
   return { ...limits, timeoutMs: givenTimeoutMs ?? defaultMs };
 }
 
 /** For a command whose tasks take longer than most. */
 export function withDefaultWait(session: Session, defaultMs: number): Session {
   return { ...session, waitMs: session.givenTimeoutMs ?? defaultMs };
+}
+
+/** For a wait that has no limit of its own. Returns a function that throws once `--timeout` has passed. */
+export function startGivenTimeout({ io, givenTimeoutMs: afterMs }: Session, what: string, hint: string): () => void {
+  const startMs = io.nowMs();
+  return () => {
+    if (afterMs !== null && io.nowMs() - startMs >= afterMs) throw new RoostError({ kind: "timeout", what, afterMs }, hint);
+  };
 }
 
 /** Runs a command and always disconnects. Use `votersOnly` for requests with secrets, which another node's owner could capture. */

@@ -11,7 +11,7 @@ import type { RoostCommand } from "../command.ts";
 import { colorize, type Io } from "../io.ts";
 import { formatTime, parseTimeRange, TIME_RANGE, type TimeRangeOptions } from "../output/time.ts";
 import { describeEvidence } from "../../model/protection/evidence.ts";
-import { INSPECTION_TIMEOUT_MS, getSlowLimits } from "../client/session.ts";
+import { INSPECTION_TIMEOUT_MS, getCallLimits } from "../client/session.ts";
 
 /** All pages share the inspection that the first one asks for. */
 const LATER_PAGES_MS = 60_000;
@@ -28,7 +28,7 @@ export function addProtectionCommand(program: RoostCommand, io: Io): void {
         (pageToken) => {
           const maxInspectionAgeMs = pageToken ? LATER_PAGES_MS : 0;
           const request = { search, pageToken, maxInspectionAgeMs, consistency: session.consistency };
-          return session.client.call("ProtectionService", "ListProtection", request, getSlowLimits(session, INSPECTION_TIMEOUT_MS));
+          return session.client.call("ProtectionService", "ListProtection", request, getCallLimits(session, INSPECTION_TIMEOUT_MS));
         },
         (page) => {
           ({ summary } = page);

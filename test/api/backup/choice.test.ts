@@ -191,6 +191,13 @@ await t.test("--all does not take an unfinished restore for a VM that exists", a
   t.match(err, /timed out after 2s/);
 });
 
+await t.test("a scan that outlasts --timeout does not lead to a restore from the previous one", async (t) => {
+  const { host, stopAgents } = await setUp(t);
+  stopAgents();
+  const { err } = await host.run("restore db --yes --timeout 2s".split(" "), { nowMs: Date.now });
+  t.match(err, /scanning store \w+ timed out/);
+});
+
 await t.test("the target of a copy need not have been scanned", async (t) => {
   const { nas, writeStore, run } = await setUp(t);
   const { scannedAtMs: _, ...unscanned } = nas;

@@ -5,7 +5,7 @@ import type { Backup__Output, BackupChoice__Output, GetBackupChoicesResponse__Ou
 import type { Task__Output } from "../../../gen/roost/v1/task.ts";
 import { followTask } from "../../client/follow-task.ts";
 import { listObjects } from "../../client/objects.ts";
-import type { Session } from "../../client/session.ts";
+import { type Session, startGivenTimeout } from "../../client/session.ts";
 import { isDryRun, printWarnings } from "../../io.ts";
 
 const ANOTHER_STORE = ", or choose another store with `--store`";
@@ -58,9 +58,12 @@ async function scanStore(session: Session, name: string): Promise<void> {
     if (id !== undefined) await followTask(session, { id, name });
     return true;
   };
+  const checkTimeout = startGivenTimeout(session, `scanning store ${name}`, "the scan continues; try again with a longer `--timeout`");
   const isDone = await settled(scan());
   io.signal.throwIfAborted();
-  if (isDone !== true) printWarnings(io, [`store ${name} could not be scanned, so its last scan is used`]);
+  if (isDone === true) return;
+  checkTimeout();
+  printWarnings(io, [`store ${name} could not be scanned, so its last scan is used`]);
 }
 
 /** Waits until they have ended, whatever their result. Throws if one cannot be followed to its end, because its VM would count as restored. */

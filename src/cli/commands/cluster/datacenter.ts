@@ -5,7 +5,7 @@ import { formatBytes } from "../../../base/units.ts";
 import type { Datacenter__Output as Datacenter, DatacenterRef__Output, DatacenterVm__Output } from "../../../gen/roost/v1/datacenter.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { findDatacenter, findDatacenterContext, listDatacenters, withDatacenter } from "../../client/datacenter.ts";
-import type { Session } from "../../client/session.ts";
+import { type Session, getCallLimits } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { statePainter } from "../../io.ts";
@@ -121,7 +121,7 @@ async function fetchDatacenter(home: Session, ref: DatacenterRef__Output): Promi
   const { name, local } = ref;
   // An overview matters most when that cluster has no quorum.
   const consistency = local ? home.consistency : "CONSISTENCY_STALE";
-  const limits = local ? home.limits : { ...home.limits, timeoutMs: TIMEOUT_MS };
+  const limits = local ? home.limits : getCallLimits(home, TIMEOUT_MS);
   try {
     const { datacenter } = await withDatacenter(home, ref, ({ client }) =>
       client.call("DatacenterService", "GetDatacenter", { consistency }, limits),

@@ -9,7 +9,7 @@ import type { Handlers } from "../../handlers.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { colorize, type Io, printNote } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
-import { type GlobalOptions, INSPECTION_TIMEOUT_MS, type Session, withSession, getSlowLimits } from "../../client/session.ts";
+import { type GlobalOptions, INSPECTION_TIMEOUT_MS, type Session, withSession, getCallLimits } from "../../client/session.ts";
 
 export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   program
@@ -54,7 +54,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
 }
 
 function diagnose(session: Session): Promise<DiagnoseResponse__Output> {
-  return session.client.call("DoctorService", "Diagnose", {}, getSlowLimits(session, INSPECTION_TIMEOUT_MS));
+  return session.client.call("DoctorService", "Diagnose", {}, getCallLimits(session, INSPECTION_TIMEOUT_MS));
 }
 
 /** Reports on standard error, because standard output is for the findings that remain. */
@@ -62,7 +62,7 @@ async function repair(io: Io, session: Session, offered: readonly OfferedRepair_
   const descriptions = offered.map(({ description }) => description);
   await confirm(io, descriptions, `Apply ${offered.length === 1 ? "this repair" : "these repairs"}?`, yes);
   const request = { repairs: offered.map(({ id }) => id) };
-  const { repairs } = await session.client.call("DoctorService", "Repair", request, getSlowLimits(session, INSPECTION_TIMEOUT_MS));
+  const { repairs } = await session.client.call("DoctorService", "Repair", request, getCallLimits(session, INSPECTION_TIMEOUT_MS));
   for (const { description, error } of repairs)
     io.err(`${description}: ${error === "" ? "done" : `${colorize(io, "red", "failed", "err")}: ${error}`}\n`);
 }

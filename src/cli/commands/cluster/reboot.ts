@@ -8,7 +8,7 @@ import { sanitize } from "../../../base/text/sanitize.ts";
 import type { ClusterReboot__Output, RebootClusterRequest } from "../../../gen/roost/v1/cluster.ts";
 import { describeReboot, listRebootPlan } from "../../../model/cluster/reboot-text.ts";
 import { explainCosts } from "../../../model/disruption/cost.ts";
-import type { Session } from "../../client/session.ts";
+import { type Session, startGivenTimeout } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import { confirm, YES } from "../../input/confirm.ts";
@@ -105,13 +105,16 @@ async function printPlan({ call, printResult }: Session, request: RebootClusterR
 }
 
 /** The serving node reboots too, so this outlasts a lost connection. */
-async function follow({ io, call }: Session, first: ClusterReboot__Output | null): Promise<ClusterReboot__Output | null> {
+async function follow(session: Session, first: ClusterReboot__Output | null): Promise<ClusterReboot__Output | null> {
+  const { io, call } = session;
+  const checkTimeout = startGivenTimeout(session, "waiting for the rolling reboot", "it continues; run `roost cluster reboot --follow`");
   const report = printChanges(io);
   let reboot = first;
   if (reboot?.state === "running")
     report("The cluster continues without this command. Run `roost cluster reboot --follow` on any node to watch it again.");
   while (reboot?.state === "running" && !io.signal.aborted) {
     report(formatReboot(reboot));
+    checkTimeout();
     await sleep(POLL_MS, io.signal);
     ({ reboot } = await call("ClusterService", "GetReboot", {}).catch(ignore(["unavailable", "timeout"], { reboot })));
   }

@@ -1,6 +1,6 @@
 /** roost cluster rotate-ca. */
 import { sleep } from "../../../base/async/timeout.ts";
-import { conflict } from "../../../base/errors.ts";
+import { conflict, RoostError } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/words.ts";
 import type { CaRotation__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -74,7 +74,14 @@ async function finish(session: Session, yes: boolean): Promise<void> {
   let { rotation } = await call("ClusterService", "RotateCa", { finish: true });
   // The new CA has only just started signing. Reachable nodes get their certificates within seconds.
   if (rotation !== null) {
-    await follow(session, rotation, ({ pendingNodes }) => pendingNodes.every((node) => away.includes(node)));
+    const listUnconfirmed = (change: CaRotation__Output | null): string[] =>
+      change?.pendingNodes.filter((node) => !away.includes(node)) ?? [];
+    const late = listUnconfirmed(await follow(session, rotation, (change) => listUnconfirmed(change).length === 0));
+    if (late.length > 0)
+      throw new RoostError(
+        { kind: "timeout", what: `waiting for ${formatList(late)} to get a new certificate`, afterMs: session.waitMs },
+        "the old CA is still trusted; run the command again",
+      );
     ({ rotation } = await call("ClusterService", "RotateCa", { finish: true }));
   }
   if (rotation !== null) throw conflict("ca-rotation-changed", `the CA is ${formatCaRotation(rotation)}`, "run the command again");

@@ -3,7 +3,7 @@ import { sleep } from "../../../base/async/timeout.ts";
 import { asRoostError, invalid, isRetryable } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/words.ts";
 import type { GetSelfTestResponse__Output, SelfTestResult__Output } from "../../../gen/roost/v1/self_test.ts";
-import type { Session } from "../../client/session.ts";
+import { type Session, startGivenTimeout } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
@@ -66,9 +66,12 @@ export function addSelfTestCommand(cluster: RoostCommand, io: Io): void {
     });
 }
 
-async function follow({ io, call }: Session): Promise<GetSelfTestResponse__Output> {
+async function follow(session: Session): Promise<GetSelfTestResponse__Output> {
+  const { io, call } = session;
+  const checkTimeout = startGivenTimeout(session, "waiting for the self-test", "it continues; see it with `roost cluster test --last`");
   const report = printChanges(io);
   for (let progressMs = io.nowMs(); !io.signal.aborted; await sleep(POLL_MS, io.signal)) {
+    checkTimeout();
     const isOverdue = io.nowMs() - progressMs > PATIENCE_MS;
     try {
       const answer = await call("SelfTestService", "GetSelfTest", {});

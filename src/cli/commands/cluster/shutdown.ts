@@ -6,9 +6,10 @@ import type { ClusterShutdown__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { type Io, printChanges } from "../../io.ts";
-import type { Session } from "../../client/session.ts";
+import { type Session, startGivenTimeout } from "../../client/session.ts";
 import { sleep } from "../../../base/async/timeout.ts";
 import { WAIT } from "../../client/follow-task.ts";
+import { EXIT, Exit } from "../../exit.ts";
 
 /** Well within the second for which an agent still responds once the cluster is off. */
 const POLL_MS = 200;
@@ -90,12 +91,16 @@ export function formatShutdown(shutdown: ClusterShutdown__Output | null): string
 }
 
 /** The serving agent stops too, but a lost connection does not prove that the VMs have stopped. */
-async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
+async function waitForShutdown(session: Session, first: ClusterShutdown__Output | null): Promise<void> {
+  const { io, call } = session;
+  const hint = "VMs may still be running; check with `roost cluster show` before you power off any host";
+  const checkTimeout = startGivenTimeout(session, "waiting for the shutdown", hint);
   const report = printChanges(io);
   let shutdown = first;
   while (shutdown !== null && !io.signal.aborted) {
     if (shutdown.phase === "off") break;
     report(formatShutdown(shutdown));
+    checkTimeout();
     await sleep(POLL_MS, io.signal);
     if (io.signal.aborted) break;
     try {
@@ -104,9 +109,12 @@ async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Ou
       const { fault } = asRoostError(thrown);
       if (fault.kind !== "unavailable") throw thrown;
       if (shutdown?.running.length === 0) break;
-      throw new RoostError(fault, "VMs may still be running; check with `roost cluster show` before you power off any host");
+      throw new RoostError(fault, hint);
     }
-    if (shutdown === null || shutdown.phase === "starting") return io.out("The shutdown was cancelled. The VMs are starting again.\n");
+    if (shutdown === null || shutdown.phase === "starting") {
+      io.out("The shutdown was cancelled. The VMs are starting again.\n");
+      throw new Exit(EXIT.goal);
+    }
   }
   if (io.signal.aborted) return;
   const left = shutdown?.running ?? [];
@@ -115,4 +123,5 @@ async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Ou
       ? "All VMs are stopped and the agents are exiting. You can power off the hosts.\n"
       : `The agents are exiting, but these VMs could not be reached and may still be running: ${formatList(left)}. Shut them down before you power off their hosts or storage.\n`,
   );
+  if (left.length > 0) throw new Exit(EXIT.goal);
 }

@@ -13,7 +13,7 @@ import { formatTime } from "../../output/time.ts";
 import { formatFields, formatTable, printValue } from "../../output/format.ts";
 import { pick } from "../../../base/pick.ts";
 import { parseIntOption, splitList } from "../../../base/text/option-values.ts";
-import { getSlowLimits } from "../../client/session.ts";
+import { getCallLimits } from "../../client/session.ts";
 
 /** Allows for a large state over a slow link. */
 const BACKUP_TIMEOUT_MS = 600_000;
@@ -88,7 +88,7 @@ function addStateBackup(state: RoostCommand, io: Io): void {
           "ClusterService",
           "DownloadStateBackup",
           { consistency: session.consistency },
-          getSlowLimits(session, BACKUP_TIMEOUT_MS),
+          getCallLimits(session, BACKUP_TIMEOUT_MS),
         )) {
           const [first] = reader.push(data);
           if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as StateBackupHeader);

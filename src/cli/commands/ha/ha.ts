@@ -11,7 +11,7 @@ import { formatFields, formatTable } from "../../output/format.ts";
 import { formatTimeline } from "../../output/failover-timeline.ts";
 import { parseIntOption, splitList } from "../../../base/text/option-values.ts";
 import { describeOutageTolerance } from "../../../model/ha/timing.ts";
-import { INSPECTION_TIMEOUT_MS, getSlowLimits } from "../../client/session.ts";
+import { INSPECTION_TIMEOUT_MS, getCallLimits } from "../../client/session.ts";
 
 const COLORS: Record<string, Color> = { protected: "green", idle: "green", partial: "yellow", unproven: "yellow" };
 const MAX_LISTED = 10;
@@ -44,7 +44,7 @@ function addShow(ha: RoostCommand, io: Io): void {
       const nodes = options.tolerate === undefined ? undefined : parseIntOption("--tolerate", options.tolerate, 0);
       const request = { nodes, zones: options.zones, disabled: splitList(options.disable), consistency: session.consistency };
       const inspect = names.length === 0;
-      const limits = inspect ? getSlowLimits(session, INSPECTION_TIMEOUT_MS) : session.limits;
+      const limits = inspect ? getCallLimits(session, INSPECTION_TIMEOUT_MS) : session.limits;
       const answer = await session.client.call("HaService", "GetHa", { ...request, inspect }, limits);
       const shown = answer.failovers.filter(
         (failover) => names.length === 0 || names.includes(failover.vmName) || names.includes(failover.vmId),

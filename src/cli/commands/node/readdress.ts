@@ -6,7 +6,7 @@ import { connectToNode } from "../../client/context.ts";
 import type { Handlers } from "../../handlers.ts";
 import type { Io } from "../../io.ts";
 import { formatTable, printValue } from "../../output/format.ts";
-import { type GlobalOptions, type Session, getSlowLimits } from "../../client/session.ts";
+import { type GlobalOptions, type Session, getCallLimits } from "../../client/session.ts";
 
 /** Allows time for the peers to verify the new address, and for an isolated node to find the leader. */
 const READDRESS_TIMEOUT_MS = 30_000;
@@ -21,7 +21,7 @@ export async function readdressNode(session: Session, flags: GlobalOptions, name
   const isHere = read?.nodeId === node.id;
   const target = isHere ? client : await connectToNode(io, flags, { client, limits }, node);
   try {
-    const answer = await target.call("NodeService", "ReaddressNode", { address }, getSlowLimits(session, READDRESS_TIMEOUT_MS));
+    const answer = await target.call("NodeService", "ReaddressNode", { address }, getCallLimits(session, READDRESS_TIMEOUT_MS));
     if (answer.node === null) return;
     if (session.isStructured) return await session.print(session.json("Node")(answer.node));
     io.out(`${answer.node.name}: now reachable at ${answer.node.apiAddress}, and also at ${node.apiAddress} until its agent restarts\n`);

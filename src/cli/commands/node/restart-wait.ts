@@ -1,7 +1,7 @@
 /** Makes a command that stops a node's agent wait until the cluster can spare it. */
 import { sleep } from "../../../base/async/timeout.ts";
 import { precondition } from "../../../base/errors.ts";
-import { ignore } from "../../../base/failures.ts";
+import { isExpected } from "../../../base/failures.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
 import { applyConsent, type Consent, describeCost, explainCosts, findObstacle } from "../../../model/disruption/cost.ts";
@@ -25,8 +25,11 @@ export async function waitUntilSpared(session: Session, accepted: readonly Conse
   };
   const endMs = io.nowMs() + waitMs;
   const report = printChanges(io);
-  // Not a timeout: a node that is only slow would then stop unchecked.
-  const first = await fetchNode().catch(ignore(["unavailable", "denied", "not-found", "precondition"], null));
+  const first = await fetchNode().catch((thrown: unknown) => {
+    // Neither a timeout nor a busy agent: a node that is only slow would then stop unchecked.
+    if (isExpected(thrown, "agent-busy") || !isExpected(thrown, ["unavailable", "denied", "not-found", "precondition"])) throw thrown;
+    return null;
+  });
   for (let node = first; node !== null; node = await fetchNode()) {
     const costs = applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
     const obstacle = findObstacle(costs);
