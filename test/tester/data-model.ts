@@ -338,7 +338,7 @@ export class DataModel {
     if (command.type === "volume.delete" && actor.startsWith("user:")) return [command.volumeId];
     if (command.type === "snapshot.delete") return listVolumes((volume) => findOwnerId(volume, "snapshot") === command.snapshotId);
     if (command.type === "image.delete") return listVolumes(({ image }) => image === command.name);
-    if (command.type === "service.step" && "vmIds" in command.step) {
+    if (command.type === "service.step" && command.step.kind === "purge") {
       const { vmIds } = command.step;
       return listVolumes(({ vmId, role }) => vmIds.includes(vmId ?? "") && role.kind !== "standalone");
     }

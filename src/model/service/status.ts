@@ -110,13 +110,11 @@ export interface ServiceProblem {
 
 /** What keeps the service from reaching its definition, or null if it is only a matter of time. */
 export function findProblem(service: Service, roles: readonly RoleStatus[], nowMs: number): ServiceProblem | null {
-  if (service.refusal !== undefined) return { message: service.refusal };
+  const reapply = `get its definition with \`roost service export ${service.name}\`, correct it if necessary, and run \`roost service apply -f FILE\``;
+  if (service.refusal !== undefined) return { message: service.refusal, remedy: `if the cause does not go away, ${reapply}` };
   if (service.power !== "on") return null;
   if (service.halted !== undefined && roles.some(isUpdating))
-    return {
-      message: `the update has stopped: ${formatText(service.halted)}`,
-      remedy: `to continue, get its definition with \`roost service export ${service.name}\`, correct it if necessary, and run \`roost service apply -f FILE\``,
-    };
+    return { message: `the update has stopped: ${formatText(service.halted)}`, remedy: `to continue, ${reapply}` };
   for (const status of roles)
     for (const vm of status.staying) {
       const fault = findFault(service, status.role, vm, nowMs);

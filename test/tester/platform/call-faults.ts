@@ -19,6 +19,7 @@ const POLLING_CALLS = ["hypervisor.list", "hypervisor.stats", "hypervisor.listUn
 const planned = new WeakMap<Simulation, PlannedFailure[]>();
 
 export function planCallFailure(simulation: Simulation, failure: PlannedFailure): void {
+  if (failure.target.startsWith("api") && failure.how !== "lost") throw new Error("an API call can only be lost");
   planned.set(simulation, [...(planned.get(simulation) ?? []), failure]);
 }
 
