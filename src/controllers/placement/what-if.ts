@@ -21,7 +21,7 @@ import { cloneSchedulerState } from "../../state/history.ts";
 import { nodeRequestId } from "../../state/requests/deduplication.ts";
 import type { State } from "../../state/state.ts";
 import type { CommandResult, Event } from "../../state/outcome.ts";
-import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
+import { TABLE_NAMES, type TableName } from "../../state/tables.ts";
 import { planWithReserve } from "./admission.ts";
 import { type DrainStep, listBlockers, planDrain } from "../node/drain-plan.ts";
 import { assessDisruption } from "../../model/disruption/assess.ts";
@@ -146,7 +146,20 @@ export interface SimulationResult {
   events: Event[];
 }
 
-const DRY_RUN_TABLES = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
+/** Large records of the past, which decide no command. A dry run copies every other table, or it could pass where its command is refused. */
+const RECORDS: readonly TableName[] = [
+  "requests",
+  "callers",
+  "activity",
+  "events",
+  "history",
+  "audit",
+  "bench",
+  "meteringClock",
+  "meters",
+  "usageRecords",
+];
+const DRY_RUN_TABLES = TABLE_NAMES.filter((name) => !RECORDS.includes(name));
 
 /** Any command. Only the first step reads `present`. @throws RoostError as the command would */
 export function* simulateCommand(present: State, command: Command, asker: Requester): Steps<SimulationResult> {
