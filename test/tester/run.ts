@@ -1,4 +1,5 @@
 /** One run: a fresh cluster, the steps of a script (script.ts), and everything that judges them. */
+import { basename } from "node:path";
 import { EXIT } from "../../src/cli/exit.ts";
 import { APPLY_FAILED_MESSAGE } from "../../src/cluster/errors.ts";
 import { formatText } from "../../src/model/messages/format.ts";
@@ -460,10 +461,12 @@ export class Run {
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
   #isFailureExcused(task: Task, { werePoolsUsable, neededLostFile }: { werePoolsUsable: boolean; neededLostFile: boolean }): boolean {
     const message = describeError(task);
+    const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`file "${basename(lost)}"`));
     return (
       isExcused(
         "failure over a lost file",
-        neededLostFile && (task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
+        neededLostFile &&
+          (namesLostFile || task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
