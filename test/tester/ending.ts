@@ -22,6 +22,7 @@ import { listStoreNodes } from "../../src/model/backup/store.ts";
 import { FINISHED_STATES } from "../../src/model/task/task.ts";
 import { findAnyBackup, isIntact, listTrashedBackups } from "../../src/model/backup/backup.ts";
 import { checkRestored } from "../../src/model/backup/dependencies.ts";
+import { formatText } from "../../src/model/messages/format.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -279,6 +280,15 @@ async function deleteUnfitServices(run: Run): Promise<void> {
   }
 }
 
+async function deleteVmsWithoutSource(run: Run): Promise<void> {
+  for (const { state, reason, definition } of run.view.vms.values()) {
+    const [, file] = /source: volume "(file\d+\.raw)" in pool "\w+" not found/.exec(formatText(reason)) ?? [];
+    if (!isExcused("VM whose source never existed", state === "failed" && file !== undefined && !run.completedFiles.has(file))) continue;
+    if (definition.protected === true) await run.roost(`vm unprotect ${definition.name} --yes`);
+    await run.acceptAnyLoss(`vm delete ${definition.name} --yes`);
+  }
+}
+
 /** Runs a command that each finding suggests, and in the next round another one, until none is left. One finding may wait for another. */
 async function followRemedies(run: Run): Promise<void> {
   const pick = new Picker(run.view, seededRandom(0), { user: "root", step: 0, focus: { isPinned: false, maxVms: 0 } });
@@ -297,6 +307,7 @@ async function followRemedies(run: Run): Promise<void> {
   const toKey = (finding: Finding): string => [finding.code, finding.subject, ...listRemedies(finding).filter(isChange)].join();
   for (let round = 0; run.violation === null; round++) {
     await deleteUnfitServices(run);
+    await deleteVmsWithoutSource(run);
     await settle(run);
     const findings = (await listFindings(run)).filter((finding) => !isAboutOutside(finding));
     if (findings.length === 0) return;

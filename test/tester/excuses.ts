@@ -80,6 +80,8 @@ export const EXCUSES = {
     "Simulated networks carry no packets and hosts have no devices, so no command helps. It must clear with its subject.",
   "leftover of a fault": "What a crash has left is the doctor's to find, and `roost doctor --fix` must then move it to the trash.",
   "service that fits nowhere": "Only its author can correct its definition, so the ending deletes it instead of following a remedy.",
+  "VM whose source never existed":
+    "The operator went on after a failed import. The finding names the missing file, which only they can supply.",
   "interrupted upload": "It can be resumed for a day, and is then deleted.",
   "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;

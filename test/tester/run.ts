@@ -125,6 +125,8 @@ export class Run {
   hasHadFaults = false;
   /** The commands and their output, and the cluster's events and warnings. */
   readonly transcript: string[] = [];
+  /** The files of the standalone volumes that have ever been ready. */
+  readonly completedFiles = new Set<string>();
   readonly foreignDisks = new ForeignDisks();
   readonly #state = new WatchedState((violation) => this.fail(violation));
   readonly model = new DataModel(this.#state.view, (violation) => this.fail(violation));
@@ -179,6 +181,8 @@ export class Run {
       if (agent) this.#registeredAgents.add(agent);
       if (agent || changes.some(({ table }) => table === "tasks" || table === "services")) this.#lastTaskChangeMs = this.#nowMs;
       if (changes.some(({ table }) => table === "tasks" || table === "diskReplicas")) this.#taskSteps++;
+      for (const { table, row } of changes)
+        if (table === "volumes" && row?.state === "ready" && row.role.kind === "standalone") this.completedFiles.add(row.file);
       const isCalledLost = changes.some(({ table, row }) => table === "diskReplicas" && row?.sourceLost !== undefined);
       if (isCalledLost && this.testbed.lostFiles.size === 0)
         fail(`false alarm: ${command.type} calls disks lost that no fault has touched`);
