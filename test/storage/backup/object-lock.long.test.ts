@@ -17,6 +17,11 @@ import { backUp, createPattern, createTempDir, describeBackup, MIB, restore, ser
 
 const KEY = "k".repeat(32);
 const SHORT_LOCK_MS = 4_000;
+const CUSTOMER_KEY_HEADERS = {
+  "x-amz-server-side-encryption-customer-algorithm": "AES256",
+  "x-amz-server-side-encryption-customer-key": btoa(KEY),
+  "x-amz-server-side-encryption-customer-key-md5": createHash("md5").update(KEY).digest("base64"),
+};
 
 t.setTimeout(300_000);
 
@@ -83,19 +88,24 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
 
   await t.test("backups outlast objects that the server has encrypted with the attacker's key", { timeout: 120_000 }, async (t) => {
     const backup = await backUp(await open(t, "ransom", DAY_MS), "b1", disk);
-    const headers = {
-      "x-amz-server-side-encryption-customer-algorithm": "AES256",
-      "x-amz-server-side-encryption-customer-key": btoa(KEY),
-      "x-amz-server-side-encryption-customer-key-md5": createHash("md5").update(KEY).digest("base64"),
-    };
     const added = ["ransom/backups/note", "ransom/tombstones/b1", "ransom/collected"];
     for (const key of [...(await listVersions("ransom")).map((version) => version.key), ...added])
-      t.ok((await send("PUT", `/${key}`, { headers, body: "pay" })).ok);
+      t.ok((await send("PUT", `/${key}`, { headers: CUSTOMER_KEY_HEADERS, body: "pay" })).ok);
     const store = await open(t, "ransom", DAY_MS);
     t.same(await store.list(), { backups: [backup], unreadable: ["note"] });
     t.ok((await restore(store, dir, "b1")).equals(data));
     t.same((await store.verify(["b1"], {})).damaged, []);
     await t.resolves(backUp(store, "b2", disk));
+  });
+
+  await t.test("a chunk of which only the attacker's version is left is damaged", { timeout: 120_000 }, async (t) => {
+    const store = await open(t, "replaced", SHORT_LOCK_MS);
+    await waitForExpiry(await backUp(store, "b1", disk));
+    for (const { key, id } of await listVersions("replaced/chunks")) {
+      t.ok((await send("DELETE", `/${key}?versionId=${id}`)).ok);
+      t.ok((await send("PUT", `/${key}`, { headers: CUSTOMER_KEY_HEADERS, body: "pay" })).ok);
+    }
+    t.match((await store.verify(["b1"], {})).damaged, [{ backupId: "b1" }]);
   });
 
   await t.test("the tombstone of a locked backup does not count", async (t) => {

@@ -61,7 +61,10 @@ export interface ObjectLocks {
   extend(key: string, untilMs: number): Promise<boolean>;
   /** Whether the object's first version is locked until then, or by default now. */
   isLocked(key: string, untilMs?: number): Promise<boolean>;
-  /** Yields each content that the object has had, oldest first. Null for one that is too long. It then throws if the server has refused one. */
+  /**
+   * Yields each content that the object has had, oldest first. Null for one that is too long. It then throws if the server has refused one that
+   * roost may have written.
+   */
   readVersions(key: string, maxBytes: number): AsyncIterable<Buffer | null>;
 }
 

@@ -15,6 +15,8 @@ import { parseXml, S3Backend, type S3Location } from "./s3.ts";
 const MODE = "COMPLIANCE";
 const MODE_HEADER = "x-amz-object-lock-mode";
 const UNTIL_HEADER = "x-amz-object-lock-retain-until-date";
+/** How servers refuse an object that was written with SSE-C. roost never writes one, so it cannot be the intact version of a chunk. */
+const NEEDS_CUSTOMER_KEY = /^Invalid(?:Request|Argument)$/;
 
 /** roost never replaces these, so only their first version is real. A chunk is replaced to repair it, and its hash tells which version is. */
 const isWrittenOnce = (key: string): boolean => key === HEADER_KEY || key.startsWith(PREFIX.backups);
@@ -131,8 +133,9 @@ export class LockedS3Backend extends S3Backend {
   async *#readVersions(key: string, maxBytes: number): AsyncGenerator<Buffer | null, undefined> {
     let failure: RoostError | null = null;
     for (const url of (await this.#findVersions(key)).contents.toReversed()) {
-      const { status, body, refusal } = await this.request("GET", url, { maxBytes, mayRefuse: true });
-      failure ??= refusal;
+      const { status, code, body, refusal } = await this.request("GET", url, { maxBytes, mayRefuse: true });
+      if (status === 400 && NEEDS_CUSTOMER_KEY.test(code)) await this.#requireAccess();
+      else failure ??= refusal;
       if (status < 300) yield body;
     }
     // That version may be the intact one, for example in an archive tier. So this is not damage.
