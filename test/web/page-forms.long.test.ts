@@ -578,6 +578,7 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
     const button = await page.waitForSelector("dialog button.main");
     await button.click();
     await button.waitForElementState("hidden");
+    if (one.selectsAll === true) await page.waitForSelector(".float[role=status]"); // a bulk form closes before it sends its request
   }, false);
   for (const { line, asked } of byLines) t.same(asked, byClick, line);
   if (one.isLeft !== true) await cluster.settle();
