@@ -16,7 +16,7 @@ import type { FinalReactions, Reactions } from "./settle.ts";
 import { checkCaptures } from "./snapshot/captures.ts";
 import { expireOldSnapshots } from "./snapshot/retention.ts";
 import { followSnapshotVolume, followVmRename, followVolumeRename } from "./snapshot/snapshots.ts";
-import { moveBackgroundJobs } from "./task/background.ts";
+import { moveBackgroundJobs, failIfHomeRemoved } from "./task/background.ts";
 import { abandonNodeTasks, endTask, followTask } from "./task/hooks.ts";
 import { releaseNodeSlots } from "./task/slots.ts";
 import { resizePlannedCopies } from "./task/vm-volumes.ts";
@@ -28,7 +28,14 @@ import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
 
 export const REACTIONS: Reactions = {
-  tasks: { markCanary: markCanary("tasks"), followTask, endTask, expireConsent, recordScheduledTask },
+  tasks: {
+    markCanary: markCanary("tasks"),
+    failIfHomeRemoved: (tx, { after }) => void failIfHomeRemoved(tx, after),
+    followTask,
+    endTask,
+    expireConsent,
+    recordScheduledTask,
+  },
   nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),

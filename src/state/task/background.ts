@@ -9,12 +9,29 @@ import { isNodeLost } from "../node/transitions.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import { abandonTask, tryUpdateTask, updateTask } from "./queue.ts";
+import { hasOnlySharedStorage } from "../vm/transitions.ts";
 
 export function moveBackgroundJobs(tx: Transaction, { key, after }: Change<Vm>): void {
   for (const task of tx.listOpenTasks(backgroundQueue(key))) {
     if (after === undefined) abandonTask(tx, task, msg("vm-was-deleted"));
-    else followVm(tx, task, after);
+    else if (!failIfHomeRemoved(tx, task)) followVm(tx, task, after);
   }
+}
+
+/** Whether it only reads the VM's disks, and can be requested again at any time. */
+export function isDiskReader({ jobs }: Task): boolean {
+  return jobs.some(({ name }) => name === "perform-backup" || name === "check-disks");
+}
+
+/** A stopped VM's disks are read on its home node. A fenced node may return, but a removed one never does. Returns whether the task has failed. */
+export function failIfHomeRemoved(tx: Transaction, task: Task | undefined): boolean {
+  if (task?.endedAtMs !== null || !isDiskReader(task)) return false;
+  const node = tx.get("nodes", getJobTarget(tx.get("vms", task.object.id), task, task.jobs[0]!)?.nodeId ?? "");
+  if (node?.state !== "removed") return false;
+  const vm = tx.requireVm(task.object.id);
+  const hint = msg(hasOnlySharedStorage(tx, vm) ? "choose-another-home" : "restore-lost-disks", { vm: vm.definition.name });
+  abandonTask(tx, task, msg("its-node-removed"), hint);
+  return true;
 }
 
 /** For a cancelled task whose undo only tidies up. Waiting for a node that may never return would keep its store and its schedule's run busy. */

@@ -23,7 +23,7 @@ import { abandonCopy, onCopyChanged, onCopyEnded } from "../volume/copy-result.t
 import { beginDiskSwitch, onColdMigrationEnded, onDiskMoveEnded, onStoppedMoveEnded } from "../volume/disk-transfer.ts";
 import { abandonSave, keepUnsavedVm, recordSaves } from "../volume/save.ts";
 import { advanceSwitches } from "../volume/switch.ts";
-import { skipUndoOnLostNode } from "./background.ts";
+import { skipUndoOnLostNode, failIfHomeRemoved } from "./background.ts";
 import { failDoneTask, findEndedTask } from "./queue.ts";
 import { onVolumeCreationEnded, onVolumeDeletionEnded } from "./volumes.ts";
 
@@ -111,6 +111,8 @@ export function abandonNodeTasks(tx: Transaction, { before, after }: Change<Node
   const why = msg("node-in-state", { node: after.name, state: after.state });
   for (const task of tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null)) {
     const where = { reaction: "onNodeLost", table: "tasks", key: task.id } as const;
-    isolate(tx, where, () => TASK_HOOKS[task.action]?.onNodeLost?.(tx, task, after.id, why));
+    isolate(tx, where, () => {
+      if (!failIfHomeRemoved(tx, task)) TASK_HOOKS[task.action]?.onNodeLost?.(tx, task, after.id, why);
+    });
   }
 }

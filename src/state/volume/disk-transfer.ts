@@ -42,6 +42,7 @@ import { findLostPool } from "../../model/replica/replica.ts";
 import { listNames, type Message, msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isDiskReader } from "../task/background.ts";
 
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
@@ -72,8 +73,7 @@ export function startLiveMove(
 
 /** They share the move's queue, may wait for their store for days, and can be repeated. A snapshot cannot, so it goes first. */
 export function cancelSlowTasks(tx: Transaction, vm: Vm, by: Message): void {
-  for (const task of tx.listOpenTasks(backgroundQueue(vm.id)))
-    if (task.jobs.some(({ name }) => name === "perform-backup" || name === "check-disks")) tryUpdateTask(tx, task, { kind: "cancel", by });
+  for (const task of tx.listOpenTasks(backgroundQueue(vm.id))) if (isDiskReader(task)) tryUpdateTask(tx, task, { kind: "cancel", by });
 }
 
 export function startStoppedMove(tx: Transaction, vm: Vm, node: Node, pool: Pool, disks: readonly DiskDefinition[]): Task {

@@ -308,6 +308,21 @@ t.test("a rescue does not wait for the VM's backups", async (t) => {
   t.match(log.state.tasks.get(backup), { state: "cancelled", cancel: { by: { code: "disk-rescue" } } });
 });
 
+t.test("a stopped VM's backup waits for a fenced node, but not for a removed one", async (t) => {
+  const log = cluster("local");
+  stop(log);
+  storeBackup(log.state, log.vm("v"), { id: "aaaaaaaaaaaa", atMs: 1 });
+  const storeId = log.state.vmBackups.get("aaaaaaaaaaaa")!.storeId;
+  const backup = start(log, { type: "backup.create", vmId: "v", backupId: "bbbbbbbbbbbb", storeId, description: "" });
+  log.suspect("n2");
+  log.ok(fencing("n2"));
+  t.equal(log.state.tasks.get(backup)!.state, "waiting");
+  const row = { ...log.state.nodes.get("n2")!, role: "none", removing: { atMs: 0, actor: "test" } } as const;
+  log.state.write({ table: "nodes", key: "n2", row });
+  log.ok({ type: "node.removed", nodeId: "n2" }, { term: log.state.term });
+  t.match(log.state.tasks.get(backup), { state: "failed", error: { hint: { code: "restore-lost-disks" } } });
+});
+
 t.test("a pool has one rescue at a time", async (t) => {
   for (const name of ["shared", "local"]) {
     const log = cluster(name);
