@@ -26,6 +26,7 @@ import { deleteUnusedUserData, releaseUserData } from "./vm/user-data.ts";
 import { endDiskTransfers } from "./volume/disk-transfer.ts";
 import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
+import { recordLastWriter } from "./volume/file-owners.ts";
 
 export const REACTIONS: Reactions = {
   tasks: {
@@ -41,6 +42,7 @@ export const REACTIONS: Reactions = {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
     endDiskTransfers,
     recordSourceNodes,
+    recordLastWriter,
     collectDeletedVm,
     checkCaptures,
     moveBackgroundJobs,

@@ -278,6 +278,25 @@ function watchPrivateFiles(view: View, fail: Fail): Watcher {
   };
 }
 
+/** A file that a guest has written to in place stays closed to other tenants for as long as it exists. */
+function watchWrittenFiles(view: State, fail: Fail): Watcher {
+  const vdcByVolumeId = new Map<string, string>();
+  return ({ actor, command }) =>
+    ({ changes }) => {
+      for (const { table, row: vm } of changes) {
+        if (table !== "vms" || vm === null) continue;
+        const vdc = getVdcName(vm.definition);
+        const isNewToTenant = actor.startsWith(`user:${vdc}`) && command.type === "vm.create";
+        for (const { source, clone, readonly } of vm.definition.disks)
+          for (const { id, image } of view.volumes.find("byFile", source ?? "")) {
+            const writer = vdcByVolumeId.get(id) ?? vdc;
+            if (isNewToTenant && writer !== vdc) fail(`tenants: ${vm.definition.name} can read what ${writer} has written to ${source}`);
+            if (vm.state === "running" && !clone && !readonly && image === undefined) vdcByVolumeId.set(id, vdc);
+          }
+      }
+    };
+}
+
 /** A copy does not join a load balancer by the labels that it has inherited. Nor does a VM that was replaced while it was in the trash. */
 function watchCopies(view: View, fail: Fail): Watcher {
   const check = (vmId: string, inherited?: Vm["definition"]["labels"]): void => {
@@ -326,6 +345,7 @@ function watchRollbacks(view: View, fail: Fail): Watcher {
 export const INVARIANTS = [
   watchRollbacks,
   watchPrivateFiles,
+  watchWrittenFiles,
   watchCopies,
   watchTenants,
   watchProtection,

@@ -61,6 +61,8 @@ export interface Volume extends CanaryMark {
   vmId: string | null;
   /** The VM that it was last detached from, or whose disks it was copied with. That VM may still have generation marks in the pool. */
   lastVmId?: string;
+  /** The vdc of the last guest that could write to this file in place while it was public. Other vdcs may not read it any more. */
+  lastWriterVdc?: string;
   /** `roost doctor --fix` gave this row to an existing file, whose tags may be the only record of what it is. */
   wasOrphan?: true;
   /** Rises each time that the existing volume is attached to a VM. Absent: 1. Nodes with an older row are refused by the volume's mark. */

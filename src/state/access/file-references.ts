@@ -125,7 +125,8 @@ export function requireFilesMayReturn(tx: Transaction, definition: VmDefinition)
         `to share that file on purpose, first attach it to a VM of vdc ${vdc}`,
       );
     const writes = definition.disks.some((disk) => disk.source === file && isOmittedDisk(disk));
-    if (writes && !listWriters(tx, file).includes(vdc)) requireNoOtherReaders(tx, definition, file);
+    const isWriter = (vm: Vm): boolean => getVdcName(vm.definition) === vdc && listWrittenFiles(vm).includes(file);
+    if (writes && !findVmsByFile(tx, file).some(isWriter)) requireNoOtherReaders(tx, definition, file);
   }
 }
 

@@ -6,18 +6,38 @@ import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts"
 import { listVmsWithTrashed, type Volume, volumeReference, isInternalVolume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import type { Change } from "../settle.ts";
 import { Table } from "../table.ts";
 import type { Transaction } from "../transaction.ts";
 import { isForeignSource } from "../../model/pool/pool.ts";
 
-/** The vdcs whose VMs write to a file in place (as imported VMs do) or save a disk to it, by `POOL/FILE`. Such a file holds their data and is not public. */
+/**
+ * The vdcs whose VMs write to a file in place (as imported VMs do) or save a disk to it, or else the last one that did, by `POOL/FILE`. Such a file
+ * holds their data and is not public.
+ */
 export type Writers = ReadonlyMap<string, readonly string[]>;
 
 export function indexWriters(view: View): Writers {
   const writers = new Map<string, string[]>();
   for (const vm of listVmsWithTrashed(view))
     for (const file of listWrittenFiles(vm)) writers.set(file, [...(writers.get(file) ?? []), getVdcName(vm.definition)]);
+  for (const volume of view.volumes.values())
+    if (volume.lastWriterVdc !== undefined && isPublicImage(volume) && !writers.has(volumeReference(volume)))
+      writers.set(volumeReference(volume), [volume.lastWriterVdc]);
   return writers;
+}
+
+/** A guest's data stays in a file after its VM has given the file up. */
+export function recordLastWriter(tx: Transaction, { before, after }: Change<Vm>): void {
+  if (after === undefined || after.claim === null) return;
+  const vdc = getVdcName(after.definition);
+  const had = before === undefined || before.claim === null || getVdcName(before.definition) !== vdc ? [] : listWrittenFiles(before);
+  for (const file of listWrittenFiles(after).filter((one) => !had.includes(one)))
+    for (const volume of tx.find("volumes", "byFile", file)) {
+      const isImageUpdate = volume.image !== undefined && vdc === DEFAULT_VDC;
+      if (isPublicImage(volume) && !isImageUpdate && volume.lastWriterVdc !== vdc)
+        tx.put("volumes", volume.id, { ...volume, lastWriterVdc: vdc, revision: tx.index });
+    }
 }
 
 export function listWrittenFiles(vm: Vm): string[] {

@@ -14,6 +14,7 @@ import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { createVdc, setQuota } from "../../support/cluster/commands.ts";
 import { buildDomainSpec } from "../../../src/agent/vm/domain-spec.ts";
 import { answer, change, clone, cluster, desire, dispatch, POOLS, request, rollback, run, snapshot, stop, task } from "./copy-steps.ts";
+import { isPrivateFile } from "../../../src/state/volume/file-owners.ts";
 
 function vmFiles(log: CommandLog): string[] {
   const { definition } = log.vm("v");
@@ -537,6 +538,19 @@ t.test("a rollback does not move a running VM away from its kernel", async (t) =
   dispatch(log, id);
   answer(log, id);
   t.match(worded(task(log, id)), { state: "failed", error: { message: /vmlinuz/ } });
+});
+
+t.test("a file stays private after the VM that wrote to it has given it up", (t) => {
+  const log = cluster("shared");
+  log.ok({ type: "volume.import", volume: { id: "f", pool: "shared", file: "f.raw", source: "/srv/f", vdc: "default" }, nodeId: "n1" });
+  log.done("f", "copy-image");
+  log.ok(createVdc("x"));
+  log.running("w", "n1", { vdc: "x", disks: [{ ...diskIn("shared"), source: "shared/f.raw", sizeBytes: null, clone: false }] });
+  log.ok({ type: "vm.desire", vmId: "w", action: "force-shutdown", nodeId: null });
+  log.done("w", "power-off");
+  log.ok({ type: "vm.set", vmId: "w", definition: { ...log.vm("w").definition, disks: [] } });
+  t.same([isPrivateFile(log.state, "shared/f.raw", "x"), isPrivateFile(log.state, "shared/f.raw", "other")], [false, true]);
+  t.end();
 });
 
 t.test("going back does not share a file between vdcs", (t) => {
