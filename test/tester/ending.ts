@@ -29,6 +29,8 @@ const MAX_RESTORES = 3;
 const RESCUE_MS = 660_000;
 /** For each finding. One that covers several VMs changes with each that is put right, and then starts again. */
 const REMEDY_ROUNDS = 6;
+/** So many rounds end with a wait before any finding is given up. */
+const REMEDY_WAITS = 2;
 const MAX_REMEDY_ROUNDS = 40;
 /** A finding may clear by itself, at a controller's next attempt. */
 const RETRY_MS = 60_000;
@@ -305,7 +307,7 @@ async function followRemedies(run: Run): Promise<void> {
   };
   const attempts = new Map<string, number>();
   const toKey = (finding: Finding): string => [finding.code, finding.subject, ...listRemedies(finding).filter(isChange)].join();
-  for (let round = 0; run.violation === null; round++) {
+  for (let round = 0, waits = 0; run.violation === null; round++) {
     await deleteUnfitServices(run);
     await deleteVmsWithoutSource(run);
     await settle(run);
@@ -318,13 +320,14 @@ async function followRemedies(run: Run): Promise<void> {
       const remedies = listRemedies(finding);
       const attempt = attempts.get(toKey(finding)) ?? 0;
       attempts.set(toKey(finding), attempt + 1);
-      if (fewestAttempts >= REMEDY_ROUNDS || round === MAX_REMEDY_ROUNDS)
+      if ((fewestAttempts >= REMEDY_ROUNDS && waits >= REMEDY_WAITS) || round === MAX_REMEDY_ROUNDS)
         return run.fail(`finding ${code}: nothing helps ${subject}: ${message}; ${hint}`);
       for (const command of remedies) if (command.startsWith("service export ")) await run.require(`${command} > ${EXPORT_PATH}`);
       // If the remedy is refused, its error may say what to do first.
       if (!(await followOne(remedies, attempt)) && (await followOne(run.hints, attempt >> 1))) await followOne(remedies, attempt);
     }
-    if (fewestAttempts >= REMEDY_ROUNDS - 2) await run.step(`wait ${RETRY_MS}`);
+    waits = fewestAttempts >= REMEDY_ROUNDS - REMEDY_WAITS ? waits + 1 : 0;
+    if (waits > 0) await run.step(`wait ${RETRY_MS}`);
   }
 }
 
