@@ -30,6 +30,7 @@ import { recordVdcDeletion, revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
 import type { Transaction } from "./transaction.ts";
+import { forgetLastWriter } from "./volume/file-owners.ts";
 
 /** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
 const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
@@ -43,6 +44,7 @@ const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRow
     recordVdcDeletion(tx, vdc);
     revokeVdcRoles(tx, vdc);
     revokeVdcGrants(tx, vdc);
+    forgetLastWriter(tx, vdc);
   },
 };
 

@@ -20,7 +20,7 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { joinMessages, listNames, msg } from "../../model/messages/message.ts";
 import { hasPassedToOtherVdc } from "../access/file-references.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { listWriters } from "../volume/file-owners.ts";
+import { listActiveWriters } from "../volume/file-owners.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
 export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"vm.fail-over">): CommandResult {
@@ -134,7 +134,7 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
 function withoutForeignSource(tx: Transaction, vm: Vm, disk: DiskDefinition): DiskDefinition {
   const { source } = disk;
   if (source === null) return disk;
-  const hasWriter = listWriters(tx, source).length > 0 || tx.find("volumes", "byFile", source).some(({ vmId }) => vmId !== null);
+  const hasWriter = listActiveWriters(tx, source).length > 0 || tx.find("volumes", "byFile", source).some(({ vmId }) => vmId !== null);
   if (!hasWriter && !hasPassedToOtherVdc(tx, source, getVdcName(vm.definition))) return disk;
   return { ...disk, source: null, sizeBytes: disk.sizeBytes ?? getDiskVolume(tx, vm, disk).sizeBytes };
 }

@@ -1,5 +1,5 @@
 /** Whose data a file in a pool holds. Pure. */
-import { getVdcName } from "../../model/access/vdc.ts";
+import { getVdcName, type Vdc } from "../../model/access/vdc.ts";
 import { findInPlaceFile, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
@@ -40,6 +40,12 @@ export function recordLastWriter(tx: Transaction, { before, after }: Change<Vm>)
     }
 }
 
+/** What a deleted vdc has written must not pass to a new vdc with the same name. */
+export function forgetLastWriter(tx: Transaction, { name }: Vdc): void {
+  for (const volume of tx.rows("volumes", ({ lastWriterVdc }) => lastWriterVdc === name))
+    tx.put("volumes", volume.id, { ...volume, lastWriterVdc: DEFAULT_VDC, revision: tx.index });
+}
+
 export function listWrittenFiles(vm: Vm): string[] {
   return listDefinitions(vm).flatMap(({ disks }) => disks.flatMap((disk) => findWrittenFile(disk) ?? []));
 }
@@ -67,6 +73,13 @@ const writersByCommand = new WeakMap<Transaction, Writers>();
 export function listWriters(tx: Transaction, reference: string): readonly string[] {
   if (!writersByCommand.has(tx)) writersByCommand.set(tx, indexComingWriters(tx));
   return writersByCommand.get(tx)!.get(reference) ?? [];
+}
+
+/** The vdcs whose VMs write to the file in place, or are about to. Unlike `listWriters`, it leaves out one that has given the file up. */
+export function listActiveWriters(tx: Transaction, reference: string): string[] {
+  const vms = findVmsByFile(tx, reference).filter((vm) => listWrittenFiles(vm).includes(reference));
+  const arriving = listArrivingDisks(tx).filter(({ disk }) => findWrittenFile(disk) === reference);
+  return [...vms.map(({ definition }) => getVdcName(definition)), ...arriving.map(({ vdc }) => vdc)];
 }
 
 function indexComingWriters(tx: Transaction): Writers {

@@ -555,23 +555,33 @@ t.test("a file of the replica that goes missing is noticed although no sync is d
   t.same(cluster.listCopies(), ["n3 making", "n3 making"]);
 });
 
-for (const vdc of ["default", "shop"])
-  t.test(`a disk without a replica is not copied again from a file that vdc ${vdc} writes to`, async (t) => {
-    const cluster = new Cluster();
-    const { log } = cluster;
-    const copy = { ...disk("vdc"), source: "shared/base.raw", clone: true };
-    cluster.stop();
-    cluster.change({ disks: [log.vm("v").definition.disks[0]!, copy] });
-    log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
-    log.place("v", "n2");
-    log.done("v", "power-on");
-    log.state.write({ table: "vms", key: "v", row: markWritten(log.vm("v"), log.vm("v").generation) });
-    log.create("db", { vdc, disks: [{ ...copy, pool: "shared", sizeBytes: null, clone: false }] }, "off");
-    cluster.fail("n2", 1_000);
-    log.ok(failOver(true));
-    log.ok(cluster.promotion(), { origin: "n3" });
-    t.hasStrict(log.vm("v").definition.disks[1], { source: null, sizeBytes: GIB });
-  });
+for (const [vdc, writes, source] of [
+  ["default", true, null],
+  ["shop", true, null],
+  ["shop", false, "shared/base.raw"],
+  ["default", false, null],
+] as const)
+  t.test(
+    `a disk without a replica starts from ${source ?? "nothing"} if vdc ${vdc} ${writes ? "writes" : "wrote"} to its source`,
+    async (t) => {
+      const cluster = new Cluster();
+      const { log } = cluster;
+      const copy = { ...disk("vdc"), source: "shared/base.raw", clone: true };
+      cluster.stop();
+      cluster.change({ disks: [log.vm("v").definition.disks[0]!, copy] });
+      log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+      log.place("v", "n2");
+      log.done("v", "power-on");
+      log.state.write({ table: "vms", key: "v", row: markWritten(log.vm("v"), log.vm("v").generation) });
+      const file = { id: "f", pool: "shared", file: "base.raw", vdc: "default", vmId: null, role: { kind: "imported" } } as const;
+      if (writes) log.create("db", { vdc, disks: [{ ...copy, pool: "shared", sizeBytes: null, clone: false }] }, "off");
+      else log.state.write({ table: "volumes", key: "f", row: { ...log.volume("v"), ...file, lastWriterVdc: vdc } });
+      cluster.fail("n2", 1_000);
+      log.ok(failOver(true));
+      log.ok(cluster.promotion(), { origin: "n3" });
+      t.hasStrict(log.vm("v").definition.disks[1], { source, sizeBytes: GIB });
+    },
+  );
 
 t.test("if a file of the replica is missing, the others get the last sync before they go to the trash", async (t) => {
   const cluster = new Cluster();

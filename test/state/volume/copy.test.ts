@@ -550,6 +550,10 @@ t.test("a file stays private after the VM that wrote to it has given it up", (t)
   log.done("w", "power-off");
   log.ok({ type: "vm.set", vmId: "w", definition: { ...log.vm("w").definition, disks: [] } });
   t.same([isPrivateFile(log.state, "shared/f.raw", "x"), isPrivateFile(log.state, "shared/f.raw", "other")], [false, true]);
+  log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null });
+  log.done("w", "unconfigure");
+  log.ok({ type: "resource.delete", kind: "vdc", key: "x" });
+  t.ok(isPrivateFile(log.state, "shared/f.raw", "x"), "also for a new vdc with the same name");
   t.end();
 });
 
