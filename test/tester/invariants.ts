@@ -297,6 +297,20 @@ function watchWrittenFiles(view: State, fail: Fail): Watcher {
     };
 }
 
+/** A VM that is deleted to the trash gets there if it has a shared disk, whatever has happened to its node. */
+function watchTrash(view: View, fail: Fail): Watcher {
+  return ({ command }) => {
+    const vm = command.type === "vm.desire" && command.keepDisks === true ? view.vms.get(command.vmId) : undefined;
+    if (vm === undefined || (vm.restoreTest ?? vm.isCanary) !== undefined || view.cluster?.settings["trash.keepMs"] === 0) return;
+    const hasSharedDisk = [...view.volumes.values()].some(
+      ({ vmId, pool, state, role }) => vmId === vm.id && pool === "shared" && state === "ready" && role.kind === "disk",
+    );
+    return () => {
+      if (hasSharedDisk && !view.vms.has(vm.id) && !view.trash.has(vm.id)) fail(`data loss: ${vm.definition.name} has skipped the trash`);
+    };
+  };
+}
+
 /** A copy does not join a load balancer by the labels that it has inherited. Nor does a VM that was replaced while it was in the trash. */
 function watchCopies(view: View, fail: Fail): Watcher {
   const check = (vmId: string, inherited?: Vm["definition"]["labels"]): void => {
@@ -346,6 +360,7 @@ export const INVARIANTS = [
   watchRollbacks,
   watchPrivateFiles,
   watchWrittenFiles,
+  watchTrash,
   watchCopies,
   watchTenants,
   watchProtection,

@@ -25,7 +25,7 @@ export function isDiskReader({ jobs }: Task): boolean {
 
 /** A stopped VM's disks are read on its home node. A fenced node may return, but a removed one never does. Returns whether the task has failed. */
 export function failIfHomeRemoved(tx: Transaction, task: Task | undefined): boolean {
-  if (task?.endedAtMs !== null || !isDiskReader(task)) return false;
+  if (task?.endedAtMs !== null || !(isDiskReader(task) || task.action === "finish-restore")) return false;
   const node = tx.get("nodes", getJobTarget(tx.get("vms", task.object.id), task, task.jobs[0]!)?.nodeId ?? "");
   if (node?.state !== "removed") return false;
   const vm = tx.requireVm(task.object.id);

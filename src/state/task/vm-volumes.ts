@@ -93,11 +93,11 @@ function detach(tx: Transaction, vm: Vm, volumeId: string): void {
   const { name } = vm.definition;
   const nodeId = volumeNodeId(tx.state, { ...volume, vmId: vm.id });
   const row: Volume = { ...volume, vmId: null, nodeId, lastVmId: vm.id, revision: tx.index };
-  if (volume.role.kind !== "standalone") {
+  const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
+  if (volume.role.kind !== "standalone" && !isLost) {
     tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs: tx.atMs } });
     return tx.emit("vm.disk", vm.id, name, msg("disk-removed", { volume: volumeReference(volume) }));
   }
-  const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
   tx.put("volumes", volumeId, isLost ? null : row);
   tx.emit("vm.disk", vm.id, name, msg(isLost ? "volume-lost" : "volume-detached", { volume: volumeName(volume) }));
 }
@@ -115,10 +115,12 @@ export function setVolumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): 
 
 /** Removes a deleted VM's volumes. Files that it used in place are forgotten unless another VM uses them. */
 export function removeVolumes(tx: Transaction, vm: Vm): void {
+  // No node has deleted the files then. Those that are not lost with that node go to the trash.
+  const isHomeRemoved = tx.get("nodes", vm.homeNodeId ?? "")?.state === "removed";
   for (const volume of buildVmVolumes(vm, tx.atMs, tx.index)) {
     const row = tx.get("volumes", volume.id);
     if (volume.vmId !== vm.id) forgetVolume(tx, vm, volumeReference(volume));
-    else if (row?.role.kind === "standalone") detach(tx, vm, row.id);
+    else if (row?.role.kind === "standalone" || (isHomeRemoved && row?.vmId === vm.id)) detach(tx, vm, row.id);
     else if (row !== undefined) tx.put("volumes", volume.id, null);
   }
   for (const id of NVRAM_TARGETS.map((target) => implicitVolumeId(vm.id, target)))

@@ -18,6 +18,8 @@ import { reassignDeletions } from "../volume/volumes.ts";
 import { isSaved } from "../../model/vm/memory-image.ts";
 import { listHostDisks } from "../../model/volume/host-disk.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -206,8 +208,10 @@ export function startCleanup(tx: Transaction, vm: UnclaimedVm): Vm | null {
   if (vm.instance !== undefined) return tx.transitionVm(vm, "epilog", msg("being-deleted"));
   if (vm.homeNodeId === null) return null;
   const home = tx.get("nodes", vm.homeNodeId);
-  // Its disks are gone together with their node.
-  if (home?.state === "removed" && findCleanupNode(tx, vm) === vm.homeNodeId) return null;
+  const keepsSharedDisk =
+    vm.desired.keepDisks === true && vm.definition.disks.some((disk) => isOwnDisk(disk) && !isLocalPool(tx.state, disk.pool));
+  // Its local disks are gone together with their node.
+  if (home?.state === "removed" && !keepsSharedDisk && findCleanupNode(tx, vm) === vm.homeNodeId) return null;
   const homeNodeId = home !== undefined && !isUnavailable(home) ? vm.homeNodeId : findCleanupNode(tx, vm);
   return tx.transitionVm({ ...vm, homeNodeId }, "epilog", msg("being-deleted"), homeNodeId === vm.homeNodeId ? null : vm.reason);
 }

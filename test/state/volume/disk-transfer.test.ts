@@ -321,6 +321,9 @@ t.test("a stopped VM's backup waits for a fenced node, but not for a removed one
   log.state.write({ table: "nodes", key: "n2", row });
   log.ok({ type: "node.removed", nodeId: "n2" }, { term: log.state.term });
   t.match(log.state.tasks.get(backup), { state: "failed", error: { hint: { code: "restore-lost-disks" } } });
+  const incomplete = { ...log.volume("v"), backing: { backupId: "aaaaaaaaaaaa", disk: "vda" } };
+  log.state.write({ table: "volumes", key: incomplete.id, row: incomplete });
+  t.equal(stateOf(log, start(log, { type: "restore.resume", vmId: "v" })), "failed", "nor does the rest of a live restore");
 });
 
 t.test("a pool has one rescue at a time", async (t) => {
