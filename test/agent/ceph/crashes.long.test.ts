@@ -57,4 +57,5 @@ await t.test("flapping counts as a crash, and the disks of a whole zone are mark
   await hosts[2]!.daemons.settle();
   await hosts[2]!.kill("roost-ceph-osd");
   await waitFor("Ceph to mark the disk out", async () => (await readOsd()).in === 0, 60_000, { everyMs: 500 });
+  t.ok((await readOsd()).state.includes("autoout"), "Ceph has done so by itself");
 });
