@@ -15,7 +15,8 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   const { state, admin, ask, node, editNode, newDisk, subnet, hosts, until } = await startLocalCluster(t);
   const [n1, n2, n3] = hosts as [(typeof hosts)[0], (typeof hosts)[0], (typeof hosts)[0]];
   const getCeph = () => findCeph(state)!;
-  const getProblem = (name: string, daemon: string) => node(name).info!.ceph!.problems.find((one) => one.daemon === daemon)?.message;
+  const hasProblem = (name: string, daemon: string, pattern: RegExp): boolean =>
+    node(name).info!.ceph!.problems.some((one) => one.daemon === daemon && pattern.test(one.message));
   /** Asks Ceph, because the status may predate a fault. */
   const isWhole = async (): Promise<boolean> => {
     const running = await Promise.all(hosts.map(({ services }) => services.list("roost-")));
@@ -31,7 +32,7 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   shell(`mkfs.ext4 -q ${device}`);
   const disk = newDisk("n2", device, 2 ** 31);
   await ask({ type: "ceph.add-disks", disks: [disk] });
-  await until("the refusal", () => /cannot format .* ext4/.test(getProblem("n2", disk.id) ?? ""));
+  await until("the refusal", () => hasProblem("n2", disk.id, /cannot format .* ext4/));
   const edit = (changes: object): void =>
     state.write({ table: "cephDisks", key: disk.id, row: { ...state.cephDisks.get(disk.id)!, ...changes } });
   edit({ wipe: (await listBlockDevices(device))[0]!.signatures });
@@ -45,10 +46,7 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   const [file] = [...state.cephDisks.values()].filter((one) => one.nodeId === node("n2").id && one.device === null);
   // The device has another name now, and the row is outdated.
   edit({ device: "/dev/disk/by-id/renamed", phase: "adding" });
-  await until(
-    "the lost file",
-    async () => /lost its data/.test(getProblem("n2", file!.id) ?? "") && (await n2.services.list("roost-")).length === 3,
-  );
+  await until("the lost file", async () => hasProblem("n2", file!.id, /lost its data/) && (await n2.services.list("roost-")).length === 3);
   t.equal(readlinkSync(n2.path(`osd-${disk.id}`, "block")), device);
   t.equal(readLabel(), label, "a node that has lost its directory finds its device and does not format it");
   t.notOk(existsSync(n2.path(`osd-${file!.id}.img`)), "an active disk is never recreated empty");
@@ -86,7 +84,7 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
         () => false,
       );
   await waitFor("the loss of quorum", async () => !(await hasQuorum()), 60_000);
-  await until("the refusal", () => ["n2", "n3"].every((name) => /not responding/.test(getProblem(name, "mon") ?? "")));
+  await until("the refusal", () => ["n2", "n3"].every((name) => hasProblem(name, "mon", /not responding/)));
   t.same(
     hosts.map((host) => existsSync(host.path("mon"))),
     [true, false, false],
