@@ -466,13 +466,14 @@ export class Run {
   #isFailureExcused(task: Task, { werePoolsUsable, neededLostFile }: { werePoolsUsable: boolean; neededLostFile: boolean }): boolean {
     const message = describeError(task);
     const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`file "${basename(lost)}"`));
+    const namesDamage = task.error?.code === "damaged" || /is not fully restored: chunk .* is damaged/.test(message);
     return (
       isExcused(
         "failure over a lost file",
         neededLostFile &&
           (namesLostFile || task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
       ) ||
-      isExcused("failure over a damaged chunk", this.retention.hasDamage && task.error?.code === "damaged") ||
+      isExcused("failure over a damaged chunk", this.retention.hasDamage && namesDamage) ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
       isExcused("restore test without a pattern", task.action === "test-backup" && message.includes("no guest agent responded")) ||
       this.#isBlockedByOldFile(message)
