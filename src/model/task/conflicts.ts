@@ -71,3 +71,8 @@ export function findBlockingTask(view: Queues & { tasks: Pick<View["tasks"], "ge
   }
   return oldest;
 }
+
+/** Whether it only reads the VM's disks, and can be requested again at any time. */
+export function isDiskReader({ jobs }: Task): boolean {
+  return jobs.some(({ name }) => name === "perform-backup" || name === "check-disks");
+}

@@ -1,7 +1,7 @@
 /** Keeps background jobs with their VMs. */
 import { WORKERLESS_JOBS } from "../../model/task/flow.ts";
 import { getJobTarget } from "../../model/task/target.ts";
-import { backgroundQueue, isCaptureTask } from "../../model/task/conflicts.ts";
+import { backgroundQueue, isCaptureTask, isDiskReader } from "../../model/task/conflicts.ts";
 import { isDispatched, type Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -16,11 +16,6 @@ export function moveBackgroundJobs(tx: Transaction, { key, after }: Change<Vm>):
     if (after === undefined) abandonTask(tx, task, msg("vm-was-deleted"));
     else if (!failIfHomeRemoved(tx, task)) followVm(tx, task, after);
   }
-}
-
-/** Whether it only reads the VM's disks, and can be requested again at any time. */
-export function isDiskReader({ jobs }: Task): boolean {
-  return jobs.some(({ name }) => name === "perform-backup" || name === "check-disks");
 }
 
 /** A stopped VM's disks are read on its home node. A fenced node may return, but a removed one never does. Returns whether the task has failed. */

@@ -9,7 +9,7 @@
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { backgroundQueue } from "../../model/task/conflicts.ts";
+import { backgroundQueue, isDiskReader } from "../../model/task/conflicts.ts";
 import { canStartJob, findJob } from "../../model/task/flow.ts";
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { isLocalPool, listLocalDisks, findPoolWithoutSpace, resolveTransfers, withMovedDisks } from "../../model/volume/disk-transfer.ts";
@@ -42,7 +42,6 @@ import { findLostPool } from "../../model/replica/replica.ts";
 import { listNames, type Message, msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import { isDiskReader } from "../task/background.ts";
 
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
