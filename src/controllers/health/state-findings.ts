@@ -8,6 +8,7 @@ import { type Finding, findingSubject, toScope } from "../../model/health/findin
 import { nodeName } from "../../model/node/name.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { isStranded } from "../../model/vm/lifecycle.ts";
+import { isOmittedDisk } from "../../model/volume/own-disk.ts";
 
 /** One finding per node and command type, until the event is pruned. */
 export function commandFindings(events: readonly Event[]): Finding[] {
@@ -114,7 +115,11 @@ export function failedFindings(view: View): Finding[] {
   return [...view.vms.values()].flatMap((vm): Finding[] => {
     if (vm.state !== "failed") return [];
     const { name } = vm.definition;
-    const todo = `see the attempts with \`roost vm tasks ${name}\`; fix the cause, then run \`roost vm start ${name}\``;
+    // No other finding reports that such a file is missing, and no backup has it.
+    const removals = vm.definition.disks
+      .filter(isOmittedDisk)
+      .map(({ source, target }) => `; if ${source} is permanently lost, first run \`roost vm set ${name} --remove-disk ${target}\``);
+    const todo = `see the attempts with \`roost vm tasks ${name}\`; fix the cause, then run \`roost vm start ${name}\`${removals.join("")}`;
     return [
       {
         code: "vm-failed",
