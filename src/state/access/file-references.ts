@@ -13,6 +13,7 @@ import {
   listUsedFiles,
   listWriters,
   listWrittenFiles,
+  listAttachedWriters,
 } from "../volume/file-owners.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
 import { listSourceFiles, needsFile, type Volume, volumeReference } from "../../model/volume/volume.ts";
@@ -125,8 +126,7 @@ export function requireFilesMayReturn(tx: Transaction, definition: VmDefinition)
         `to share that file on purpose, first attach it to a VM of vdc ${vdc}`,
       );
     const writes = definition.disks.some((disk) => disk.source === file && isOmittedDisk(disk));
-    const isWriter = (vm: Vm): boolean => getVdcName(vm.definition) === vdc && listWrittenFiles(vm).includes(file);
-    if (writes && !findVmsByFile(tx, file).some(isWriter)) requireNoOtherReaders(tx, definition, file);
+    if (writes && !listAttachedWriters(tx, file).includes(vdc)) requireNoOtherReaders(tx, definition, file);
   }
 }
 

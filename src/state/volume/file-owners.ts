@@ -75,11 +75,15 @@ export function listWriters(tx: Transaction, reference: string): readonly string
   return writersByCommand.get(tx)!.get(reference) ?? [];
 }
 
+/** The vdcs whose VMs have the file as a writable disk now. */
+export function listAttachedWriters(tx: Transaction, reference: string): string[] {
+  return findVmsByFile(tx, reference).flatMap((vm) => (listWrittenFiles(vm).includes(reference) ? getVdcName(vm.definition) : []));
+}
+
 /** The vdcs whose VMs write to the file in place, or are about to. Unlike `listWriters`, it leaves out one that has given the file up. */
 export function listActiveWriters(tx: Transaction, reference: string): string[] {
-  const vms = findVmsByFile(tx, reference).filter((vm) => listWrittenFiles(vm).includes(reference));
   const arriving = listArrivingDisks(tx).filter(({ disk }) => findWrittenFile(disk) === reference);
-  return [...vms.map(({ definition }) => getVdcName(definition)), ...arriving.map(({ vdc }) => vdc)];
+  return [...listAttachedWriters(tx, reference), ...arriving.map(({ vdc }) => vdc)];
 }
 
 function indexComingWriters(tx: Transaction): Writers {
