@@ -19,7 +19,7 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
-import { VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
+import { VM_LIMITS, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { CallContext } from "../context.ts";
 import { newSpecContext } from "../resources.ts";
@@ -91,7 +91,7 @@ function warnReplacements(before: Service, roles: readonly Role[]): string[] {
 function listLosses(view: View, before: Service, roles: readonly Role[]): string[] {
   return listRoleStatus(view, before).flatMap(({ role: was, staying }) => {
     const role = roles.find(({ name }) => name === was.name);
-    const atRisk = staying.filter((vm) => mayHaveData(before, vm) && hasBeenReady(vm, was) && vm.definition.disks.some(isOwnDisk));
+    const atRisk = staying.filter((vm) => mayHaveData(before, vm) && hasBeenReady(vm, was) && hasOwnDisks(vm));
     // An update that is under way has been confirmed already.
     const isChanged = role?.digest !== was.digest || before.halted !== undefined;
     const replaced = atRisk.filter(({ member }) => isChanged && member.digest !== role?.digest);
@@ -110,6 +110,11 @@ function listLosses(view: View, before: Service, roles: readonly Role[]): string
     const fate = getSettings(view)["trash.keepMs"] === 0 ? "are deleted permanently" : `go to the trash${inCloud}`;
     return [`${change}. The old disks ${fate}.`, ...exposure];
   });
+}
+
+/** An instance has a disk even if its definition lists none. */
+function hasOwnDisks({ instance, definition }: Vm): boolean {
+  return instance !== undefined || definition.disks.some(isOwnDisk);
 }
 
 /** Collects the violations of one part of the file. */

@@ -79,3 +79,16 @@ await t.test("a role's target is priced in the dry run of its service", async (t
   // 3 VMs at 0.2 per hour for 730 hours.
   t.match(await roost("service apply -f shop.json --dry-run"), /438/);
 });
+
+await t.test("an update asks before it replaces members that boot a target's image", async (t) => {
+  const { addCloud, host, pass, run } = await cloudCluster(t);
+  await addCloud("aws", "--instance-type one:2:2GiB:0.2 --image windows=ami-2");
+  const apply = (memory: string) => {
+    const vm = { cpus: 1, memory, target: "aws", "target-image": "windows" };
+    host.files.set("shop.json", JSON.stringify({ name: "shop", roles: { db: { vm, count: 2 } } }));
+    return run("service apply -f shop.json");
+  };
+  t.has(await apply("1GiB"), { code: 0 });
+  await pass(20);
+  t.match(await apply("2GiB"), { code: 2, err: /2 members of role db will be replaced.*in a cloud are deleted permanently/ });
+});
