@@ -69,16 +69,13 @@ async function findRemote(session: Session, type: ResourceType, state: Values, m
 export async function plan(session: Session, dryRuns: DryRuns, change: Change, replaced: Values | undefined): Promise<Outcome> {
   const { type, prior, config, memo } = change;
   const { attributes } = type;
-  if (config === null) {
-    type.checkDelete?.(prior ?? {});
-    return { state: null, memo };
-  }
+  if (config === null) return { state: null, memo, diagnostics: toWarnings(await planDeletion(session, type, prior)) };
   if (prior === null) {
-    if (replaced !== undefined) type.checkDelete?.(replaced);
+    const losses = await planDeletion(session, type, replaced ?? null);
     dryRuns.reserveName(type, config);
-    const { warnings } = await dryRuns.run(session, { type, config, replaced }, (dry) => type.create(dry, config));
+    const { warnings = [] } = await dryRuns.run(session, { type, config, replaced }, (dry) => type.create(dry, config));
     dryRuns.add(type, config);
-    return { state: planUnknown(attributes, config), memo: null, diagnostics: toWarnings(warnings) };
+    return { state: planUnknown(attributes, config), memo: null, diagnostics: toWarnings([...losses, ...warnings]) };
   }
   const isAsApplied = memo !== null && memo.drifted === undefined && !memo.isUnfinished;
   if (isAsApplied && isDeepStrictEqual(config, memo.config)) return { state: prior, memo };
@@ -88,8 +85,8 @@ export async function plan(session: Session, dryRuns: DryRuns, change: Change, r
     ...((memo && type.listReplacements?.(config, memo)) ?? []).filter((name) => !isDeepStrictEqual(config[name], prior[name])),
   ];
   if (replacements.length > 0) {
-    type.checkDelete?.(prior);
-    return { state: planUnknown(attributes, config), memo, replacements };
+    const diagnostics = toWarnings(await planDeletion(session, type, prior));
+    return { state: planUnknown(attributes, config), memo, replacements, diagnostics };
   }
   const { remote, warnings = [] } = await dryRuns.run(session, { type, config }, (dry) => update(dry, change, true));
   const predicted = remote === null ? planUnknown(attributes, config, prior) : planUpdate(attributes, config, prior, remote);
@@ -101,6 +98,13 @@ export async function plan(session: Session, dryRuns: DryRuns, change: Change, r
   const stable = isUnfinished ? [] : (type.listStableOutputs?.(state, prior) ?? []).map((name) => [name, prior[name]] as const);
   const notes = recorded.map((name) => `${String(prior["name"])} was imported, so its ${name} is only recorded; to apply it, use -replace`);
   return { state: { ...state, ...Object.fromEntries(stable) }, memo, diagnostics: toWarnings([...warnings, ...notes]) };
+}
+
+/** Returns its warnings, or throws if the resource must stay. */
+async function planDeletion(session: Session, type: ResourceType, state: Values | null): Promise<string[]> {
+  if (state === null) return [];
+  type.checkDelete?.(state);
+  return (await type.warnDelete?.(session, String(state["id"]))) ?? [];
 }
 
 /** The attributes that say how an imported resource was created, and that the import could not confirm. */

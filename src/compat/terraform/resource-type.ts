@@ -51,6 +51,8 @@ export interface ResourceType {
   listStableOutputs?: (planned: Values, prior: Values) => string[];
   /** Throws if the resource must not be destroyed. */
   checkDelete?: (state: Values) => void;
+  /** Warnings for a plan that destroys or replaces it. */
+  warnDelete?: (session: Session, id: string) => Promise<string[]>;
 }
 
 export function getName({ identifiedBy = "name" }: ResourceType, values: Values | null): unknown {

@@ -58,6 +58,12 @@ export const VM: ResourceType = {
     const hint = `apply \`protected = false\` first, or run \`roost vm unprotect ${String(name)}\``;
     if (isProtected === true) throw precondition("deletion-protected", `VM ${String(name)} has deletion protection`, hint);
   },
+  async warnDelete(session, id) {
+    const vm = await getVm(session, id).catch(ignore("not-found", null));
+    return vm?.instance
+      ? [`the disk and snapshots of VM ${vm.name} will be deleted permanently, because cloud ${vm.instance.cloud} has no trash`]
+      : [];
+  },
 };
 
 function parse(config: Values): DefinitionInput {

@@ -1,0 +1,25 @@
+import { Command } from "commander";
+import t from "tap";
+import { withSession } from "../../../src/cli/client/session.ts";
+import { DryRuns } from "../../../src/compat/terraform/dry-run.ts";
+import { plan } from "../../../src/compat/terraform/lifecycle.ts";
+import { VM } from "../../../src/compat/terraform/vm.ts";
+import { cloudCluster } from "../../support/cluster/clouds.ts";
+
+await t.test("a plan that destroys or replaces a VM in a cloud warns that it has no trash", async (t) => {
+  const { addCloud, createVm, host, pass, vm } = await cloudCluster(t);
+  await addCloud("aws");
+  await createVm("far", "--memory 1GiB --target aws");
+  await createVm("near", "--memory 1GiB");
+  await pass(10);
+  await withSession(host.io, new Command().setOptionValue("output", "table"), async (session) => {
+    const warn = async (name: string, changes: object | null): Promise<string> => {
+      const prior = await VM.read(session, vm(name).id);
+      const change = { type: VM, prior, config: changes && { ...prior, ...changes }, memo: { config: prior, remote: prior } };
+      return JSON.stringify((await plan(session, new DryRuns(), change, undefined)).diagnostics ?? []);
+    };
+    t.match(await warn("far", null), "deleted permanently");
+    t.match(await warn("far", { vdc: "shop" }), "deleted permanently");
+    t.equal(await warn("near", null), "[]");
+  });
+});
