@@ -106,4 +106,10 @@ t.test("damaged XML is read or refused", async (t) => {
 t.test("a qcow2 file is not imported as the bytes of a raw disk", async (t) => {
   const disk = { ...readDescription(XML).vms[0]!.disks[0]!, isRaw: true, file: "/dev/vg/web1" };
   await t.rejects(findDisk({ name: "web1.qcow2", file: { path: "/x", offset: 0, length: 2 ** 20 } }, disk), /described as raw/);
+
+  const dir = t.testdir({ "renamed.img": Buffer.alloc(512, "QFI\xfb", "latin1"), "converted.img": Buffer.alloc(512) });
+  const { isRaw: _, ...byName } = { ...disk, file: "100/vm-100-disk-0.qcow2", sizeBytes: 512 };
+  const find = (name: string) => findDisk({ name, file: { path: `${dir}/${name}`, offset: 0, length: 512 } }, byName);
+  await t.rejects(find("renamed.img"), /renamed.img is named like a raw disk, but has a qcow2 header/);
+  await t.resolves(find("converted.img"));
 });

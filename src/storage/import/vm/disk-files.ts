@@ -80,8 +80,23 @@ export async function findDisk(source: FileSource, disk: ForeignDisk): Promise<D
     const own = await inspectImage(source);
     return { name, chunks: [source], files: own?.files ?? [source], sizeBytes: requireSize(name, own?.sizeBytes ?? disk.sizeBytes) };
   }
+  if (disk.isRaw === undefined && !name.endsWith("-flat.vmdk")) await rejectRenamedImage(source, disk);
   if (file.length < (disk.sizeBytes ?? 1)) throw corruptError(name, `it is smaller than its disk of ${formatBytes(disk.sizeBytes ?? 0)}`);
   return { name, chunks: [{ ...source, format: "raw" }], files: [source], sizeBytes: file.length };
+}
+
+/** A preallocated image is larger than its disk, so it would pass for a raw one. */
+async function rejectRenamedImage({ name, file }: FileSource, disk: ForeignDisk): Promise<void> {
+  const described = /(?<!-flat)\.(qcow2|vmdk|vhdx|vdi)$/i.exec(disk.file ?? "")?.[1]?.toLowerCase();
+  if (described === undefined || file.length < SECTOR) return;
+  const start = await readBytes(file, 0, SECTOR);
+  const format = start.toString("latin1", 0, 3) === "QFI" ? "qcow2" : detectForeignFormat(start, start);
+  if (format === described)
+    throw invalid(
+      "file",
+      `${name} is named like a raw disk, but has a ${format} header`,
+      `if it is a copy of ${toPlainName(disk.file ?? "")}, end its name with .${format}`,
+    );
 }
 
 /** Null unless it is a vmdk or qcow2 file. */
