@@ -22,6 +22,7 @@ import { listVmsWithTrashed, volumeReference } from "../../model/volume/volume.t
 import type { UserIdentity } from "./authenticate.ts";
 import { requireRole } from "./authorize.ts";
 import { findVolumes, indexWriters, isPublicImage, isUsedInVdc, type Writers } from "../../state/volume/file-owners.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 
 /** What the definitions of one command share. */
 class Caller {
@@ -100,9 +101,11 @@ const FILE: Rule<unknown> = (reference, { caller, view, vdc }) => {
   const volumes = findVolumes(view, reference);
   const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map((volume) => volume.vdc), ...caller.listWriters(reference)];
   for (const owner of owners) caller.requireOperator(owner, what);
+  if (volumes.some(({ role }) => role.kind !== "in-place")) return;
   // Nobody knows whose data a file holds that roost does not manage. A deleted VM may have written to it.
-  const isUnknown = owners.length === 0 && volumes.every(({ role }) => role.kind === "in-place");
-  if (isUnknown && !isUsedInVdc(view, reference, vdc)) caller.requireOperator(null, what);
+  const isUnknown = owners.length === 0 && !isUsedInVdc(view, reference, vdc);
+  // In a local pool, the same name stands for another file on each node.
+  if (isUnknown || isLocalPool(view, reference.split("/", 1)[0]!)) caller.requireOperator(null, what);
 };
 
 /** Writing to an image in place would affect the VMs that others create from it. */

@@ -89,6 +89,14 @@ await t.test("nor does roost choose such a node", async (t) => {
   setPartitions("", THEIRS);
 });
 
+await t.test("a file in a local pool does not give a tenant its namesakes on other nodes", async (t) => {
+  const disk = { source: "local/data.raw", format: "raw" };
+  await run("CreateVm", { definitions: [{ ...base, name: "adopted", disks: [{ ...disk, clone: false }] }] });
+  await t.rejects(call("CreateVm", { definitions: [{ ...base, name: "thief", disks: [disk] }] }), {
+    message: /creating a disk from local/,
+  });
+});
+
 await t.test("no tenant can reserve a label, or the word `none`", async (t) => {
   await t.resolves(call("CreateVm", { definitions: [{ ...base, labels: { [THEIRS]: THEIRS } }], dryRun: true }));
   await run("CreateNetwork", { name: "none", vdc: THEIRS }, await certified(THEIRS));
