@@ -41,6 +41,7 @@ import { resolveSettings } from "../model/settings.ts";
 import { recordConsent } from "./retention/hold.ts";
 import { getGuest, updateGuest } from "../model/vm/guest.ts";
 import { nodeName } from "../model/node/name.ts";
+import { isOwnDisk } from "../model/volume/own-disk.ts";
 
 export interface Destruction {
   losses: Loss[];
@@ -324,7 +325,15 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
     const attach = `roost volume attach ${volumeName(volume)} ${vm.definition.name}`;
     return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}, which \`${attach}\` attaches again` };
   });
-  return [...replaced, ...detached, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
+  const released = getWanted(vm).disks.flatMap((disk): Loss | [] => {
+    if (isOwnDisk(disk) || destination.disks.some(({ target, source }) => target === disk.target && source === disk.source)) return [];
+    return {
+      id: `${vm.id}/${disk.source}`,
+      kind: "recoverable",
+      action: `detach ${disk.source}, which is ${describeDisk(vm, disk.target)}`,
+    };
+  });
+  return [...replaced, ...detached, ...released, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
 }
 
 function listVolumeLosses(tx: Transaction, before: Volume, after: Volume | null): Loss[] {
