@@ -12,7 +12,6 @@ import type { Vm } from "../vm/vm.ts";
 import { formatText } from "../messages/format.ts";
 import { restoreFindings } from "./restores.ts";
 import { type Finding, toScope, findingSubject } from "./finding.ts";
-import { isMessage } from "../messages/message.ts";
 
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
@@ -148,8 +147,8 @@ function failureFindings(view: View, store: BackupStoreRow, nowMs: number): Find
   const [latest] = failures.toSorted(compareBackups);
   if (latest === undefined) return [];
   const what = `the last backup of ${formatVms([...new Set(failures.map(({ vm }) => vm))])} failed: ${formatText(latest.message)}`;
-  const remedy = isMessage(latest.message, "its-node-removed") ? view.tasks.get(latest.taskId)?.error?.hint : undefined;
-  const todo = `see \`roost task show ${latest.taskId}\`; ${formatText(remedy ?? "fix the cause")}, then run \`roost backup create ${latest.vm.definition.name} --store ${store.name}\``;
+  const remedy = view.tasks.get(latest.taskId)?.error?.hint || "fix the cause";
+  const todo = `see \`roost task show ${latest.taskId}\`; ${formatText(remedy)}; to back it up again, run \`roost backup create ${latest.vm.definition.name} --store ${store.name}\``;
   const scope = toScope(failures);
   return [
     { code: "backup-failed", severity: "warning", where: "cluster", ...findingSubject("backup-store", store.name), what, do: todo, scope },

@@ -121,10 +121,10 @@ t.test("an agent that is killed after the commit neither loses nor repeats the b
 });
 
 t.test("an unreachable store fails a backup at once, and the finding lasts until the next one", async (t) => {
-  const { backUp, faults, findings } = await setUp(t);
-  faults.gate = () => Promise.reject(unavailable("injected", "the mount is gone"));
+  const { backUp, faults, findings, state, store } = await setUp(t);
+  faults.gate = () => Promise.reject(unavailable("injected", "the mount is gone", "mount it"));
   t.match((await backUp("one"))(), { state: "failed", error: { message: /the mount is gone/ } });
-  t.same(findings(), ["backup-failed"]);
+  t.match(backupFindings(state, store.nowMs, listPastTicks), [{ code: "backup-failed", do: /mount it/ }]);
   faults.gate = undefined;
   await backUp("two");
   t.same(findings(), []);
