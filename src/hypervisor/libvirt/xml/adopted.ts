@@ -192,7 +192,8 @@ function mergeDevice(device: Element, ownDevices: readonly Element[], spec: Doma
   const ours = ownDevices.find((other) => tagName(other) === name && deviceKey(other) === deviceKey(device));
   // roost reaches the display through its own socket.
   if (name === "graphics" && ours !== undefined) return [ours];
-  if (name === "graphics" && spec.isOriginalHost !== true) listenOnSocket(device);
+  // VNC has lost its password.
+  if (name === "graphics" && (spec.isOriginalHost !== true || getAttributes(device)["@_type"] === "vnc")) listenOnSocket(device);
   // The guest agent's socket was in a directory of the original host.
   if (name === "channel" && ours !== undefined) device[name] = childElements(device).filter((child) => tagName(child) !== "source");
   // Each node has its own QEMU.
