@@ -5,44 +5,16 @@ import t, { type Test } from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { desiredNetworks } from "../../src/agent/network/reconcile.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import { parseIp } from "../../src/model/network/ipv4.ts";
 import { tapName } from "../../src/model/network/network.ts";
 import { FirewallLoader } from "../../src/network/firewall/loader.ts";
 import { getCounterName } from "../../src/network/firewall/tables.ts";
 import { FirewallSite } from "./firewall-site.ts";
+import { encodePacket, type RawPacket, SEND_RAW } from "./probe.ts";
 
 const SEED = Number(process.env["ROOST_SEED"] ?? 1);
 const GATEWAY = "10.200.255.254";
 const SYN = 0x02;
 const ACK = 0x10;
-
-const SEND_RAW = `use Socket; socket(S, AF_INET, SOCK_RAW, 255) or die $!;
-for (@ARGV) { $packet = pack("H*", $_); send(S, $packet, 0, pack_sockaddr_in(0, unpack("x16 a4", $packet))) or die $! }`;
-
-interface RawPacket {
-  protocol: number;
-  ports?: [source: number, destination: number];
-  flags?: number;
-  /** In units of 8 bytes. */
-  offset?: number;
-}
-
-function encodePacket(from: string, to: string, id: number, { protocol, ports = [0, 0], flags = 0, offset = 0 }: RawPacket): string {
-  const packet = Buffer.alloc(40);
-  for (const [at, value] of Object.entries({
-    0: 0x45_00,
-    4: id,
-    6: offset,
-    8: 0x40_00 + protocol,
-    20: ports[0],
-    22: ports[1],
-    24: 20,
-    32: 0x50_00 + flags,
-  }))
-    packet.writeUInt16BE(value, Number(at));
-  for (const [i, address] of [from, to].entries()) packet.writeUInt32BE(parseIp(address)!, 12 + 4 * i);
-  return packet.toString("hex");
-}
 
 t.setTimeout(600_000);
 t.test("firewalls", async (t) => {

@@ -4,6 +4,7 @@ import { waitFor } from "../../scripts/lab/wait.ts";
 import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { INNER, Site } from "./site.ts";
 import { createFirewall, createNetwork } from "../support/cluster/commands.ts";
+import { arrives } from "./probe.ts";
 
 const GATEWAY = "10.200.255.254";
 const OUTSIDE = NetnsHosts.outside;
@@ -42,6 +43,14 @@ t.test("guest isolation", async (t) => {
       t.match(await site.ask("a", to, 7_711), "refused", to);
     t.equal(await site.ask("a", OUTSIDE, 7_711), "lan");
     t.equal(await site.ask("h2", b, 7_711), "b", "nodes still reach guests");
+  });
+
+  t.test("a port that another program forwards, as Docker does, is no way around it", async (t) => {
+    const chain = `chain c { type nat hook prerouting priority -100; fib daddr type local tcp dport 9000 dnat to ${OUTSIDE}:7711; }`;
+    t.equal(await site.sh("h1", `nft 'table ip other { ${chain}; }'`), "");
+    t.notOk(
+      await arrives(site, { at: "lan", device: "br0", match: "tcp dport 7711" }, () => site.sh("a", `busybox nc -w 1 ${GATEWAY} 9000`)),
+    );
   });
 
   t.test("IPv6 link-local is no way around it", async (t) => {

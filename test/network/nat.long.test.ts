@@ -4,6 +4,8 @@ import type { RunningEdge } from "./edge.ts";
 import { addGuest, connect, DESK, makeBridgedSite, migrate, ROUTER, serveEcho, startNat, waitForSteering } from "./nat.ts";
 import { INNER, type Site } from "./site.ts";
 import { createFirewall, createNetwork, deleteResource, updateResource } from "../support/cluster/commands.ts";
+import { arrives, encodePacket, SEND_RAW } from "./probe.ts";
+import { tapName } from "../../src/model/network/network.ts";
 
 const WWW = "10.99.0.100";
 const SECOND = "10.99.0.101";
@@ -120,6 +122,15 @@ t.test("a floating IP", async (t) => {
     await site.sh("desk", `ip route add ${web} via ${WWW}; ip address add 10.200.0.99/32 dev eth0`);
     await site.sh("desk", `busybox ping -c1 -W1 ${web}; busybox ping -c1 -W1 -I 10.200.0.99 ${WWW}`);
     t.match(await site.sh("web", "nft list table ip seen"), "packets 0 ", "the LAN, also with an inside source address");
+  });
+
+  t.test("passes no fragment that replaces the TCP flags of the first", async (t) => {
+    const reachesEdge = (offset: number): Promise<boolean> =>
+      arrives(site, { at: "h2", hook: "egress", device: tapName(inner.ip), match: `ip frag-off & 0x1fff == ${offset}` }, async () => {
+        await hosts.output("web", ["perl", "-e", SEND_RAW, encodePacket(web, BMC, offset, { protocol: 6, offset })]);
+        await site.reach("web", BMC);
+      });
+    t.same([await reachesEdge(1), await reachesEdge(10)], [false, true]);
   });
 
   t.test("gives no access to another vdc", async (t) => {

@@ -1,13 +1,14 @@
 /** Checks whether single packets arrive, without waiting for a connection to time out. */
+import { parseIp } from "../../src/model/network/ipv4.ts";
 import type { Site } from "./site.ts";
 
 /** Runs `send` in one namespace, and returns whether a frame that matches the nftables expression has reached `eth0` of another. */
 export async function arrives(
   site: Site,
-  { at, match, device = "eth0" }: { at: string; match: string; device?: string },
+  { at, match, device = "eth0", hook = "ingress" }: { at: string; match: string; device?: string; hook?: "ingress" | "egress" },
   send: () => Promise<unknown>,
 ): Promise<boolean> {
-  const chain = `add chain netdev probe in { type filter hook ingress device ${device} priority 0; }`;
+  const chain = `add chain netdev probe in { type filter hook ${hook} device ${device} priority 0; }`;
   const error = await site.sh(at, `nft 'add table netdev probe; ${chain}; add rule netdev probe in ${match} counter'`);
   if (error !== "") throw new Error(error);
   await send();
@@ -25,4 +26,33 @@ export function sendFrom(source: string, to: string): string {
 export function takeAddress(cidr: string): string {
   const announce = "echo 1 > /proc/sys/net/ipv4/conf/eth0/arp_notify; ip link set eth0 address $(cat /sys/class/net/eth0/address)";
   return `ip address add ${cidr} dev eth0; ${announce}`;
+}
+
+/** A Perl script that sends its arguments, which come from `encodePacket`. */
+export const SEND_RAW = `use Socket; socket(S, AF_INET, SOCK_RAW, 255) or die $!;
+for (@ARGV) { $packet = pack("H*", $_); send(S, $packet, 0, pack_sockaddr_in(0, unpack("x16 a4", $packet))) or die $! }`;
+
+export interface RawPacket {
+  protocol: number;
+  ports?: [source: number, destination: number];
+  flags?: number;
+  /** In units of 8 bytes. */
+  offset?: number;
+}
+
+export function encodePacket(from: string, to: string, id: number, { protocol, ports = [0, 0], flags = 0, offset = 0 }: RawPacket): string {
+  const packet = Buffer.alloc(40);
+  for (const [at, value] of Object.entries({
+    0: 0x45_00,
+    4: id,
+    6: offset,
+    8: 0x40_00 + protocol,
+    20: ports[0],
+    22: ports[1],
+    24: 20,
+    32: 0x50_00 + flags,
+  }))
+    packet.writeUInt16BE(value, Number(at));
+  for (const [i, address] of [from, to].entries()) packet.writeUInt32BE(parseIp(address)!, 12 + 4 * i);
+  return packet.toString("hex");
 }

@@ -10,7 +10,7 @@ import { bridgeAddress, listBridgeAddresses6 } from "../interface-names.ts";
 import { matchService } from "../rules/firewall.ts";
 import { acceptReplies, declareFlowSet, type FlowSet, listFlowSets, rememberFlow } from "./flows.ts";
 import { digest, NamedObjects } from "./named-objects.ts";
-import { HOST_MARK, type IpFamily, IPV4, IPV6, quote } from "../rules/syntax.ts";
+import { HOST_MARK, type IpFamily, IPV4, IPV6, quote, DROP_TINY_FRAGMENTS } from "../rules/syntax.ts";
 
 export const FIREWALL_TABLE = "roost_firewall";
 
@@ -22,8 +22,6 @@ const PEER_FIELD = { inbound: "saddr", outbound: "daddr" } as const;
 const TCP_FOLLOW_UP = "tcp flags & (syn | ack) != syn";
 const PING_REPLIES = ["icmp type echo-reply", "icmpv6 type echo-reply"];
 const LATER_FRAGMENTS = ["ip frag-off & 0x1fff != 0", "ether type ip6 frag frag-off != 0"];
-/** Such a fragment could replace the TCP flags that were checked in the first one (RFC 1858). */
-const DROP_TINY_FRAGMENTS = ["ip frag-off & 0x1fff == 1 meta l4proto tcp drop", "ether type ip6 frag frag-off 1 meta l4proto tcp drop"];
 const ICMP_ERRORS = [
   "icmp type { destination-unreachable, time-exceeded, parameter-problem }",
   "icmpv6 type { destination-unreachable, packet-too-big, time-exceeded, parameter-problem }",

@@ -68,6 +68,9 @@ function tunnelChains(ids: string): string {
 
 const RESTRICTED_GROUPS = ["nodes", "poolServers", "powerDevices"] as const;
 
+/** Docker and others forward the node's own ports, so these packets never pass its input hook. */
+export const RESTRICT_FOREIGN_DNAT = "ct status dnat goto guest_to_nodes";
+
 /** For each group, the set `restricted_GROUP` and the chain `guest_to_GROUP`, which refuses all but pings and the operator's exceptions. */
 export function restrictedGroupChains(restricted: readonly RestrictedHosts[], family: IpFamily): string {
   const { icmp, type } = family;
@@ -107,6 +110,7 @@ function restrictionChains(restricted: readonly RestrictedHosts[]): string {
     # In routed mode, a connection to a VM may have come in through another node, so this one has not tracked it.
     ip saddr @routed tcp flags & (syn | ack) != syn accept
     ip saddr @routed icmp type { echo-reply, destination-unreachable, time-exceeded } accept
+    ${RESTRICT_FOREIGN_DNAT}
 ${RESTRICTED_GROUPS.map((group) => `    ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
 `;
 }

@@ -3,7 +3,7 @@ import { isUla } from "../../model/network/ipv6.ts";
 import { ipToMac } from "../../model/network/network.ts";
 import type { NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
-import { restrictedGroupChains } from "./host.ts";
+import { restrictedGroupChains, RESTRICT_FOREIGN_DNAT } from "./host.ts";
 import { DROP_UNBRIDGED, IPV6, nftSet, quote } from "./syntax.ts";
 
 export function ip6Table({ networks: all, restricted = [], hostSubnets6 = [] }: NodeNetworks): string {
@@ -55,6 +55,7 @@ ${restrictedGroupChains(restricted, IPV6)}  chain prerouting {
   chain outbound {
     # A connection to a routed subnet may have come in through another node, so this one does not know it.
     ip6 saddr @subnets ip6 saddr != @masqueraded tcp flags & (syn | ack) != syn accept
+    ${RESTRICT_FOREIGN_DNAT}
     ip6 daddr @restricted_nodes goto guest_to_nodes
     ip6 daddr @restricted_poolServers goto guest_to_poolServers
     ip6 daddr @restricted_powerDevices goto guest_to_powerDevices

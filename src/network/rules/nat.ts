@@ -49,14 +49,14 @@ export function forwardChains(forwards: readonly LocalForward[]): string {
 }
 
 /**
- * NAT applies only to the first packet of a flow, and a UDP flow lasts for as long as its client keeps sending. With a conntrack zone for each
+ * NAT applies only to the first packet of a flow, and a flow lasts for as long as its client keeps sending. With a conntrack zone for each
  * destination, the flow starts over when its forward is created, changed or deleted.
  */
 function zoneChains(forwards: readonly LocalForward[]): string {
   const getZone = ({ ip, vmPort }: LocalForward): number => 1 + (((parseIp(ip) ?? 0) * 257 + vmPort) % 65_521);
-  const rules = forwards.flatMap((one) => (one.protocol === "udp" ? `udp dport ${one.port} ct original zone set ${getZone(one)}` : []));
+  const rules = forwards.map((one) => `${one.protocol} dport ${one.port} ct original zone set ${getZone(one)}`);
   // Setting a zone would undo a `notrack`.
-  return rules.length === 0 ? "" : hookedChains("forward_zones", "filter", -299, ["ct state untracked accept", ...rules]);
+  return hookedChains("forward_zones", "filter", -299, ["ct state untracked accept", ...rules]);
 }
 
 /** Applies the rules to packets that may be meant for a port forward. */

@@ -6,7 +6,7 @@ import { ipToMac, tapName } from "../../model/network/network.ts";
 import type { NatEdge, NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames } from "../interface-names.ts";
 import { acceptException } from "./firewall.ts";
-import { IPV4, pickRestricted, quote, rule } from "./syntax.ts";
+import { IPV4, pickRestricted, quote, rule, DROP_TINY_FRAGMENTS } from "./syntax.ts";
 
 export const STEERING_TABLE = "bridge roost_nat";
 
@@ -58,6 +58,7 @@ table ${STEERING_TABLE} {
   }
   # The edge's node applies the restrictions, because a guest can also address the edge directly. They are stateless, like firewalls.
   chain to_edge {
+    ${DROP_TINY_FRAGMENTS.join("\n    ")}
     ip frag-off & 0x1fff != 0 accept
     tcp flags & (syn | ack) != syn accept
     icmp type { echo-request, echo-reply, destination-unreachable, time-exceeded, parameter-problem } accept

@@ -44,6 +44,12 @@ export const FILTERED_MARK = "0x726f6f74";
  */
 export const DROP_UNBRIDGED = 'iifname "rg*" meta iifkind { "tun", "veth" } drop';
 
+/** Such a fragment could replace the TCP flags that were checked in the first one (RFC 1858). */
+export const DROP_TINY_FRAGMENTS = [
+  "ip frag-off & 0x1fff == 1 meta l4proto tcp drop",
+  "ether type ip6 frag frag-off 1 meta l4proto tcp drop",
+];
+
 /** Leaves out the addresses of the other IP version. */
 export function pickRestricted(restricted: readonly RestrictedHosts[], { pick }: IpFamily): RestrictedHosts[] {
   return restricted.map(({ group, addresses, allow }) => ({

@@ -6,17 +6,19 @@ import { isUla } from "../../model/network/ipv6.ts";
 import { toIpv6 } from "../../model/network/network.ts";
 import { type LocalNetwork, type NodeNetworks, RESOLVER_PORTS } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
-import { IPV4, IPV6, nftSet, quote } from "./syntax.ts";
+import { IPV4, IPV6, nftSet, quote, rule } from "./syntax.ts";
+import { hash32 } from "../../model/placement/hash.ts";
 
 export const VDC_TABLE = "inet roost_vdc";
 
+const MAX_CONNTRACK_ZONE = 65_535;
 const RESOLVER_RANGE = `${RESOLVER_PORTS.first}-${RESOLVER_PORTS.first + RESOLVER_PORTS.count - 1}`;
 
-/** Empty in a cluster without tenants, which then pays nothing. */
+/** A cluster without tenants has only the chain `old_connections`, which must outlast the last one. */
 export function vdcTable({ networks }: NodeNetworks): string {
   const virtual = networks.filter(({ lan }) => lan === undefined);
-  const chains = zoneChains(virtual) + inboundChain(virtual) + resolverChains(virtual) + outsideDnsChain(virtual);
-  if (chains === "") return "";
+  if (virtual.length === 0) return "";
+  const chains = [zoneChains, inboundChain, conntrackChains, resolverChains, outsideDnsChain].map((build) => build(virtual)).join("");
   return `table ${VDC_TABLE} {\n${nftSet("interfaces", "ifname", virtual.flatMap(listInterfaces))}\n${chains}}\n`;
 }
 
@@ -83,6 +85,30 @@ ${nftSet("global", "ipv6_addr", global, " flags interval;")}
     ct status dnat accept
     ip6 daddr @global accept
     drop
+  }
+`;
+}
+
+/**
+ * A machine outside can keep a guest's connection in the node's table for ever, and would then reach the next network that gets the same subnet. So
+ * the connections from each tenant's network have a conntrack zone of their own, and their replies may enter no other network.
+ */
+function conntrackChains(networks: readonly LocalNetwork[]): string {
+  const zones = networks
+    .filter(({ isTenantOwned }) => isTenantOwned === true)
+    .flatMap((network) => listInterfaces(network).map((name) => [name, 1 + (hash32(network.id) % MAX_CONNTRACK_ZONE)]));
+  // It comes after the zones of port forwards, and the first zone stays. Setting one would undo a `notrack`.
+  const assign = `  chain conntrack_zones {
+    type filter hook prerouting priority -298; policy accept;
+    ct state untracked accept
+    ${rule`ct original zone set iifname map ${zones.map((pair) => pair.join(" : "))}`}
+  }
+`;
+  return `${zones.length === 0 ? "" : assign}  chain old_connections {
+    type filter hook forward priority -20; policy accept;
+    ct original zone 0 accept
+    ${rule`oifname . ct original zone ${zones.map((pair) => pair.join(" . "))} accept`}
+    ct direction reply iifname != @interfaces oifname @interfaces drop
   }
 `;
 }
