@@ -21,7 +21,7 @@ import {
 } from "../scripts/tidy/checks.ts";
 import { countDeletingCalls, deletionFindings } from "../scripts/tidy/deletions.ts";
 import { costlyParserFindings } from "../scripts/tidy/costly-parsers.ts";
-import { fileAccessFindings } from "../scripts/tidy/file-access.ts";
+import { fileAccessFindings, runtimeDirFindings } from "../scripts/tidy/file-access.ts";
 import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
 import { completeLock, type Lock, lockGaps } from "../scripts/tidy/lock.ts";
 import { silentErrorFindings } from "../scripts/tidy/silent-errors.ts";
@@ -134,6 +134,15 @@ t.test("files in pools are reached only through no-follow.ts", (t) => {
   t.equal(check('import { syncPath } from "../base/files/atomic-write.ts";'), 1);
   t.equal(check('import { open } from "../base/files/no-follow.ts";\nimport type { Stats } from "node:fs";'), 0);
   t.same(fileAccessFindings(FILES), []);
+  t.end();
+});
+
+t.test("other programs' sockets and directories are reached only through runtime-dirs.ts", (t) => {
+  const check = (source: string): number =>
+    runtimeDirFindings(made({ "src/a.ts": `import { connect } from "node:net"; ${source}` })).length;
+  t.equal(check("connect({ path }); rm(dir, { recursive: true }); mkdtempDisposable(prefix);"), 3);
+  t.equal(check("connect({ host, port }); rm(file); mkdir(dir, { recursive: true });"), 0);
+  t.same(runtimeDirFindings(FILES), []);
   t.end();
 });
 

@@ -13,7 +13,7 @@ const DELETING_CALLS = [
   /(?<!function )\b(?:startDeletion|discardVolume|removeVolume|deleteSnapshot|discardSnapshotVolumes|discardInstanceSnapshot|purgeVm|trashBackup|purgeBackup|trashCopy|deleteBackup)\(/,
   /\b(?:vm\.desire"|enqueue\().*\baction: "delete"|\brequest\(tx, vm, "delete"|\binTrash: true/,
   // Files.
-  /(?<!function )\b(?:rm|rmSync|rmdir|unlink|unlinkSync|unlinkIfExists)\(/,
+  /(?<!function )\b(?:removeTree|rm|rmSync|rmdir|unlink|unlinkSync|unlinkIfExists)\(/,
   // Drivers. Unlike a Map or a Set, they are awaited, or go by these names.
   /(?:\bawait [\w.#!?]+|\b(?:backend|store|target|pool|rbd|dir|driver|checkpoints|increments|marks)!?)\.(?:delete|remove|merge|discard)\(|\bdriver\.terminate\(|\bawait discard\(pass\b/,
 ];
@@ -84,7 +84,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "hypervisor/libvirt/limits.ts": 1,
     "hypervisor/libvirt/migration.ts": 2,
     "hypervisor/process/kill.ts": 1,
-    "hypervisor/process/tpm.ts": 3,
+    "hypervisor/process/tpm.ts": 2,
     "hypervisor/script/driver.ts": 1,
     "hypervisor/script/records.ts": 1,
     "network/cleanup.ts": 1,
@@ -136,6 +136,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "agent/vm/disks/disks.ts": 6,
     "agent/volume/jobs.ts": 8,
     "base/files/no-follow.ts": 1,
+    "base/files/runtime-dirs.ts": 3,
     "controllers/cloud/jobs.ts": 1,
     "state/snapshot/snapshots.ts": 3,
     "state/volume/copy-rows.ts": 1,

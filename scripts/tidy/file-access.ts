@@ -2,7 +2,7 @@
  * Code that handles pools may touch their files only through src/base/files/no-follow.ts and in a jail (programs.ts). So every other way to reach
  * a file is listed here, with what it is for. Before you extend a line, make sure that no path in a pool or a backup store can get there.
  */
-import type { Files } from "./checks.ts";
+import { type Files, stripLiterals } from "./checks.ts";
 
 /** The directories of src that are handed paths in pools and stores. */
 const SCOPE = /^src\/(?:storage|agent|hypervisor)\//;
@@ -22,18 +22,17 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/backups.ts": "existsSync mkdir readFile rm writeFile",
   "hypervisor/libvirt/block-pull.ts": "mkdir",
   "hypervisor/libvirt/file-ownership.ts": "chown mkdir readFile",
-  "hypervisor/libvirt/migration.ts": "chmod chown lstat rm",
+  "hypervisor/libvirt/migration.ts": "chmod chown lstat",
   "hypervisor/libvirt/secrets.ts": "readFile",
   "storage/iscsi/addresses.ts": "mkdir readFile rename rm writeFile",
   "storage/rbd/connection.ts": "mkdir rm writeDurably",
   // Private temporary directories.
-  "agent/migration/local-disks.ts": "mkdtempDisposable writeFile",
-  "agent/vm/disks/swap.ts": "mkdtempDisposable truncate writeFile",
-  "hypervisor/libvirt/health.ts": "existsSync access mkdtempDisposable",
-  "hypervisor/libvirt/kvm-probe.ts": "mkdtempDisposable readFile writeFile",
-  "storage/backup/guest-files.ts": "glob mkdir mkdtemp rm writeFile",
-  "storage/copy/mask-damage.ts": "mkdtempDisposable",
-  "storage/images/cloud-images.ts": "existsSync mkdtempDisposable readFile realpath writeFile",
+  "agent/migration/local-disks.ts": "writeFile",
+  "agent/vm/disks/swap.ts": "truncate writeFile",
+  "hypervisor/libvirt/health.ts": "existsSync access",
+  "hypervisor/libvirt/kvm-probe.ts": "readFile writeFile",
+  "storage/backup/guest-files.ts": "glob mkdir mkdtemp writeFile",
+  "storage/images/cloud-images.ts": "existsSync readFile realpath writeFile",
   // The host's /proc, /sys, /dev, /etc and software.
   "agent/vm/disks/host-disks.ts": "open realpath stat",
   "hypervisor/firmware.ts": "existsSync",
@@ -62,7 +61,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/dir/mount.ts": "readdir readFile readlink stat",
   // Directories for sockets, and descriptors that no-follow.ts has opened.
   "storage/copy/export.ts": "mkdtemp rm",
-  "storage/import/convert.ts": "mkdtemp rm",
+  "storage/import/convert.ts": "mkdtemp",
   "storage/import/vm/vma-thread.ts": "writeSync",
   // These see paths in pools, but only ask for metadata.
   "hypervisor/libvirt/detached-disks.ts": "readdir readFile readlink",
@@ -73,7 +72,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   // Only `lstat` sees paths in pools. The others are for its settings and its socket.
   "storage/iscsi/gateway.ts": "existsSync lstat mkdir readFile writeFile writeDurably",
   // The TPMs' runtime directories.
-  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readdir readFile rm rmdir unlink writeFile",
+  "hypervisor/process/tpm.ts": "existsSync mkdir readFile rm writeFile",
 };
 
 /** What a source imports to open files. `*` stands for an import that hides the names. */
@@ -82,7 +81,7 @@ function listAccess(source: string): string[] {
     ([, clause = "", ...modules]) => {
       const module = modules.join("");
       const names = clause.startsWith("{") ? (clause.match(/(?<=[{,]\s*)(?!type |constants\b)\w+/g) ?? []) : ["*"];
-      return /^(?:node:)?fs(?:\/promises)?$|\/base\/files\/(?!no-follow|pending-writes|iso)/.test(module) ? names : [];
+      return /^(?:node:)?fs(?:\/promises)?$|\/base\/files\/(?!no-follow|runtime-dirs|pending-writes|iso)/.test(module) ? names : [];
     },
   );
 }
@@ -96,5 +95,31 @@ export function fileAccessFindings(files: Files): string[] {
       ...used.filter((name) => !allowed.includes(name)).map((name) => `${path}: ${name} follows links; see scripts/tidy/file-access.ts`),
       ...allowed.filter((name) => !used.includes(name)).map((name) => `${path}: ${name} is allowed, but no longer used`),
     ];
+  });
+}
+
+/** The files that may connect to a path with `node:net`, because only root can write to its directory. */
+const TRUSTED_SOCKETS = new Set([
+  "src/agent/keeper/client.ts",
+  "src/agent/keeper/process.ts",
+  "src/base/files/runtime-dirs.ts",
+  "src/base/rpc/local-client.ts",
+  "src/base/rpc/unix-socket.ts",
+  "src/hypervisor/libvirt/rpc/connection.ts",
+  "src/hypervisor/simulated/migration.ts",
+]);
+
+/** Anywhere in src, the calls that src/base/files/runtime-dirs.ts replaces. A connection is taken for TCP if its line names a port. */
+export function runtimeDirFindings(files: Files): string[] {
+  return [...files].flatMap(([path, source]) => {
+    if (!/^src\/.*\.ts$/.test(path)) return [];
+    const code = stripLiterals(source);
+    const mayConnect = !TRUSTED_SOCKETS.has(path) && /\b(?:connect|createConnection)\b[^;]*from "node:net"/.test(source);
+    const isMissing = {
+      removeTree: /\brm(?:Sync)?\([^;]*\brecursive\b/.test(code),
+      createTempDir: /\bmkdtempDisposable/.test(code),
+      connectSocket: mayConnect && /(?<![.\w#]|async )(?:connect|createConnection)\((?!.*port)/i.test(code),
+    };
+    return Object.entries(isMissing).flatMap(([name, missing]) => (missing ? `${path}: use ${name}, which follows no links` : []));
   });
 }

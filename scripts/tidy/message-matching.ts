@@ -18,6 +18,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "src/api/vm/cloud-config.ts": FOREIGN,
   "src/base/errors.ts": DISPLAY,
   "src/base/files/no-follow.ts": FOREIGN,
+  "src/base/files/runtime-dirs.ts": FOREIGN,
   "src/base/rpc/client.ts": FOREIGN,
   "src/base/rpc/peer-certificate.ts": "It is the subject of a certificate.",
   "src/base/text/json.ts": DISPLAY,

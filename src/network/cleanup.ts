@@ -1,10 +1,11 @@
 /** Removes the virtual networks from a host when roost is uninstalled. */
-import { readdir, rm } from "node:fs/promises";
+import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { systemClock } from "../base/clock.ts";
 import { ignore } from "../base/failures.ts";
 import { silentLogger } from "../base/log.ts";
 import { LinuxFabric } from "./linux.ts";
+import { removeTree } from "../base/files/runtime-dirs.ts";
 
 /** Has one directory per node on the host, and is cleared at boot. */
 export const RUN_DIR = "/run/roost";
@@ -23,6 +24,6 @@ export async function removeStaleNetworks(): Promise<string[]> {
     const fabric = new LinuxFabric(join(RUN_DIR, node, "networks"), { clock: systemClock, log: silentLogger });
     await fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);
   }
-  await rm(RUN_DIR, { recursive: true, force: true });
+  await removeTree(RUN_DIR);
   return ["Removed the virtual networks from this host"];
 }

@@ -1,5 +1,5 @@
 /** Runs the DHCP and DNS servers of a node's networks, and reloads them when leases change. */
-import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import type { Clock } from "../base/clock.ts";
@@ -15,6 +15,7 @@ import type { LocalNetwork } from "./fabric.ts";
 import { GUARD_DIRECTORY } from "./flush-guard.ts";
 import { interfaceNames } from "./interface-names.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
+import { removeTree } from "../base/files/runtime-dirs.ts";
 
 export interface DhcpEffects {
   clock: Clock;
@@ -127,7 +128,7 @@ export class DhcpServers {
     this.#servers.delete(key);
     // Left by a previous agent.
     await killStaleProcess(pidFilePath(join(this.#dir, key)));
-    await rm(join(this.#dir, key), { recursive: true, force: true });
+    await removeTree(join(this.#dir, key));
   }
 
   #createProcess(key: string, what: string): Dnsmasq {

@@ -4,7 +4,7 @@
  * A table with `flags owner` (Linux 5.12) survives a flush for as long as the process that created it runs. Only that process may update it, so the
  * guard table is constant: it drops every guest frame that roost's ordinary bridge table has not just marked.
  */
-import { mkdir, rm } from "node:fs/promises";
+import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { type Clock, delay } from "../base/clock.ts";
 import type { Logger } from "../base/log.ts";
@@ -13,6 +13,7 @@ import { PRIVILEGES } from "../base/process/privileges.ts";
 import { SupervisedProcess } from "../base/process/supervised.ts";
 import { GUARD_RULES, GUARD_TABLE } from "./nftables.ts";
 import { FIREWALL_TABLE } from "./firewall/tables.ts";
+import { removeTree } from "../base/files/runtime-dirs.ts";
 
 /** Inside the directory of the DHCP servers. */
 export const GUARD_DIRECTORY = "guard";
@@ -71,7 +72,7 @@ export class FlushGuard {
     await this.#program?.stop();
     this.#program = null;
     await killStaleProcess(join(this.#directory, "pid"));
-    await rm(this.#directory, { recursive: true, force: true });
+    await removeTree(this.#directory);
   }
 }
 

@@ -3,7 +3,7 @@
  * the backup is accounted for, because the backup does not know what they are running now.
  */
 import { existsSync } from "node:fs";
-import { chmod, mkdir, rm } from "node:fs/promises";
+import { chmod, mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { NodeConfig } from "../model/node/config.ts";
 import { asRoostError, damaged, notFound, precondition, RoostError } from "../base/errors.ts";
@@ -24,6 +24,7 @@ import { VOTER_NAME } from "../base/rpc/rpc.ts";
 import type { RowChange, State } from "../state/state.ts";
 import { identifyNode } from "../base/rpc/server-certificates.ts";
 import { forEachConcurrently } from "../base/async/concurrency.ts";
+import { removeTree } from "../base/files/runtime-dirs.ts";
 
 const ROWS_PER_SLICE = 1_000;
 const PROBE_TIMEOUT_MS = 3_000;
@@ -114,7 +115,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   } catch (thrown) {
     // Another process is initializing the same directory, so do not delete it.
     if (asRoostError(thrown).fault.kind === "precondition") throw thrown;
-    await rm(statePath, { recursive: true, force: true });
+    await removeTree(statePath);
     throw new RoostError(asRoostError(thrown).fault, "nothing was restored; free up disk space and try again", { cause: thrown });
   }
   // Written last, because it marks the directory as belonging to a node.

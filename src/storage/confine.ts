@@ -23,11 +23,13 @@ export type ToolCommand = Command<ToolPrivileges>;
 export function confineTool({ read = [], write = [], trusted = [] }: ToolFiles): { privileges: ToolPrivileges; files: JailFiles } {
   const listFiles = (all: typeof read): string[] =>
     all.flatMap((one) => (typeof one === "string" ? one : one.kind === "file" ? one.path : []));
-  const local = [...read, ...write].flatMap((one) => (typeof one === "string" || one.kind === "file" ? [] : listLocalPaths(one)));
-  const needsNetwork = [...read, ...write].some((one) => typeof one !== "string" && one.kind === "network");
+  const volumes = [...read, ...write].filter((one) => typeof one !== "string");
+  const sockets = volumes.flatMap((one) => (one.kind === "nbd" ? one.socketPath : []));
+  const local = volumes.flatMap((one) => (one.kind === "file" || one.kind === "nbd" ? [] : listLocalPaths(one)));
+  const needsNetwork = volumes.some(({ kind }) => kind === "network");
   return {
     privileges: needsNetwork ? PRIVILEGES.networkVolumeTool : PRIVILEGES.volumeTool,
-    files: { read: listFiles(read), write: listFiles(write), trusted: [...trusted, ...local] },
+    files: { read: listFiles(read), write: listFiles(write), sockets, trusted: [...trusted, ...local] },
   };
 }
 

@@ -323,7 +323,7 @@ export function proxyToVoter(socket: Socket, [address, ...others]: readonly stri
   if (address === undefined) return void socket.destroy();
   const target = parseAddress(address);
   if (target === null) return proxyToVoter(socket, others, answered);
-  const voter = connect({ ...target, noDelay: true });
+  const voter = connect({ host: target.host, port: target.port, noDelay: true });
   voter.setTimeout(CONNECT_TIMEOUT_MS, () => voter.destroy(new Error("connection timed out")));
   const next = (): void => proxyToVoter(socket, others, answered);
   voter.once("error", next);

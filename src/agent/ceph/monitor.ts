@@ -16,6 +16,7 @@ import { askDaemon } from "./admin-socket.ts";
 import { formatKeyring } from "./config.ts";
 import { copyFormerStore, FORMER_STORE, markStore, restoreMapsFromDisk, retireOutdatedStore } from "./recovery.ts";
 import { requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 const MONITOR = `${SERVICE_PREFIX}mon`;
 const MANAGER = `${SERVICE_PREFIX}mgr`;
@@ -119,7 +120,7 @@ export async function isMember(workspace: Workspace): Promise<boolean> {
 /** The store holds every key of the cluster storage. */
 export async function deleteMonitor(workspace: Workspace): Promise<void> {
   workspace.effects.log.info("deleting the store of this node's former monitor");
-  const remove = (name: string): Promise<void> => rm(workspace.path(name), { recursive: true, force: true });
+  const remove = (name: string): Promise<void> => removeTree(workspace.path(name));
   for (const name of ["admin.keyring", "mgr.keyring", "mon.tmp", FORMER_STORE]) await remove(name);
   await rename(workspace.path("mon"), workspace.path("mon.tmp"));
   await remove("mon.tmp");
@@ -134,7 +135,7 @@ async function createMonitor(workspace: Workspace): Promise<void> {
   await requireCurrent(effects, local);
   const store = workspace.path("mon.tmp");
   const source = local.rebuild?.source?.nodeId === effects.nodeId ? local.rebuild.source : null;
-  await rm(store, { recursive: true, force: true });
+  await removeTree(store);
   await mkdir(store, { mode: 0o700 });
   if (source?.diskId === null) await copyFormerStore(workspace, store, formatAddress(local.monitors[0]!));
   else await formatStore(workspace, store, source?.diskId ?? null);

@@ -1,5 +1,5 @@
 /** This node's OSDs. All that an OSD needs is in the label on its disk, so its directory is rebuilt before each start. */
-import { mkdir, readdir, readFile, realpath, rm, stat, symlink, truncate, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, realpath, stat, symlink, truncate, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { nullIfMissing, precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -14,6 +14,7 @@ import type { View } from "../../model/view.ts";
 import { type BlockDevice, eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "./disks.ts";
 import { requireCurrent, SERVICE_PREFIX, STORE_TIMEOUT_MS, type Workspace } from "./workspace.ts";
 import { checkErasable } from "../../model/volume/host-disk.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 export const OSD_PREFIX = `${SERVICE_PREFIX}osd-`;
 const REPLACE_HINT = "replace it with `roost storage disk replace`";
@@ -77,7 +78,7 @@ export async function openOsd(
   disk: CephDisk,
 ): Promise<{ dir: string; labeled: string | null; isFormatted: boolean }> {
   const dir = workspace.path(`osd-${disk.id}`);
-  await rm(dir, { recursive: true, force: true });
+  await removeTree(dir);
   await mkdir(dir, { mode: 0o700 });
   const labeled = await findLabeledDevice(workspace, disk);
   // `ceph-osd --mkfs` sets `ready` last. Without it, the OSD has never stored any data.
@@ -102,8 +103,7 @@ export async function isPurged(workspace: Workspace, id: string): Promise<boolea
 /** A device keeps its label, so that using it again takes a confirmation. */
 export async function deleteOsd(workspace: Workspace, id: string): Promise<void> {
   await workspace.effects.services.stop(OSD_PREFIX + id);
-  for (const suffix of ["", ".img", ".checked", ".keyring"])
-    await rm(workspace.path(`osd-${id}${suffix}`), { recursive: true, force: true });
+  for (const suffix of ["", ".img", ".checked", ".keyring"]) await removeTree(workspace.path(`osd-${id}${suffix}`));
   workspace.effects.log.info("deleted the files of a removed disk", { diskId: id });
 }
 

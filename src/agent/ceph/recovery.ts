@@ -9,6 +9,7 @@ import { findCeph } from "../../model/ceph/ceph.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { openOsd } from "./osd.ts";
 import { SERVICE_PREFIX, stopDaemons, STORE_TIMEOUT_MS, type Workspace } from "./workspace.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 export const FORMER_STORE = "mon.old";
 /** In a monitor's store: the `Ceph.rebuiltIn` that it belongs to. */
@@ -77,7 +78,7 @@ export async function retireOutdatedStore(workspace: Workspace): Promise<void> {
   // The result of a failed attempt must not replace the original.
   const isFailed = workspace.local.rebuild?.failed.some(({ nodeId }) => nodeId === workspace.effects.nodeId) === true;
   const target = workspace.path(isFailed ? "mon.tmp" : FORMER_STORE);
-  await rm(target, { recursive: true, force: true });
+  await removeTree(target);
   await rename(store, target);
   await syncPath(workspace.path());
 }
@@ -110,7 +111,7 @@ export async function restoreMapsFromDisk(
   map: string,
   keyring: string,
 ): Promise<void> {
-  await rm(join(store, "store.db"), { recursive: true });
+  await removeTree(join(store, "store.db"));
   await mkdir(join(store, "store.db"));
   await runOnOsd(workspace, diskId, ["--op", "update-mon-db", "--mon-store-path", store]);
   await workspace.runTool("ceph-monstore-tool", [store, "rebuild", "--", "--keyring", keyring, "--monmap", map]);

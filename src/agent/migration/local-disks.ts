@@ -1,5 +1,5 @@
 /** What the agents do for a live migration with local disks. The hypervisors copy the disks' content (docs/design/volumes.md). */
-import { mkdtempDisposable, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -18,6 +18,7 @@ import type { StoragePool } from "../../storage/pool.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { copyIntoFile, createMirrorTarget, type FileWriter, requireSpaceFor } from "../volume/new-file.ts";
 import { hasFiles } from "../../model/pool/pool.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 /** What the target needs to create one of the VM's files. */
 export interface LocalFile {
@@ -88,7 +89,7 @@ export async function createLocalFiles(view: Rows, vm: Vm, pools: Pools, files: 
 }
 
 async function createStateFile(writer: FileWriter, pool: StoragePool, { file }: Volume, content: string, isPadded: boolean): Promise<void> {
-  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-nvram-"));
+  await using dir = await createTempDir(join(tmpdir(), "roost-nvram-"));
   const path = join(dir.path, "state.raw");
   await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
   const sizeBytes = isPadded ? NETWORK_TPM_BYTES : null;

@@ -5,7 +5,7 @@
  * and whose end closes the tunnel on both nodes. The key is no secret. The peer's certificate is what grants access.
  */
 import { once } from "node:events";
-import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
+import { type AddressInfo, createServer, type Server, type Socket } from "node:net";
 import { connect as connectTls, createSecureContext, type SecureContext, TLSSocket } from "node:tls";
 import { parentPort, workerData } from "node:worker_threads";
 import { SerialQueue } from "../../base/async/concurrency.ts";
@@ -20,6 +20,7 @@ import { createFileServer } from "./file-server.ts";
 import { SharedLimiter } from "./limiter.ts";
 import type { FromThread, Peer, Role, ThreadData, ToThread } from "./protocol.ts";
 import { Pump, splice } from "./pump.ts";
+import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 const HEARTBEAT_MS = 1_000;
 /** Counted in ticks rather than in time, so that a stall of this thread is not blamed on the peer. */
@@ -227,7 +228,7 @@ async function listenLocal(path: string, scope: Scope, onConnection: (paused: So
 }
 
 function connectLocal(path: string, scope: Scope): Socket {
-  const socket = connect({ path, allowHalfOpen: true });
+  const socket = connectSocket(path, { allowHalfOpen: true });
   scope.own(socket);
   return socket;
 }

@@ -14,7 +14,7 @@ import { formatBytes } from "../units.ts";
 
 const { O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL, O_NOCTTY, O_NOFOLLOW, O_NONBLOCK, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY } = constants;
 /** Linux's `O_PATH`, which Node does not export. It resolves a path without opening the file, so closing it never waits for a server. */
-const O_PATH = 0o10000000;
+export const O_PATH = 0o10000000;
 
 const FLAGS = {
   r: O_RDONLY,

@@ -2,6 +2,7 @@
  * Confines a program to what its row in privileges.ts declares. The jail is a chroot with the installed software, read-only, and the declared
  * files. Unlike bubblewrap, it keeps the PID, so signals reach the program. Only root can create one.
  */
+import { constants } from "node:fs";
 import { assert } from "../errors.ts";
 import { type Command, type Confined, isDeclared, type NoPrivileges, type Privileges } from "./privileges.ts";
 
@@ -10,6 +11,8 @@ export interface JailFiles {
   /** Others may control these and `write`, so they must exist and be resolved. No link is followed, on the way to them or within them. */
   read?: readonly string[];
   write?: readonly string[];
+  /** Other programs' sockets, which those could replace with links. Missing ones are skipped. */
+  sockets?: readonly string[];
   /** This host's own sockets, keys and devices. They are writable, and missing ones are skipped. */
   trusted?: readonly string[];
   trustedReadOnly?: readonly string[];
@@ -70,7 +73,7 @@ export const SHARE_SCRIPT = String.raw`
 my ($ROOT, $CWD, $EMPTY) = ("/sys", -100, "");
 my %CALLS = (open_tree => 428, move_mount => 429, fsopen => 430, fsconfig => 431, fsmount => 432, openat2 => 437, mount_setattr => 442);
 my ($READ_ONLY, $UNTRUSTED) = (0x1, 0x20000e); # MOUNT_ATTR_RDONLY; _NOSUID, _NODEV, _NOEXEC and _NOSYMFOLLOW
-my %ATTRIBUTES = (trustedReadOnly => $READ_ONLY, trusted => 0, read => $UNTRUSTED | $READ_ONLY, write => $UNTRUSTED);
+my %ATTRIBUTES = (trustedReadOnly => $READ_ONLY, trusted => 0, sockets => 0, read => $UNTRUSTED | $READ_ONLY, write => $UNTRUSTED);
 sub fail { print STDERR "jail: $_[0]\n"; exit 125 }
 sub call {
   my ($subject, $name, @args) = @_;
@@ -83,9 +86,11 @@ sub detach {
   my $is_untrusted = $ATTRIBUTES{$kind} & $UNTRUSTED;
   mkdir($path, 0700) if not $is_untrusted and $path =~ s{(.)/$}{$1};
   return unless $is_untrusted or -e $path;
-  my $how = pack("QQQ", 0x280000, 0, $is_untrusted ? 0x4 : 0); # O_PATH and O_CLOEXEC; RESOLVE_NO_SYMLINKS
+  my $no_follow = $kind eq "sockets" ? ${constants.O_NOFOLLOW} : 0;
+  my $how = pack("QQQ", 0x280000 | $no_follow, 0, $is_untrusted ? 0x4 : 0); # O_PATH and O_CLOEXEC; RESOLVE_NO_SYMLINKS
   my $file = call($path, openat2 => $CWD, $path, $how, length $how);
   my $is_directory = -d "/proc/self/fd/$file";
+  fail("$path is not a socket") if $kind eq "sockets" and not -S _;
   fail("$path is not a regular file") if $is_untrusted and not ($is_directory or -f _);
   my $flags = 0x1000 | ($is_untrusted ? 0 : 0x8000); # AT_EMPTY_PATH and AT_RECURSIVE
   my $tree = call($path, open_tree => $file, $EMPTY, $flags | 0x80001); # OPEN_TREE_CLONE and _CLOEXEC
@@ -217,6 +222,7 @@ function listFiles(grants: Partial<Confined>, files: JailFiles): string[] {
     ["trusted", Object.keys(grants.writes ?? {})],
     ["trustedReadOnly", files.trustedReadOnly],
     ["trusted", files.trusted],
+    ["sockets", files.sockets],
     ["read", files.read],
     ["write", files.write],
   ];

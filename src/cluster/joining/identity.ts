@@ -1,5 +1,5 @@
 /** This node's identity, created once and stored in DATA/identity.json, which only its owner can read. */
-import { chmod, mkdir, readFile, rm } from "node:fs/promises";
+import { chmod, mkdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
@@ -9,6 +9,7 @@ import type { Keyring } from "../../model/cluster/keyring.ts";
 import type { Peer } from "../../raft/transport/links.ts";
 import { newerVersionError, olderBuildError } from "../../state/feature-levels.ts";
 import type { AddressOverride } from "../consensus/address-book.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 export interface Identity {
   clusterId: string;
@@ -113,5 +114,5 @@ export function updateIdentity(dataDir: string, changes: Partial<Identity>): Pro
 /** Deletes what an unfinished join wrote, so that the data directory can join again. */
 export async function deleteJoinFiles(dataDir: string): Promise<void> {
   // Delete the identity last: as long as it exists, the rest is known to belong to an unfinished join.
-  for (const name of ["state", "raft", "raft.acked", FILE]) await rm(join(dataDir, name), { recursive: true, force: true });
+  for (const name of ["state", "raft", "raft.acked", FILE]) await removeTree(join(dataDir, name));
 }

@@ -8,6 +8,7 @@ import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 /**
  * The retention policy for a directory: keep the newest backups, then the last one of each recent day and each recent month. Days without a
@@ -34,7 +35,7 @@ const stagingPath = (data: string): string => join(data, "outgoing-backup");
 
 /** Deletes a copy of the state that an agent has left here when it was killed. */
 export async function deleteStagedBackup(data: string): Promise<void> {
-  await rm(stagingPath(data), { recursive: true, force: true });
+  await removeTree(stagingPath(data));
 }
 
 /**

@@ -4,7 +4,7 @@
  * and a few of those lock the TPM for hours.
  */
 import { existsSync } from "node:fs";
-import { mkdir, mkdtempDisposable, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -12,6 +12,7 @@ import { writeDurably } from "../../base/files/atomic-write.ts";
 import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { RUN_DIR } from "../../network/cleanup.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 const DEVICE = "/dev/tpmrm0";
 /** `noda`: power cuts do not lock these keys. */
@@ -91,7 +92,7 @@ export class Tpm {
 
   /** The parent key is regenerated each time. A TPM derives the same one until it is cleared. */
   async #withParent<T>(use: (parent: string, dir: string) => Promise<T>): Promise<T> {
-    await using dir = await mkdtempDisposable(join(tmpdir(), "roost-tpm-"));
+    await using dir = await createTempDir(join(tmpdir(), "roost-tpm-"));
     const parent = join(dir.path, "parent");
     await this.#run(dir.path, "tpm2_createprimary", [
       "--hierarchy",

@@ -1,6 +1,6 @@
 /** `roost terraform serve`: the process that Terraform starts. It announces a socket on standard output, and serves until it is told to exit. */
 import { exportKey, generateKeys, KEY_ALGORITHM } from "../../base/crypto/certificate-request.ts";
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -11,6 +11,7 @@ import { DAY_MS } from "../../base/units.ts";
 import type { Io } from "../../cli/io.ts";
 import { defineService, type WireRequest } from "./protocol.ts";
 import { createProvider, type Methods } from "./provider.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 const PARENT_CHECK_MS = 1_000;
 
@@ -35,7 +36,7 @@ export async function serveProvider(io: Io): Promise<void> {
     await isDone;
   } finally {
     clearInterval(timer);
-    await rm(directory, { recursive: true, force: true });
+    await removeTree(directory);
     server.forceShutdown();
   }
 }

@@ -51,7 +51,8 @@ export function checkConsoleProxy(consoles: Consoles, { hypervisorError }: Agent
 /** Connects to each address, as a client would. */
 export async function checkListener(addresses: readonly string[]): Promise<ComponentHealth> {
   for (const address of addresses) {
-    const socket = connect(splitListen(address));
+    const { host, port } = splitListen(address);
+    const socket = connect({ host, port });
     await once(socket, "connect").finally(() => socket.destroy());
   }
   return healthy(`listening on ${addresses.join(", ")}`);

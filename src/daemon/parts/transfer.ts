@@ -1,5 +1,4 @@
 /** The transport for bulk data between nodes. It has no thread and no open port until a transfer starts. */
-import { rm } from "node:fs/promises";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { chooseEndpoint } from "../../agent/transfer/endpoint.ts";
@@ -9,6 +8,7 @@ import type { Addresses } from "../../cluster/joining/addresses.ts";
 import type { Store } from "../../cluster/store.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import type { PartContext } from "./context.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 /** A transfer keeps its threads and as many of QEMU's busy. Most cores stay with the guests. */
 const CORES_PER_THREAD = 4;
@@ -22,7 +22,7 @@ export async function startTransfer({ config, identity, certificate, stopping }:
   let addresses: Addresses = identity;
   // No longer than the path of the agent's own socket, so these fit whenever that one does.
   const socketDir = join(config.data, "t");
-  await rm(socketDir, { recursive: true, force: true });
+  await removeTree(socketDir);
   const transport = new Transport({
     identity: () => certificate.tls,
     endpoint: () => chooseEndpoint({ ...addresses, name: identity.name }, getSettings(store.view())["transfer.network"]),

@@ -1,5 +1,5 @@
 /** `roost join --abandon`: deletes the empty cluster that a mistaken `roost up` created, so that the host can join another. */
-import { mkdtempDisposable, rm, writeFile } from "node:fs/promises";
+import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { precondition, type RoostError } from "../../base/errors.ts";
@@ -12,6 +12,7 @@ import type { State } from "../../state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
 import { defaultPoolPath } from "../../storage/dir/allowed-paths.ts";
 import { MARKER_NAME } from "../../storage/dir/pool-marker.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 const LIMITS = { timeoutMs: 15_000 };
 
@@ -64,7 +65,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
 
 /** A backup has every table, so a new kind of resource cannot be deleted without being named. */
 async function fetchState(client: RpcClient, data: string): Promise<State> {
-  await using directory = await mkdtempDisposable(join(data, "abandon-"));
+  await using directory = await createTempDir(join(data, "abandon-"));
   const path = join(directory.path, "backup");
   const parts: Uint8Array[] = [];
   for await (const part of client.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)) parts.push(part.data);

@@ -1,12 +1,13 @@
 /** A roost release file: either the binary itself, or the Debian package that contains it. */
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
-import { link, mkdtemp, open, realpath, rm, symlink } from "node:fs/promises";
+import { link, mkdtemp, open, realpath, symlink } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { invalid, notFound } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 export interface ProgramVersion {
   /** Display form: `0.1.0 (abcdef0)`. */
@@ -44,7 +45,7 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
   if (isBinary && dirname(realPath) !== (await realpath(dir)))
     return { program: path, package: null, ...(await readProgramVersion(path)), [Symbol.asyncDispose]: () => Promise.resolve() };
   const unpacked = await mkdtemp(join(dir, UNPACK_PREFIX));
-  const dispose = (): Promise<void> => rm(unpacked, { recursive: true, force: true });
+  const dispose = (): Promise<void> => removeTree(unpacked);
   try {
     if (isBinary) {
       // Upgrades replace the files in their own directory, such as the previous binary, which this one may be about to install.

@@ -1,5 +1,5 @@
 /** Finishes an interrupted upgrade. Otherwise nothing would start the next agent, and this node's HA VMs would fail over. */
-import { readdir, rm } from "node:fs/promises";
+import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { asRoostError } from "../../base/errors.ts";
@@ -10,6 +10,7 @@ import { findRunningAgent } from "../startup/pid-file.ts";
 import { findInterruptedUpgrade, recordUpgrade, type UpgradeJob } from "./progress.ts";
 import { UNPACK_PREFIX, readProgramVersion } from "./program-file.ts";
 import { waitForAgentExit, executablePath, startOrRollBack, waitForUpgradedAgent, upgradeDir } from "./upgrade.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 const POLL_MS = 200;
 
@@ -25,8 +26,7 @@ export async function superviseUpgrade(data: string, pid: number): Promise<void>
     () => null,
     (thrown: unknown) => asRoostError(thrown),
   );
-  for (const name of await readdir(upgradeDir(data)))
-    if (name.startsWith(UNPACK_PREFIX)) await rm(join(upgradeDir(data), name), { recursive: true, force: true });
+  for (const name of await readdir(upgradeDir(data))) if (name.startsWith(UNPACK_PREFIX)) await removeTree(join(upgradeDir(data), name));
   const agent = await findRunningAgent(data);
   const runs = agent === null ? "no agent" : (await readProgramVersion(executablePath(agent))).text;
   const isDone = problem === null && runs === state.to;

@@ -14,6 +14,7 @@ import { hasLibvirtCode } from "./rpc/errors.ts";
 import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 import { buildBackupXml, buildCheckpointXml, readBackupSocket, readDomainDisks, type DomainDisk } from "./xml/backup.ts";
 import { runQmp } from "./qmp.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 const END_TIMEOUT_MS = 10_000;
 const END_POLL_MS = 10;
@@ -83,7 +84,7 @@ export async function beginBackup(context: Context, dom: NonnullDomain, disks: r
     for (const bitmap of bitmaps) await client.call("DOMAIN_CHECKPOINT_CREATE_XML", { dom, xml_desc: buildCheckpointXml(bitmap), flags });
     await client.call("DOMAIN_BACKUP_BEGIN", { dom, backup_xml: buildBackupXml(socketPath, disks), checkpoint_xml: null, flags: 0 });
   } catch (error) {
-    await rm(dir, { recursive: true, force: true });
+    await removeTree(dir);
     throw error;
   } finally {
     const flags = constants.VIR_DOMAIN_CHECKPOINT_DELETE_METADATA_ONLY;
@@ -124,7 +125,7 @@ export async function endBackup(context: Context, dom: NonnullDomain | null, id:
       );
     await endings.get(id);
   }
-  if (isOwnSocket(context, id)) await rm(dirname(id), { recursive: true, force: true });
+  if (isOwnSocket(context, id)) await removeTree(dirname(id));
 }
 
 /**

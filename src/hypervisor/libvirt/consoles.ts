@@ -1,11 +1,11 @@
 /** Opens a domain's serial port and display on this host, at the paths in its live XML. */
 import { open } from "node:fs/promises";
-import { createConnection } from "node:net";
 import type { Duplex } from "node:stream";
 import { ReadStream } from "node:tty";
 import { constants } from "node:fs";
 import { XMLParser } from "fast-xml-parser";
 import { precondition, unavailable } from "../../base/errors.ts";
+import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 const parser = new XMLParser({
   ignoreAttributes: false,
@@ -25,7 +25,8 @@ function parseDevices(xml: string): Devices {
 /** QEMU is at the other end of this pseudo terminal. */
 export async function openSerial(xml: string): Promise<Duplex> {
   const path = parseDevices(xml).serial?.find((line) => line["@_type"] === "pty")?.source?.["@_path"];
-  if (path === undefined) throw precondition("no-console", "the VM has no serial console");
+  // libvirt has the path from QEMU.
+  if (path === undefined || !/^\/dev\/pts\/\d+$/.test(path)) throw precondition("no-console", "the VM has no serial console");
   await using file = await open(path, constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK);
   return new ReadStream(file.fd);
 }
@@ -39,7 +40,7 @@ export async function openScreen(xml: string): Promise<Duplex> {
     throw precondition("no-console", "the VM has no graphical console", hint);
   }
   return await new Promise((resolve, reject) => {
-    const socket = createConnection({ path });
+    const socket = connectSocket(path);
     socket.once("connect", () => resolve(socket));
     socket.once("error", (error) =>
       reject(unavailable("console-failed", `cannot connect to the VM's graphical console: ${error.message}`)),

@@ -4,7 +4,7 @@
  */
 import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
-import { access, constants as fsConstants, mkdtempDisposable } from "node:fs/promises";
+import { access, constants as fsConstants } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { asRoostError } from "../../base/errors.ts";
@@ -17,6 +17,7 @@ import type { LibvirtDriverContext } from "./context.ts";
 import { buildDomainXml } from "./xml/domain.ts";
 import { LibvirtFailure } from "./rpc/errors.ts";
 import { constants } from "./rpc/protocol.gen.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 /** Timeout of one probe. A healthy daemon responds in milliseconds, even while starting domains. */
 const PROBE_TIMEOUT_MS = 2_000;
@@ -98,7 +99,7 @@ export class HealthChecker {
   private async startEmpty(connection: Connection): Promise<void> {
     const { emulatorPath, arch } = this.context;
     const { kvm } = await this.context.acceleration();
-    await using dir = await mkdtempDisposable(join(tmpdir(), "roost-trial-"));
+    await using dir = await createTempDir(join(tmpdir(), "roost-trial-"));
     const spec = {
       vmId: randomUUID(),
       generation: 0,

@@ -3,7 +3,7 @@
  * extremely slow or do not run at all. So a boot sector is run emulated first, and must print its marker about as fast with KVM. Unlike a
  * fixed timeout, this comparison also works on a busy host.
  */
-import { mkdtempDisposable, readFile, writeFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { isAbsolute, join } from "node:path";
 import { asRoostError, unavailable } from "../../base/errors.ts";
@@ -12,6 +12,7 @@ import type { Logger } from "../../base/log.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { formatDuration } from "../../base/units.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 export interface ProbeOptions {
   /** QEMU of the host's own architecture. */
@@ -66,7 +67,7 @@ export async function probeAcceleration(options: ProbeOptions): Promise<ProbeRes
   const bootId = await readFile("/proc/sys/kernel/random/boot_id", "utf8");
   if (passedPath !== undefined && (await readFile(passedPath, "utf8").catch(ignore("ENOENT"))) === bootId)
     return { kvm: true, reason: "the test guest has run on KVM since the host booted" };
-  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-probe-"));
+  await using dir = await createTempDir(join(tmpdir(), "roost-probe-"));
   const diskPath = join(dir.path, "sector.raw");
   await writeFile(diskPath, bootSector());
   const emulated = await run("tcg", diskPath, options, options.timeoutMs);

@@ -11,7 +11,7 @@
  * CONFIRM, the fifth phase, is used only to roll back a finished migration: it resumes the source. If the controlling process (this one, or
  * the daemon) exits, a finished migration stays paused (qemuMigrationAnyConnectionClosed, qemuProcessRecoverMigrationOut, libvirt 9.0).
  */
-import { chmod, chown, lstat, rm } from "node:fs/promises";
+import { chmod, chown, lstat } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError, asRoostError, unavailable, precondition, invalid } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore, markHandled } from "../../base/failures.ts";
@@ -29,6 +29,7 @@ import { createSocketDir, prepareHost, qemuOwner } from "./file-ownership.ts";
 import { constants, type NonnullDomain, type TypedParam } from "./rpc/protocol.gen.ts";
 import { rebuildMigrationCookie } from "./xml/migration-cookie.ts";
 import { requireSameCpu, skipCpuCheck } from "./xml/guest-cpu.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 /**
  * UNSAFE: libvirt treats only known network file systems as shared, but the cluster knows which pools are. AUTO_CONVERGE: throttles a guest
@@ -111,7 +112,7 @@ async function push(
       stop();
     }
   } finally {
-    await rm(place, { recursive: true, force: true });
+    await removeTree(place);
   }
 }
 
@@ -143,7 +144,7 @@ export async function migrateIn(
   const name = domainName(spec, spec.name);
   const path = getSocketPath(place, "m", name);
   const diskSocketPath = disks.length === 0 ? undefined : getSocketPath(place, "d", name);
-  const removeSockets = (): Promise<void> => rm(place, { recursive: true, force: true });
+  const removeSockets = (): Promise<void> => removeTree(place);
   const mark = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
   const finish = async (cookieIn: Uint8Array, cancelled: 0 | 1): Promise<void> => {
     const params = [stringParam("destination_name", name)];
@@ -212,7 +213,7 @@ export async function migrateIn(
   }
 }
 
-/** Takes the directory back once QEMU listens. A compromised QEMU could otherwise point the other node's connections at any socket on the host. */
+/** Takes the directory back once QEMU listens. All VMs' QEMUs run as the same user, so another one could otherwise intercept the migration. */
 async function sealSocketDir(place: string, paths: readonly string[]): Promise<void> {
   if (process.getuid?.() === 0) await chown(place, 0, 0);
   for (const path of paths) {

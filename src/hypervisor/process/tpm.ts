@@ -5,11 +5,11 @@
  */
 import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { mkdir, mkdtempDisposable, readdir, readFile, rm, rmdir, unlink, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../../base/async/timeout.ts";
-import { nullIfGone, nullIfMissing, unavailable } from "../../base/errors.ts";
+import { nullIfGone, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import * as noFollow from "../../base/files/no-follow.ts";
 import { startDetached } from "../../base/process/detached.ts";
@@ -21,6 +21,7 @@ import { sendSignal } from "../../base/process/pid.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import type { DomainRef, DomainSpec } from "../driver.ts";
 import { domainName } from "../libvirt/domain-mark.ts";
+import { createTempDir, removeTree } from "../../base/files/runtime-dirs.ts";
 
 /** The pid files of swtpm and of the export, and the export's mount point. */
 type RunFile = "pid" | "export" | "state";
@@ -40,7 +41,7 @@ export function hasSwtpm(): boolean {
 
 /** Creates a TPM with its own keys and certificates. `use` gets its state file, which is deleted afterwards. */
 export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path: string) => Promise<T>): Promise<T> {
-  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-tpm-"));
+  await using dir = await createTempDir(join(tmpdir(), "roost-tpm-"));
   const path = join(dir.path, "state.raw");
   await writeFile(path, "");
   const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
@@ -142,13 +143,7 @@ export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
   while ((await findProcess(runFile(dir, ref, "export"))) !== null && performance.now() < deadlineMs) await sleep(POLL_MS);
   killProcess(await findProcess(runFile(dir, ref, "export")));
   await rm(`${runDir(dir, ref)}.log`, { force: true });
-  await removeRunDir(runDir(dir, ref)).catch(ignore(["ENOENT", "EISDIR", "ENOTEMPTY"]));
-}
-
-/** Not recursive, because a guest that has taken over its swtpm could turn a subdirectory into a link meanwhile. */
-async function removeRunDir(path: string): Promise<void> {
-  for (const name of await readdir(path)) await nullIfMissing(unlink(join(path, name)));
-  await rmdir(path);
+  await removeTree(runDir(dir, ref)).catch(ignore(["EISDIR", "ENOTDIR", "ENOTEMPTY"]));
 }
 
 /** The domain's swtpm and its state file. Null if it has none, or if the state is not a file. */

@@ -3,7 +3,6 @@
  * and events are handled here, so that a plugin can be small, and can be killed at any time.
  */
 import { once } from "node:events";
-import { createConnection } from "node:net";
 import { availableParallelism, machine, totalmem } from "node:os";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
@@ -31,6 +30,7 @@ import { clean, QUERY_TIMEOUT_MS } from "./plugin.ts";
 import type { Method, PluginDomain, Result } from "./protocol.ts";
 import { DomainRecords } from "./records.ts";
 import { PLUGIN_FEATURES } from "../../model/placement/hypervisor.ts";
+import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 const POLL_MS = 1_000;
 const ACTION_TIMEOUT_MS = 120_000;
@@ -359,7 +359,7 @@ function clamp(count: number, max: number): number {
 
 async function connect(path: string | undefined, kind: string): Promise<Duplex> {
   if (path?.startsWith("/") !== true) throw precondition("no-console", `the VM has no ${kind} console`);
-  const socket = createConnection({ path });
+  const socket = connectSocket(path);
   await once(socket, "connect").catch((thrown: unknown) => {
     throw unavailable("console-failed", `cannot connect to the VM's ${kind} console: ${clean(asRoostError(thrown).message)}`);
   });

@@ -1,6 +1,6 @@
 /** Checks TLS certificates, and orders them with the ACME client lego. */
 import { generateKeyPairSync, hash } from "node:crypto";
-import { mkdir, realpath, rm, writeFile } from "node:fs/promises";
+import { mkdir, realpath, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { screenCertificates, screenPrivateKey } from "../../base/crypto/key-screening.ts";
 import { invalid, type RoostError } from "../../base/errors.ts";
@@ -10,6 +10,7 @@ import { runProgram } from "../../base/process/run.ts";
 import { callWorker } from "../../base/process/worker-call.ts";
 import type { Certificate } from "../../model/edge/certificate.ts";
 import type { ParsedCertificate, ScreenedCertificate } from "./certificate-thread.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 type Complete = Required<Certificate>;
 
@@ -71,6 +72,6 @@ export async function orderCertificate(acme: Complete["acme"], accountKey: strin
     // A hostile CA may have taken lego over, and left a link to one of this node's own keys.
     return (await readFile(join(await realpath(dir), "certificates", `${domains[0]}.pem`))).toString("utf8");
   } finally {
-    await rm(dir, { recursive: true, force: true });
+    await removeTree(dir);
   }
 }

@@ -2,8 +2,7 @@
  * Runs HAProxy in an edge's namespace. It is a daemon, so it keeps serving while the agent restarts. Members change through its admin socket,
  * which leaves all other connections and the health checks' results alone. Only a change of the settings starts a new process.
  */
-import { mkdir, open, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
-import { connect } from "node:net";
+import { mkdir, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -13,6 +12,7 @@ import { killProcessGroup, ProgramError } from "../../base/process/run.ts";
 import { type Certificate, CHALLENGE_PATH, CHALLENGE_PORT } from "../../model/edge/certificate.ts";
 import { HTTPS_PORT, type Listener, listListeners, type LoadBalancer, type MemberHealth } from "../../model/edge/load-balancer.ts";
 import type { EdgeNamespace } from "./namespace.ts";
+import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 export interface Server {
   backend: string;
@@ -253,14 +253,9 @@ export class Haproxy {
   }
 
   async #send(line: string): Promise<string> {
-    const dir = await open(this.#namespace.dir);
-    try {
-      const socket = connect({ path: `/proc/self/fd/${dir.fd}/admin.sock`, signal: AbortSignal.timeout(TIMEOUT_MS) });
-      socket.write(`${line}\n`);
-      return await text(socket);
-    } finally {
-      await dir.close();
-    }
+    const socket = connectSocket(join(this.#namespace.dir, "admin.sock"), { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    socket.write(`${line}\n`);
+    return await text(socket);
   }
 }
 

@@ -13,6 +13,7 @@ import { killStaleProcess, readPidFile, writePidFile } from "../../base/process/
 import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { tapName } from "../../model/network/network.ts";
 import { createNetworkRunner, type RunNetworkTool } from "../programs.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 /** A port as the node creates it. Inside the namespace, the ports are `eth0`, `eth1` and so on. */
 export interface NamespacePort {
@@ -128,7 +129,7 @@ export class EdgeNamespace {
     // Without its holder, the namespace cannot be entered. wireguard-go also exits when its socket is deleted.
     for (const name of names) await rm(`/var/run/wireguard/${toWireguardName(name)}.sock`, { force: true });
     await killStaleProcess(this.#pidPath);
-    await rm(this.dir, { recursive: true, force: true });
+    await removeTree(this.dir);
   }
 
   get #pidPath(): string {

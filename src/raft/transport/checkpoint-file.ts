@@ -9,6 +9,7 @@ import { damaged } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { syncPath } from "../../base/files/atomic-write.ts";
 import type { CheckpointChunk, CheckpointInbox } from "./links.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 /** Maximum chunk size. A larger length from the network or disk is rejected. */
 export const MAX_CHUNK_BYTES = 16 * 2 ** 20;
@@ -112,7 +113,7 @@ async function isNearlyFull(dir: string): Promise<boolean> {
 
 /** Deletes received checkpoints if the disk is nearly full. They can be sent again, but nothing can be opened without free space. */
 export async function reclaimSpace(dir: string): Promise<void> {
-  if (await isNearlyFull(dirname(dir))) await rm(dir, { recursive: true, force: true });
+  if (await isNearlyFull(dirname(dir))) await removeTree(dir);
 }
 
 /** Receives checkpoints into a directory. Each file is named after the checkpoint's ID, with a `.part` suffix until it is complete. */

@@ -3,7 +3,7 @@
  * "appliance". That runs in a jail without a network, and what it answers is untrusted.
  */
 import { once } from "node:events";
-import { glob, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { glob, mkdir, mkdtemp, writeFile } from "node:fs/promises";
 import { createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -26,6 +26,7 @@ import {
   planGuestTree,
 } from "../../model/backup/guest-mounts.ts";
 import type { NbdAddress } from "../../model/volume/disk.ts";
+import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 /** With these, a listing fits in one API message. */
 const MAX_FILES = 5_000;
@@ -257,7 +258,7 @@ async function startAppliance(image: string, disks: readonly NbdAddress[], withK
   const listener = { onLine: (line: string) => onLine(line), onExit: fail };
   const child = startCoprocess("perl", args, listener, {
     privileges: PRIVILEGES.guestFiles,
-    files: { read: [image], trusted: [dir, ...(withKvm ? ["/dev/kvm"] : []), ...disks.map(({ socketPath }) => socketPath)] },
+    files: { read: [image], trusted: [dir, ...(withKvm ? ["/dev/kvm"] : [])], sockets: disks.map(({ socketPath }) => socketPath) },
     env: { LIBGUESTFS_PATH: image, TMPDIR: dir, XDG_RUNTIME_DIR: dir, ...(!withKvm && { LIBGUESTFS_BACKEND_SETTINGS: "force_tcg" }) },
     parentDeathSignal: "KILL",
     maxLineLength: MAX_REPLY_LENGTH,
@@ -266,7 +267,7 @@ async function startAppliance(image: string, disks: readonly NbdAddress[], withK
   await using stack = new AsyncDisposableStack();
   stack.defer(async () => {
     fail("it was stopped");
-    await rm(dir, { recursive: true, force: true, maxRetries: 3 });
+    await removeTree(dir);
   });
   let watchdog: NodeJS.Timeout | undefined;
   const readLine = async (timeoutMs: number): Promise<string> => {

@@ -1,6 +1,5 @@
 /** Serves a volume over NBD with qemu-nbd, so that no other code has to understand its format. */
 import { mkdtemp, rm } from "node:fs/promises";
-import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -13,6 +12,7 @@ import { formatDiskAddress, type NbdAddress } from "../../model/volume/disk.ts";
 import type { VolumeLocation } from "../pool.ts";
 import { confineTool } from "../confine.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
+import { removeTree, connectSocket } from "../../base/files/runtime-dirs.ts";
 
 export interface ExportOptions {
   socketPath: string;
@@ -100,7 +100,7 @@ export async function serveImage<P extends Privileges>(
 /** Serves a volume read-only and without a lock, on a socket in a private temporary directory. */
 export async function exportUnlocked(volume: VolumeLocation, bitmap: string | undefined): Promise<VolumeExport> {
   const dir = await mkdtemp(join(tmpdir(), "roost-nbd-"));
-  const removeDir = (): Promise<void> => rm(dir, { recursive: true, force: true }).catch(ignore(ANY_ERRNO));
+  const removeDir = (): Promise<void> => removeTree(dir).catch(ignore(ANY_ERRNO));
   try {
     const served = await exportVolume(volume, { socketPath: join(dir, "nbd"), unlocked: true, bitmap });
     return { address: served.address, close: () => served.close().then(removeDir) };
@@ -113,7 +113,7 @@ export async function exportUnlocked(volume: VolumeLocation, bitmap: string | un
 /** qemu-nbd listens before it opens the image, so only its greeting proves that it is ready. */
 function isServing(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect(socketPath);
+    const socket = connectSocket(socketPath);
     socket.once("data", () => {
       resolve(true);
       socket.destroy();

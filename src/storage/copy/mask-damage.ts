@@ -1,5 +1,4 @@
 /** The last resort for a damaged backup: a view of its disk in which the unreadable parts are zeros. */
-import { mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "../confine.ts";
@@ -7,6 +6,7 @@ import { formatNbdUri, type NbdAddress } from "../../model/volume/disk.ts";
 import { CHUNK_BYTES } from "../backup/format.ts";
 import { exportVolume } from "./export.ts";
 import { NbdClient } from "./nbd-client.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 interface MaskOptions {
   /** Called after a failed read. False if the data may still be there, which rejects. */
@@ -22,7 +22,7 @@ export async function withDamageMasked(
 ): Promise<number> {
   const { signal } = options;
   const damaged = await findDamage(source, options);
-  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-"));
+  await using dir = await createTempDir(join(tmpdir(), "roost-"));
   const path = join(dir.path, "mask.qcow2");
   const run = { what: "masking damaged data", signal, read: [source], write: [dir.path] };
   await runTool(["qemu-img", "create", "-q", "-f", "qcow2", "-b", formatNbdUri(source), "-F", "raw", path], run);

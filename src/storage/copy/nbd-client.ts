@@ -1,5 +1,5 @@
 /** Reads an NBD export. Requests are pipelined, and the kernel copies their data straight into the caller's buffers. */
-import { connect, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import { asRoostError, type RoostError, unavailable } from "../../base/errors.ts";
 import type { NbdAddress } from "../../model/volume/disk.ts";
 import {
@@ -19,6 +19,7 @@ import {
   u32,
   u64,
 } from "./nbd-protocol.ts";
+import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 /** Yields each buffer that it wants filled from the socket. */
 type Parser<T = void> = Generator<Buffer, T, void>;
@@ -73,7 +74,7 @@ export class NbdClient {
       }
       return true;
     };
-    this.#socket = connect({ path: socketPath, onread: { buffer: () => unfilled, callback }, ...(signal && { signal }) });
+    this.#socket = connectSocket(socketPath, { onread: { buffer: () => unfilled, callback }, ...(signal && { signal }) });
     this.#socket.on("error", (error) => this.#fail(error.message));
     this.#socket.on("close", () => this.#fail("the server closed the connection"));
     this.#socket.setTimeout(SILENCE_TIMEOUT_MS).on("timeout", () => {

@@ -1,6 +1,6 @@
 /** Finds a well-known cloud image in its publisher's checksum list, and verifies the list's signature. */
 import { existsSync } from "node:fs";
-import { mkdtempDisposable, readFile, realpath, writeFile } from "node:fs/promises";
+import { readFile, realpath, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { notFound, precondition } from "../../base/errors.ts";
@@ -9,6 +9,7 @@ import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { lastOutputLine, ProgramError, type RunLimit, runProgram } from "../../base/process/run.ts";
 import { curl, describeCurlError } from "./curl.ts";
 import { formatBytes } from "../../base/units.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 export interface PublishedImage {
   /** The image's URL. */
@@ -35,7 +36,7 @@ const GPGV_EXIT_CODES = [0, 1, 2];
 export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<PublishedImage> {
   const { baseUrl, list } = image;
   const name = image.file(ARCHES[arch] ?? arch);
-  await using scratch = await mkdtempDisposable(join(await realpath(tmpdir()), "roost-list-"));
+  await using scratch = await createTempDir(join(await realpath(tmpdir()), "roost-list-"));
   const get = (file: string): Promise<string> => download(`${baseUrl}${file}`, join(scratch.path, file), limit);
   const listPath = await get(list);
   const trust = await verifyListSignature(image, listPath, get, limit);

@@ -3,9 +3,9 @@
  * read. A request is `struct tgtadm_req` from tgt's tgtadm.h, followed by its parameters as text.
  */
 import { randomInt } from "node:crypto";
-import { connect } from "node:net";
 import { sleep } from "../../base/async/timeout.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
+import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 const MODES = { target: 1, lun: 2, portal: 3, connection: 6, account: 7 };
 const OPERATIONS = { new: 0, delete: 1, show: 2, bind: 3, update: 5 };
@@ -145,7 +145,7 @@ class NotRunningError extends RoostError {}
 function exchange(socketPath: string, message: Buffer): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     let received = Buffer.alloc(0);
-    const socket = connect(socketPath).setTimeout(TIMEOUT_MS);
+    const socket = connectSocket(socketPath).setTimeout(TIMEOUT_MS);
     socket.write(message);
     socket.on("data", (chunk: Buffer) => {
       received = Buffer.concat([received, chunk]);

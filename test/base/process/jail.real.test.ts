@@ -1,11 +1,14 @@
 /** What a program can really do in the jail of each row, as the kernel reports it. */
+import { once } from "node:events";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { join } from "node:path";
 import t from "tap";
 import { type AnyConfinement, FIRST_JAIL_UID } from "../../../src/base/process/jail.ts";
 import { type Confined, PRIVILEGES, type Privileges } from "../../../src/base/process/privileges.ts";
 import { runProgram } from "../../../src/base/process/run.ts";
 import { runUnconfined } from "../../support/real/programs.ts";
+import { confineTool } from "../../../src/storage/confine.ts";
 
 const skip = process.getuid?.() !== 0 && "only root can create a jail";
 const LIMIT = { timeoutMs: 60_000 };
@@ -86,6 +89,17 @@ await t.test("a program gets the files of its operation, but no link leads out o
   t.equal(readFileSync(join(own, "result"), "utf8"), "done\n");
   await t.rejects(sh(`echo > ${own}/result`, { privileges, files: { trustedReadOnly: [own] } }), /Read-only file system/);
   await t.rejects(sh("true", { privileges, files: { read: [join(own, "link")] } }), /is reached through a symbolic link/);
+});
+
+await t.test("a tool does not get what a link in place of an export's socket leads to", { skip }, async (t) => {
+  const [socket, link] = [join(dir, "nbd"), join(dir, "forged")];
+  await using server = createServer().listen(socket);
+  await once(server, "listening");
+  symlinkSync(socket, link);
+  const share = (socketPath: string): Promise<string> =>
+    sh(`test -S ${socketPath}`, confineTool({ read: [{ kind: "nbd", socketPath, exportName: "disk" }] }));
+  await share(socket);
+  await t.rejects(share(link), /forged is not a socket/);
 });
 
 await t.test("a file that an inherited variable names is readable", { skip }, async (t) => {

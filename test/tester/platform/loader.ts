@@ -40,6 +40,7 @@ const STAND_INS: Readonly<Record<string, string>> = {
   "agent/node/discovery.ts": "roost/discovery.ts",
   "agent/transfer/transport.ts": "roost/transport.ts",
   "base/errors.ts": "roost/errors.ts",
+  "base/files/runtime-dirs.ts": "roost/runtime-dirs.ts",
   "base/http.ts": "roost/http.ts",
   "base/process/delete-links.ts": "roost/network.ts",
   "base/process/detached.ts": "roost/detached.ts",
