@@ -47,16 +47,24 @@ t.test("the connections of a tenant's network end with it", async (t) => {
   await site.sh("evil", "nft 'table ip quiet { chain c { type filter hook input priority 0; tcp dport 22 drop; }; }'");
   const forward = { name: "ssh", protocol: "tcp", port: 2222, vmPort: 22, ip, vmId: "evil" };
   log.ok({ type: "resource.create", kind: "port-forward", spec: forward });
+  log.ok({ type: "resource.create", kind: "port-forward", spec: { ...forward, name: "web", port: 2223, vmPort: 80 } });
+  await site.serve(t, "evil", 80);
   await site.apply();
   await send("evil", "udp", 5_000, `${OUTSIDE}:9000`);
   t.same([await passesNat("evil"), await passesForward("evil")], [true, true]);
+  await site.sh("lan", "nft 'table ip full { chain c { type filter hook input priority 0; th sport { 2223, 5001 } reject; }; }'");
+  const hearsError = (act: () => Promise<unknown>): Promise<boolean> =>
+    arrives(site, { at: "evil", match: "icmp type destination-unreachable" }, act);
+  t.ok(await hearsError(() => send("evil", "udp", 5_001, `${OUTSIDE}:9000`)), "ICMP errors find an outbound connection in its zone");
+  t.ok(await hearsError(() => send("lan", "tcp", 9_001, `${NODE}:2223`)), "and that of a port forward");
+  log.ok(deleteResource("port-forward", "web"));
   log.ok(deleteResource("port-forward", "ssh"));
   await moveOut("evil", ip);
 
   for (const vdc of ["shop", "default"]) {
     t.equal(await moveIn(vdc), ip);
     t.notOk(await passesNat(vdc), `an outbound connection does not lead to ${vdc}`);
-    t.notOk(await passesForward(vdc), `nor does one through a port forward`);
+    t.notOk(await passesForward(vdc), "nor does one through a port forward");
     await moveOut(vdc, ip);
   }
 });
