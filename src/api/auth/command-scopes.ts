@@ -7,7 +7,7 @@ import { findKind } from "../../model/resources.ts";
 import { findScheduledService, type ScheduleSpec } from "../../model/schedule/schedule.ts";
 import type { Service } from "../../model/service/service.ts";
 import { groupImageCopies } from "../../model/image/image.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isOwnDisk, findInPlaceFile } from "../../model/volume/own-disk.ts";
 import { parseCaptureSource } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -15,6 +15,7 @@ import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } 
 import type { Command, CommandType } from "../../state/commands.ts";
 import { findVolumes, indexWriters, isPublicImage } from "../../state/volume/file-owners.ts";
 import { findAnyBackup } from "../../model/backup/backup.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 
 interface CommandScope<Fields> {
   /** Where the caller must be an operator. Null is the whole cluster, which also stands for an object that does not exist. */
@@ -399,18 +400,28 @@ function addedByChange(view: View, { vmId, definition }: { vmId: string; definit
   const { target, targetImage, ...rest } = definition;
   const { replicaNode, ...ha } = definition.ha;
   const isSameTarget = present.some((has) => has.target === target && has.targetImage === targetImage);
+  const { boot } = definition;
+  const hasBootFiles = present.some((has) => has.boot?.kernel === boot?.kernel && has.boot?.initrd === boot?.initrd);
+  const isReadAlready = (disk: DiskDefinition): boolean =>
+    present.some(({ disks }) => disks.some((has) => readSameLocalFile(view, has, disk)));
   return {
     ...(isSameTarget ? rest : definition),
     ha: {
       ...(present.some((has) => has.ha.replicaNode === replicaNode) ? ha : definition.ha),
       priority: present.some((has) => has.ha.priority >= ha.priority) ? 0 : ha.priority,
     },
-    boot: present.some(({ boot }) => isDeepEqual(boot, definition.boot)) ? null : definition.boot,
-    disks: definition.disks.filter(
-      (disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk) || isSameCopy(has, disk))),
-    ),
+    boot: hasBootFiles ? null : boot,
+    disks: definition.disks
+      .filter((disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk) || isSameCopy(has, disk))))
+      .map((disk) => (isReadAlready(disk) ? { ...disk, source: "" } : disk)),
     nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isDeepEqual(has, nic)))),
   };
+}
+
+/** A tenant may tune such a disk, although they could not add it. */
+function readSameLocalFile(view: View, a: DiskDefinition, b: DiskDefinition): boolean {
+  const isLocal = (disk: DiskDefinition): boolean => disk.readonly && isLocalPool(view, findInPlaceFile(disk)?.pool ?? "");
+  return a.source === b.source && a.format === b.format && isLocal(a) && isLocal(b);
 }
 
 /** A disk can be resized or tuned after its image or template has been deleted. */

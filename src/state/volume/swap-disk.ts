@@ -14,6 +14,8 @@ import { redefineVm } from "../vm/transitions.ts";
 import { getDiskVolume, swapFile } from "./copy-rows.ts";
 import { findObstacle } from "./attachments.ts";
 import { isNameTaken } from "./volumes.ts";
+import { findLocalPool } from "../../model/placement/constraints.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
 
 /** Leaves room for the rest of the name. */
 const MAX_NAME_PREFIX = 40;
@@ -29,8 +31,9 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
       `see its disks with \`roost vm show ${name}\``,
     );
   requireIdle(tx, vm);
-  // A VM follows its only local disk to another node.
-  const isFree = listLocalDisks(tx.state, vm).every((local) => local.target === target);
+  // A VM follows its only local disk to another node, unless it would find other files there in place of those that it uses.
+  const inPlace = { ...vm.definition, boot: null, disks: vm.definition.disks.filter((one) => !isOwnDisk(one)) };
+  const isFree = findLocalPool(tx.state, inPlace) === null && listLocalDisks(tx.state, vm).every((local) => local.target === target);
   const obstacle = findObstacle(tx, isFree ? { ...vm, homeNodeId: volume.nodeId } : vm, volume);
   if (obstacle !== null)
     throw precondition("volume-not-attachable", `cannot attach volume ${volumeName(volume)}: ${obstacle.why}`, obstacle.hint);

@@ -97,6 +97,18 @@ await t.test("a file in a local pool does not give a tenant its namesakes on oth
   });
 });
 
+await t.test("a tenant can still edit a VM that has such files", async (t) => {
+  const boot = { kernel: "local/vmlinuz", initrd: "local/initrd" };
+  await run("CreateVm", {
+    definitions: [{ ...base, name: "direct", boot, disks: [{ source: "local/seed.raw", format: "raw", clone: false, readonly: true }] }],
+  });
+  const present = (await tenant.call("VmService", "GetVm", { vm: "direct" }, LIMITS)).vm!.definition!;
+  const set = (changes: object): Promise<unknown> => call("SetVm", { vm: "direct", definition: { ...present, ...changes } });
+  await t.resolves(set({ boot: { ...boot, cmdline: "quiet" } }));
+  await t.resolves(set({ disks: [{ ...present.disks[0], cache: "writeback" }] }));
+  await t.rejects(set({ disks: [{ ...present.disks[0], readonly: false }] }), { message: /local\/seed.raw/ });
+});
+
 await t.test("no tenant can reserve a label, or the word `none`", async (t) => {
   await t.resolves(call("CreateVm", { definitions: [{ ...base, labels: { [THEIRS]: THEIRS } }], dryRun: true }));
   await run("CreateNetwork", { name: "none", vdc: THEIRS }, await certified(THEIRS));

@@ -137,6 +137,16 @@ const CHANGES: Record<string, (log: CommandLog) => string> = {
   migration: (log) => (run(stop(log), { type: "vm.rehome", vmId: "v", nodeId: "n3" }, { copied: ["vda"] }), "n3"),
 };
 
+t.test("a VM does not follow a disk to a node where a file that it uses in place is another one", async (t) => {
+  const log = stop(
+    cluster("local", { disks: [diskIn("local"), { ...diskIn("local"), target: "vdb", source: "local/data.raw", clone: false }] }),
+  );
+  const other: Volume = { ...log.volume("v"), id: "other", file: "other", vmId: null, nodeId: "n3", role: { kind: "standalone" } };
+  log.state.write({ table: "volumes", key: other.id, row: other });
+  const attach = { type: "volume.attach", volumeId: other.id, vmId: "v", bus: "virtio", readonly: false, insteadOf: "vda" } as const;
+  t.match(log.refused(attach), { code: "volume-not-attachable" });
+});
+
 for (const [name, change] of Object.entries(CHANGES))
   t.test(`after a ${name} that the state has missed, the VM gets its newer file back`, async (t) => {
     const future = cluster("local");
