@@ -37,7 +37,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "agent/vm/disks/host-disks.ts": "open realpath stat",
   "hypervisor/firmware.ts": "existsSync",
   "hypervisor/hardware-inventory.ts": "readdir readFile readlink",
-  "hypervisor/libvirt/consoles.ts": "open",
+  "hypervisor/libvirt/consoles.ts": "open readdir readFile",
   "hypervisor/libvirt/driver.ts": "existsSync",
   "hypervisor/libvirt/host-devices.ts": "readFile",
   "hypervisor/libvirt/io-uring.ts": "readFile",

@@ -3,7 +3,7 @@
  * can replace anything there with a symbolic link, at any time (docs/design/access.md). Unlike no-follow.ts, these functions do follow links on
  * the way to the directory, such as `/var/run`.
  */
-import { errorMonitor } from "node:events";
+import { errorMonitor, type EventEmitter } from "node:events";
 import { closeSync, constants, fstatSync, openSync } from "node:fs";
 import { mkdtemp, open, readdir, rmdir, unlink } from "node:fs/promises";
 import { connect, type IpcNetConnectOpts, Socket } from "node:net";
@@ -27,7 +27,7 @@ export function connectSocket(path: string, options: Omit<IpcNetConnectOpts, "pa
     if (fstatSync(fd).isSymbolicLink()) throw new UnsafeFileError(path, "is a symbolic link, which roost does not follow");
     const pinned = `/proc/self/fd/${fd}`;
     const socket = connect({ ...options, path: pinned });
-    socket.on(errorMonitor, (error: Error) => (error.message = error.message.replace(pinned, path)));
+    (socket as EventEmitter).on(errorMonitor, (error: Error) => (error.message = error.message.replace(pinned, path)));
     const held = stack.move();
     return socket.once("connect", () => held.dispose()).once("close", () => held.dispose());
   } catch (error) {
@@ -40,7 +40,7 @@ export function removeTree(path: string): Promise<void> {
   return removeEntry(path, 0);
 }
 
-async function removeEntry(path: string, depth: number): Promise<void> {
+async function removeEntry(path: string | Buffer, depth: number): Promise<void> {
   try {
     await unlink(path).catch(ignore("ENOENT"));
   } catch (error) {
@@ -49,17 +49,18 @@ async function removeEntry(path: string, depth: number): Promise<void> {
   }
 }
 
-async function removeDirectory(path: string, depth: number): Promise<void> {
+async function removeDirectory(path: string | Buffer, depth: number): Promise<void> {
   await using dir = await open(path, O_DIRECTORY | O_NOFOLLOW);
   const pinned = `/proc/self/fd/${dir.fd}`;
   try {
     for (let attempt = 0; attempt < REMOVAL_ATTEMPTS; attempt++) {
-      const names = await readdir(pinned);
+      // A name need not be valid UTF-8.
+      const names = await readdir(pinned, "buffer");
       if (names.length === 0) break;
-      for (const name of names) await removeEntry(`${pinned}/${name}`, depth + 1);
+      for (const name of names) await removeEntry(Buffer.concat([Buffer.from(`${pinned}/`), name]), depth + 1);
     }
   } catch (error) {
-    if (error instanceof Error) error.message = error.message.replace(pinned, path);
+    if (error instanceof Error) error.message = error.message.replace(pinned, String(path));
     throw error;
   }
   await rmdir(path);

@@ -1,10 +1,10 @@
 /** Opens a domain's serial port and display on this host, at the paths in its live XML. */
-import { open } from "node:fs/promises";
+import { open, readdir, readFile } from "node:fs/promises";
 import type { Duplex } from "node:stream";
 import { ReadStream } from "node:tty";
 import { constants } from "node:fs";
 import { XMLParser } from "fast-xml-parser";
-import { precondition, unavailable } from "../../base/errors.ts";
+import { precondition, unavailable, nullIfGone } from "../../base/errors.ts";
 import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 const parser = new XMLParser({
@@ -22,13 +22,23 @@ function parseDevices(xml: string): Devices {
   return (parser.parse(xml) as { domain?: { devices?: Devices } }).domain?.devices ?? {};
 }
 
-/** QEMU is at the other end of this pseudo terminal. */
-export async function openSerial(xml: string): Promise<Duplex> {
-  const path = parseDevices(xml).serial?.find((line) => line["@_type"] === "pty")?.source?.["@_path"];
-  // libvirt has the path from QEMU.
-  if (path === undefined || !/^\/dev\/pts\/\d+$/.test(path)) throw precondition("no-console", "the VM has no serial console");
+/** libvirt has the path from QEMU. A compromised one can lie, or close its terminal, whose number then goes to another VM. */
+export async function openSerial(xml: string, qemuPid: number): Promise<Duplex> {
+  const path = parseDevices(xml).serial?.find((line) => line["@_type"] === "pty")?.source?.["@_path"] ?? "";
+  const [, index] = /^\/dev\/pts\/(\d+)$/.exec(path) ?? [];
+  if (index === undefined) throw precondition("no-console", "the VM has no serial console");
+  // The number cannot be reused while this is open.
   await using file = await open(path, constants.O_RDWR | constants.O_NOCTTY | constants.O_NONBLOCK);
+  if (!(await ownsTerminal(qemuPid, index))) throw unavailable("console-failed", "the VM has closed its serial console");
   return new ReadStream(file.fd);
+}
+
+/** Only the master of a pseudo terminal has a `tty-index`. */
+async function ownsTerminal(pid: number, index: string): Promise<boolean> {
+  const dir = `/proc/${pid}/fdinfo`;
+  for (const fd of (await nullIfGone(readdir(dir))) ?? [])
+    if ((await nullIfGone(readFile(`${dir}/${fd}`, "latin1")))?.includes(`\ntty-index:\t${index}\n`) === true) return true;
+  return false;
 }
 
 /** The screen's unix socket. */

@@ -44,7 +44,9 @@ export async function findDetachedDisks(ref: DomainRef, { tpmDir, readDefinition
   const command = qemu === undefined ? null : await nullIfGone(readFile(`/proc/${qemu.pid}/cmdline`, "utf8"));
   if (qemu === undefined || !command) return [];
   const status = await nullIfGone(readFile(`${STATUS_DIR}/${/\0guest=([^,/\0]+)/.exec(command)?.[1] ?? ""}.xml`, "utf8"));
-  const xml = /<domain [^]*<\/domain>/.exec(status ?? "")?.[0] ?? (await readDefinition());
+  const [named = ""] = /<domain [^]*<\/domain>/.exec(status ?? "") ?? [];
+  // A compromised QEMU can put another domain's name into its command line.
+  const xml = /<uuid>(.*?)</.exec(named)?.[1] === ref.vmId ? named : await readDefinition();
   const tpm = await findTpmState(tpmDir, ref);
   return [
     ...(await checkFiles(qemu.pid, listWritable(xml, "@_file"), probe === true)),

@@ -34,7 +34,7 @@ import type { AttachedDisk, BackupDisk, StartedBackup } from "../backups.ts";
 import type { BitmapChange } from "../../model/backup/bitmaps.ts";
 import * as backups from "./backups.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
-import { killStopped } from "../process/kill.ts";
+import { killStopped, findProcesses } from "../process/kill.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 import { openScreen, openSerial } from "./consoles.ts";
 import { buildAdoptedXml } from "./xml/adopted.ts";
@@ -302,7 +302,10 @@ export class LibvirtSession implements Session {
   }
 
   async openSerial(ref: DomainRef): Promise<Duplex> {
-    return await openSerial(await this.definition(ref));
+    const xml = await this.definition(ref);
+    const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
+    if (qemu === undefined) throw noSuchDomain(ref);
+    return await openSerial(xml, qemu.pid);
   }
 
   async openScreen(ref: DomainRef): Promise<Duplex> {

@@ -90,6 +90,7 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
   const args = ["socket", "--tpm2", "--terminate", "--pid", `file=${runFile(dir, spec, "pid")}`];
   args.push("--tpmstate", `backend-uri=file://${path},mode=0600`, "--ctrl", `type=unixio,path=${socket},mode=0600${access}`);
   if (state.kind !== "file") return await startOnExport(dir, spec, state, args);
+  await writeFile(statePathFile(dir, spec), path);
   await runProgram("swtpm", [...args, "--daemon"], {
     privileges: PRIVILEGES.tpm,
     files: { write: [path], trusted: [runDir(dir, spec)] },
@@ -142,16 +143,15 @@ export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
   const deadlineMs = performance.now() + EXPORT_EXIT_MS;
   while ((await findProcess(runFile(dir, ref, "export"))) !== null && performance.now() < deadlineMs) await sleep(POLL_MS);
   killProcess(await findProcess(runFile(dir, ref, "export")));
-  await rm(`${runDir(dir, ref)}.log`, { force: true });
+  for (const path of [`${runDir(dir, ref)}.log`, statePathFile(dir, ref)]) await rm(path, { force: true });
   await removeTree(runDir(dir, ref)).catch(ignore(["EISDIR", "ENOTDIR", "ENOTEMPTY"]));
 }
 
 /** The domain's swtpm and its state file. Null if it has none, or if the state is not a file. */
 export async function findTpmState(dir: string, ref: DomainRef): Promise<{ pid: number; path: string } | null> {
   const pid = await findProcess(runFile(dir, ref, "pid"));
-  const command = pid === null ? null : await nullIfGone(readFile(`/proc/${pid}/cmdline`, "utf8"));
-  const path = /\0backend-uri=file:\/\/([^\0]+),mode=/.exec(command ?? "")?.[1];
-  return pid === null || path === undefined || path === runFile(dir, ref, "state") ? null : { pid, path };
+  const path = await nullIfGone(readFile(statePathFile(dir, ref), "utf8"));
+  return pid === null || path === null ? null : { pid, path };
 }
 
 async function findProcess(pidFile: string): Promise<number | null> {
@@ -171,4 +171,9 @@ function runDir(dir: string, { vmId, generation }: DomainRef): string {
 
 function runFile(dir: string, ref: DomainRef, name: RunFile): string {
   return join(runDir(dir, ref), name);
+}
+
+/** Has the path of the state. swtpm can rewrite its command line, but not this file. */
+function statePathFile(dir: string, ref: DomainRef): string {
+  return `${runDir(dir, ref)}.path`;
 }

@@ -1,8 +1,10 @@
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdirSync, readdirSync, renameSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import { setImmediate } from "node:timers/promises";
 import t from "tap";
@@ -13,7 +15,8 @@ const toXml = (device: string): string => `<domain><devices>${device}</devices><
 
 t.test("a link to a socket is refused, but not one to its directory", async (t) => {
   await using dir = await createTempDir(join(tmpdir(), "roost-"));
-  const [socket, link] = [join(dir.path, "admin.sock"), join(dir.path, "vnc.sock")];
+  const socket = join(dir.path, "admin.sock");
+  const link = join(dir.path, "vnc.sock");
   await using server = createServer((client) => client.end("root", () => client.destroy())).listen(socket);
   await once(server, "listening");
   symlinkSync(socket, link);
@@ -27,8 +30,22 @@ t.test("a link to a socket is refused, but not one to its directory", async (t) 
   await t.rejects(openScreen(screen).then(text), /is a symbolic link/, "also as a VM's console");
 });
 
-t.test("a serial console is a pseudo terminal, whatever QEMU says", async (t) => {
-  await t.rejects(openSerial(toXml('<serial type="pty"><source path="/dev/pts/../null"/></serial>')), /has no serial console/);
+t.test("a serial console is a pseudo terminal of the VM's own QEMU, whatever that says", async (t) => {
+  const owner = spawn("script", ["--quiet", "--command", "tty; exec cat", "/dev/null"]);
+  t.teardown(() => void owner.kill("SIGKILL"));
+  const [terminal] = (await once(createInterface(owner.stdout), "line")) as [string];
+  const open = async (path: string, pid: number): Promise<void> =>
+    void (await openSerial(toXml(`<serial type="pty"><source path="${path}"/></serial>`), pid)).destroy();
+  await open(terminal, owner.pid!);
+  await t.rejects(open(terminal, process.pid), /has closed its serial console/);
+  await t.rejects(open("/dev/pts/../null", owner.pid!), /has no serial console/);
+});
+
+t.test("removing a tree does not depend on its names being text", async (t) => {
+  const dir = t.testdir();
+  writeFileSync(Buffer.concat([Buffer.from(`${dir}/`), Buffer.of(0xff)]), "");
+  await removeTree(dir);
+  t.notOk(existsSync(dir));
 });
 
 t.test("removing a tree spares the target of a link that replaces a subdirectory meanwhile", async (t) => {
@@ -41,7 +58,8 @@ t.test("removing a tree spares the target of a link that replaces a subdirectory
   };
   fill(state);
   for (let turns = 0; turns < 100; turns++) {
-    const [tree, bait] = [join(dir.path, `tree${turns}`), join(dir.path, `tree${turns}`, "bait")];
+    const tree = join(dir.path, `tree${turns}`);
+    const bait = join(dir.path, `tree${turns}`, "bait");
     fill(bait);
     const removal = Promise.allSettled([removeTree(tree)]);
     for (let turn = 0; turn < turns; turn++) await setImmediate();

@@ -92,7 +92,8 @@ await t.test("a program gets the files of its operation, but no link leads out o
 });
 
 await t.test("a tool does not get what a link in place of an export's socket leads to", { skip }, async (t) => {
-  const [socket, link] = [join(dir, "nbd"), join(dir, "forged")];
+  const socket = join(dir, "nbd");
+  const link = join(dir, "forged");
   await using server = createServer().listen(socket);
   await once(server, "listening");
   symlinkSync(socket, link);

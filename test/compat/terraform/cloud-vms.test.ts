@@ -15,7 +15,12 @@ await t.test("a plan that destroys or replaces a VM in a cloud warns that it has
   await withSession(host.io, new Command().setOptionValue("output", "table"), async (session) => {
     const warn = async (name: string, changes: object | null): Promise<string> => {
       const prior = await VM.read(session, vm(name).id);
-      const change = { type: VM, prior, config: changes && { ...prior, ...changes }, memo: { config: prior, remote: prior } };
+      const change = {
+        type: VM,
+        prior,
+        config: changes && { ...prior, ...changes },
+        memo: { config: prior, remote: prior, isUnfinished: false },
+      };
       return JSON.stringify((await plan(session, new DryRuns(), change, undefined)).diagnostics ?? []);
     };
     t.match(await warn("far", null), "deleted permanently");

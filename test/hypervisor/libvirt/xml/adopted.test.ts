@@ -76,7 +76,7 @@ t.test("an adopted VM keeps its machine, with the CPUs, memory and devices of it
     /<graphics type="spice">\s*<listen type="socket"/,
     "another host opens no port for it",
   );
-  const withKernel = { ...spec, boot: { kernel: "/pool/vmlinuz", initrd: null, cmdline: "" } };
+  const withKernel = { ...spec, boot: { kernelPath: "/pool/vmlinuz", initrdPath: null, cmdline: "" } };
   const exposed = XML.replace("type='vnc'", "type='vnc' listen='0.0.0.0'");
   t.notMatch(buildAdoptedXml(exposed, withKernel, OPTIONS), "0.0.0.0", "no host does for VNC, which has lost its password");
   const xml = buildAdoptedXml(XML, spec, OPTIONS).replaceAll(/\s+/g, " ");

@@ -107,7 +107,7 @@ export async function mkdtemp(prefix: string): Promise<string> {
   return path;
 }
 
-export async function mkdtempDisposable(prefix: string): Promise<object> {
+export async function mkdtempDisposable(prefix: string): Promise<{ path: string } & AsyncDisposable> {
   const path = await mkdtemp(prefix);
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true }) };
 }
