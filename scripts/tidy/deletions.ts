@@ -110,7 +110,6 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "storage/dir/mark-files.ts": 3,
     "storage/dir/tags.ts": 1,
     "storage/dir/uploads.ts": 3,
-    "storage/import/convert.ts": 1,
     "storage/iscsi/addresses.ts": 2,
     "storage/lvm-thin/store.ts": 2,
     "storage/lvm/scsi.ts": 1,

@@ -61,7 +61,6 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/dir/mount.ts": "readdir readFile readlink stat",
   // Directories for sockets, and descriptors that no-follow.ts has opened.
   "storage/copy/export.ts": "mkdtemp rm",
-  "storage/import/convert.ts": "mkdtemp",
   "storage/import/vm/vma-thread.ts": "writeSync",
   // These see paths in pools, but only ask for metadata.
   "hypervisor/libvirt/detached-disks.ts": "readdir readFile readlink",

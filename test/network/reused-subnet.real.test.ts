@@ -46,8 +46,8 @@ t.test("the connections of a tenant's network end with it", async (t) => {
   // A reset would end the connection.
   await site.sh("evil", "nft 'table ip quiet { chain c { type filter hook input priority 0; tcp dport 22 drop; }; }'");
   const forward = { name: "ssh", protocol: "tcp", port: 2222, vmPort: 22, ip, vmId: "evil" };
-  log.ok({ type: "resource.create", kind: "port-forward", spec: forward });
-  log.ok({ type: "resource.create", kind: "port-forward", spec: { ...forward, name: "web", port: 2223, vmPort: 80 } });
+  for (const spec of [forward, { ...forward, name: "web", port: 2223, vmPort: 80 }])
+    log.ok({ type: "resource.create", kind: "port-forward", spec });
   await site.serve(t, "evil", 80);
   await site.apply();
   await send("evil", "udp", 5_000, `${OUTSIDE}:9000`);

@@ -1,5 +1,4 @@
 /** The one path by which foreign disk data enters a pool. See docs/design/import.md. */
-import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { lstat, rename } from "../../base/files/no-follow.ts";
@@ -21,7 +20,7 @@ import { Workspace } from "./workspace.ts";
 import { runTool } from "../confine.ts";
 import { rejectUnusableHyperVDisk } from "./hyper-v.ts";
 import { sandbox } from "./sandbox.ts";
-import { removeTree } from "../../base/files/runtime-dirs.ts";
+import { createTempDir } from "../../base/files/runtime-dirs.ts";
 
 export interface ImportOptions extends Omit<CreateVolumeOptions, "compare"> {
   /** The volume's format, if the pool offers a choice. Default: raw for a raw source, otherwise qcow2. */
@@ -113,7 +112,7 @@ async function copyOverNbd(
   options: CreateVolumeOptions,
 ): Promise<VolumeInfo> {
   await using stack = new AsyncDisposableStack();
-  const dir = stack.adopt(await mkdtemp(join(tmpdir(), "roost-nbd-")), removeTree);
+  const dir = stack.use(await createTempDir(join(tmpdir(), "roost-nbd-"))).path;
   const imageArgs = ["--read-only", toFilename(blockdev)];
   const served = await serveImage(name, join(dir, "nbd"), options.signal, imageArgs, sandbox({ read: paths, trusted: [dir] }));
   stack.defer(() => served.close());
