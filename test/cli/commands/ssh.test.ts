@@ -97,11 +97,11 @@ t.test("ssh is called through the cluster, and checks these keys", { skip: isRoo
   printed = begins + PRINTED + ends;
   const second = await ssh("web", "-i", "key", "--", "uptime", "-p");
   t.match(second, new RegExp(`ProxyCommand=roost vm tunnel ${vm!.id} 22 .*HostKeyAlias=${vm!.id} .*StrictHostKeyChecking=yes`));
-  t.ok(second.endsWith("-l debian -i key web -- uptime -p"), second);
+  t.ok(second.endsWith(`-l debian -i key ${vm!.id}.roost -- uptime -p`), second);
   t.match(files.get(known), KEY);
   printed = "";
-  t.match(await ssh("web", "-l", "ann"), /StrictHostKeyChecking=yes .* -l ann web$/, "also when the guest has printed much since");
-  t.match(await ssh("ben@web"), / -l ben web$/, "as ssh takes it");
+  t.match(await ssh("web", "-l", "ann"), /StrictHostKeyChecking=yes .* -l ann \S+$/, "also when the guest has printed much since");
+  t.match(await ssh("ben@web"), / -l ben \S+$/, "as ssh takes it");
   const row = state.vms.get(vm!.id)!;
   state.write({ table: "vms", key: row.id, row: { ...row, definition: { ...row.definition, context: { reruns: 1 } } } });
   printed = begins + PRINTED + ends + begins + ends;

@@ -118,7 +118,8 @@ async function ssh(
     ...Object.entries(settings).flatMap(([key, value]) => ["-o", `${key}=${value}`]),
     ...(login ? ["-l", login] : []),
     ...(options.identity === undefined ? [] : ["-i", options.identity]),
-    vm.name,
+    // By its name, the VM would get the user's settings for a host of that name, such as agent forwarding, or a connection that is open to it.
+    `${id}.roost`,
     ...(words.length === 0 ? [] : ["--", ...words]),
   ]);
 }
