@@ -22,7 +22,7 @@ const SIZE_UNITS: Record<string, number> = {
 /** Bytes of `10GiB`, `1.5 GiB`, `500MB`, in flags, files and settings alike. A bare number means MiB, or bytes if `bare` says so. */
 export function parseBytes(text: string, bare: "MiB" | "B" = "MiB"): ParsedQuantity {
   const expected = `a size such as 512MiB or 10GiB (a bare number is ${bare === "B" ? "bytes" : bare})`;
-  const match = /^\s*(\d+(?:\.\d+)?)\s*([A-Za-z]*)\s*$/.exec(text);
+  const match = /^(\d+(?:\.\d+)?)\s*([A-Za-z]*)$/.exec(text.trim());
   if (match === null) return { ok: false, expected };
   const word = (match[2] || bare).toLowerCase().replace(/^[kmgt]$/, "$&ib");
   const unit = Object.entries(SIZE_UNITS).find(([name]) => name.toLowerCase() === word);

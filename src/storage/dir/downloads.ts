@@ -319,7 +319,8 @@ class ResponseHeaders {
       this.endsOnClose = line.startsWith("HTTP/1");
       return;
     }
-    const [, name = "", value = ""] = /^([^:]+):\s*(.*?)\s*$/.exec(line) ?? [];
+    const [name = ""] = line.split(":", 1);
+    const value = line.slice(name.length + 1).trim();
     if (name.toLowerCase() === "content-range") this.totalBytes = Number(value.split("/")[1]);
     if (this.status !== 200 && this.status !== 206) return;
     if (name.toLowerCase() === "content-length") this.bytes = Number(value);

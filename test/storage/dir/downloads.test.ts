@@ -1,7 +1,9 @@
 /** Downloads into a pool, from a server on this machine that breaks off, changes its file, or knows nothing of ranges. Needs curl. */
 // @slow
 import { createHash } from "node:crypto";
+import { once } from "node:events";
 import { readdir, readFile } from "node:fs/promises";
+import { type AddressInfo, createServer } from "node:net";
 import t from "tap";
 import { exhausted } from "../../../src/base/errors.ts";
 import { DirDownloads } from "../../../src/storage/dir/downloads.ts";
@@ -39,6 +41,14 @@ t.test("a download resumes after a broken connection", async (t) => {
     (await readdir(folder)).filter((name) => name.includes("download")),
     [],
   );
+});
+
+t.test("a header that is padded with blanks does not stall the agent", async (t) => {
+  const response = `HTTP/1.1 200 OK\r\nX:${" ".repeat(20_000)}a\u2028b\r\nContent-Length: ${SIZE}\r\n\r\n`;
+  await using server = createServer((socket) => socket.resume().end(Buffer.concat([Buffer.from(response), OLD]))).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/image`;
+  t.ok((await contentOf((await downloads(t.testdir())).get("one", { url, checksum: null }))).equals(OLD));
 });
 
 t.test("data from an earlier process is kept, even if it is already complete", async (t) => {
