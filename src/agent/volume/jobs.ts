@@ -190,7 +190,7 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
   if (pool.downloads === undefined) throw unsupportedError(pool.pool, "downloading");
   const { checksum = null, image = "" } = volume;
   const url = formatText(volume.source);
-  const what = volume.copy === true ? `image ${image}` : url;
+  const what = volume.copy === true ? `image ${image}` : formatText(describeSource(url));
   const options = { signal: call.signal, progress: reportBytes(call, `downloading ${what}`) };
   const at =
     volume.copy === true

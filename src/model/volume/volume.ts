@@ -163,9 +163,10 @@ export function parseCaptureSource(source: Text): { reference: string; what: Tex
   return reference === undefined ? null : { reference, what };
 }
 
-/** Formats a source for display. */
+/** Formats a source for display. It leaves out the query of a URL, which may have a token or a signature. */
 export function describeSource(source: Text): Text {
   if (typeof source !== "string") return source;
+  if (/^[\w+.-]+:\/\//.test(source)) return source.split("?", 1)[0]!;
   return parseCaptureSource(source)?.what ?? (parseUploadSource(source) === null ? source : msg("upload"));
 }
 
