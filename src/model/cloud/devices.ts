@@ -3,7 +3,7 @@ import { isUnregistered } from "../network/devices.ts";
 import { combineFirewalls, type Firewall, listVmFirewalls, type RuleRef } from "../network/firewall.ts";
 import { type FirewallRule, getProtocolNumbers, parseFirewallRule } from "../network/firewall-rule.ts";
 import { parseCidr } from "../network/ipv4.ts";
-import { isSelected, type LoadBalancer } from "../edge/load-balancer.ts";
+import { isSelected, type LoadBalancer, takesTraffic } from "../edge/load-balancer.ts";
 import { sortedRows } from "../resource.ts";
 import { DEVICE_KINDS, type DeviceKind } from "../task/device-jobs.ts";
 import type { View } from "../view.ts";
@@ -35,10 +35,10 @@ export interface VmDevices {
 }
 
 export function computeVmDevices(view: View, cloud: Cloud, vm: Vm): VmDevices {
-  const { id: vmId, definition, claim, desired, member, instance } = vm;
+  const { id: vmId, definition, instance } = vm;
   const isOn = (device: DeviceKind): boolean => cloud.devices?.includes(COUNTERPARTS[device]) === true;
   const isOpen = (device: DeviceKind): boolean => isOn(device) && !isUnregistered(view, vmId, device);
-  const isActive = isOpen("load-balancer") && claim !== null && desired.power === "on" && member?.leaving === undefined;
+  const isActive = isOpen("load-balancer") && takesTraffic(vm);
   // The cloud's counterpart would admit any client, on one port, without TLS or the PROXY protocol.
   const isMirrored = (balancer: LoadBalancer): boolean =>
     !(balancer.allowedSources ?? balancer.extraPorts ?? balancer.certificates ?? balancer.proxyProtocol) && isSelected(balancer, vm);

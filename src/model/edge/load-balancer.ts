@@ -95,11 +95,14 @@ export function listBackends(view: Pick<View, "vms" | "networks">, balancer: Loa
 }
 
 export function toMember(view: Pick<View, "networks">, balancer: LoadBalancer, vm: Vm): Member {
-  const { id, state, claim, desired, definition } = vm;
+  const { id, definition } = vm;
   const network = view.networks.get(balancer.memberNetworkId);
   const ip = definition.nics.find((nic) => network !== undefined && nic.network === network.name)?.ip ?? null;
-  // A VM starts draining as soon as a stop is requested. While it boots, or its node is unreachable, the health check decides.
-  const isServing = claim !== null && desired.power === "on" && state !== "paused" && vm.member?.leaving === undefined;
-  const isExcluded = definition.labels[EXCLUSION_LABEL] === "none";
-  return { vmId: id, name: definition.name, ip, isActive: ip !== null && isServing && !isExcluded };
+  return { vmId: id, name: definition.name, ip, isActive: ip !== null && takesTraffic(vm) };
+}
+
+/** A VM starts draining as soon as a stop is requested. While it boots, or its node is unreachable, the health check decides. */
+export function takesTraffic({ state, claim, desired, definition, member }: Vm): boolean {
+  const isServing = claim !== null && desired.power === "on" && state !== "paused" && member?.leaving === undefined;
+  return isServing && definition.labels[EXCLUSION_LABEL] !== "none";
 }

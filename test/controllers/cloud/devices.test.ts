@@ -40,6 +40,9 @@ t.test("device jobs follow the launch and use the cloud's own slots, and later c
   await pass(10);
   t.equal(vm("web1").state, "running");
   t.equal(cloud.devices[0]?.balancers[0]?.isActive, true);
+  await roost("vm set web1 --label load-balancer=none");
+  await pass(2);
+  t.equal(cloud.devices[0]?.balancers[0]?.isActive, false);
   await roost("vm delete web1 --yes");
   await pass(15);
   t.same(cloud.devices, []);
