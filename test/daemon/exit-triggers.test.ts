@@ -94,6 +94,12 @@ t.test("when its host shuts down, the agent waits for its VMs to stop, and parks
 
 t.test("VMs that do not migrate away are asked to power off repeatedly, and are finally forced off", async (t) => {
   const host = await hostEnds("migrate");
+  host.clock.advance(10_000);
+  await turn();
+  t.same(host.asked, [], "the node's report may be slow");
+  host.log.state.nodes.get("n1")!.info!.notReady = { why: "", blind: false, leaving: true };
+  host.changed();
+  await turn();
   t.same(host.asked, [], "the leader has a moment to move them");
   host.clock.advance(5_000);
   await turn();
@@ -107,6 +113,13 @@ t.test("VMs that do not migrate away are asked to power off repeatedly, and are 
   for (const id of ["v0", "v1"]) host.log.report(id, { kind: "gone", cause: "host", detail: "" });
   host.changed();
   await host.ended;
+});
+
+t.test("guests are shut down even if the cluster never hears that their host is", async (t) => {
+  const host = await hostEnds("migrate");
+  host.clock.advance(20_000);
+  await turn();
+  t.same(host.asked, ["shutdown"]);
 });
 
 t.test("systemd says whether the host shuts down", async (t) => {

@@ -19,6 +19,8 @@ export interface HostShutdownDeps {
 
 /** With `leave`: how long the host's service manager may take to stop the VMs. */
 export const EXTERNAL_STOP_MS = 60_000;
+/** The report that tells the leader includes a check of all pools, which is slow on a busy host. Without a quorum, it never arrives. */
+const ANNOUNCE_TIMEOUT_MS = 20_000;
 /** The leader starts any possible migration within this time, including a retry after a failed one. */
 const MIGRATION_GRACE_MS = 5_000;
 /** A guest may have ignored its power button because it was still booting. It is asked again after this time. */
@@ -49,8 +51,11 @@ export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostS
   if (how === "migrate") {
     log.info("host is shutting down; migrating its VMs", { vms: held(), limitMs });
     const endMs = clock.monotonicMs() + limitMs;
+    const isAnnounced = (): boolean => store.view().nodes.get(nodeId)?.info?.notReady !== undefined;
+    await waitForCondition(() => isAnnounced() || held() === 0, Math.min(ANNOUNCE_TIMEOUT_MS, limitMs), store, clock);
+    const canMigrate = (): boolean => isAnnounced() && held() > 0 && clock.monotonicMs() < endMs;
     // While a VM is migrating or has just left, others may follow.
-    for (let left = -1; held() > 0 && clock.monotonicMs() < endMs && (left !== held() || hasMigrations(store.view(), nodeId));) {
+    for (let left = -1; canMigrate() && (left !== held() || hasMigrations(store.view(), nodeId));) {
       left = held();
       await waitForCondition(() => held() < left && !hasMigrations(store.view(), nodeId), MIGRATION_GRACE_MS, store, clock);
     }
