@@ -58,7 +58,7 @@ t.test("the first hour", async (t) => {
 
   await h1.type("roost node disable h1");
   await h2.shutDown(LIMIT_MS);
-  t.equal(await bootOfWeb2(), boot, "a VM migrates off a host that shuts down, without rebooting");
+  if (!t.equal(await bootOfWeb2(), boot, "a VM migrates off a host that shuts down, without rebooting")) say(await h1.type("roost events"));
   const owners = await h1.type("stat -c %U /srv/shared/vol-*.qcow2 /srv/shared/vm-*nvram* | sort -u");
   t.equal(owners, "libvirt-qemu", "QEMU still owns the disks after the source host has shut down");
   await h2.boot();
