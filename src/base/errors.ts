@@ -86,7 +86,7 @@ export function describeError(info: ErrorInfo): string {
 
 /** An object kind as it is written in a sentence. Names and paths that follow it stay as they are. */
 export function formatNoun(kind: string): string {
-  return kind.replace(/(?<!(?:["(]| in ).*)\bvm\b/, "VM");
+  return kind.replace(/["(]| in |\bvm\b/, (first) => (first === "vm" ? "VM" : first));
 }
 
 /** Puts the name right after the noun: `VM "web1"`, `volume "a.img" in pool fast`. */

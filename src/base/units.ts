@@ -72,7 +72,7 @@ export function formatGeneration(generation: number): string {
 }
 
 const DURATION_UNITS: Record<string, number> = { ms: 1, s: 1e3, m: MINUTE_MS, h: HOUR_MS, d: DAY_MS, year: 365 * DAY_MS };
-const DURATION_PART = /(\d+(?:\.\d+)?) ?(ms|s|m|h|d|years?)/g;
+const DURATION_PART = /(\d+(?:\.\d+)?) ?(ms|s|m|h|d|years?)/gy;
 
 /** Milliseconds of `500ms`, `30s`, `5m`, `1h30m`, `2d`, `1 year`. A bare number is refused. */
 export function parseDuration(text: string): ParsedQuantity {

@@ -42,7 +42,7 @@ export const RBD_DRIVER: PoolDriver = {
 
 /** Returns null unless the text is in the format of Ceph's `mon_host`. Of a monitor's addresses in brackets, the first is used. */
 export function parseMonitors(text: string): NetworkAddress["hosts"] | null {
-  const addresses = text.trim().replaceAll(/\[(v[12]:(?:\[[^\]]*\])?[^,\]]*)(?:,v[12]:(?:\[[^\]]*\])?[^,\]]*)*\]/g, "$1");
+  const addresses = text.trim().replaceAll(/\[(v[12]:(?:\[[^[\],]*\])?[^[\],]*)(?:,v[12]:(?:\[[^[\],]*\])?[^[\],]*)*\]/g, "$1");
   const hosts: NetworkAddress["hosts"] = [];
   for (const address of addresses.split(/[, ;]+/)) {
     const [, ipv6, name = ipv6, port = MONITOR_PORT] = MONITOR.exec(address) ?? [];
