@@ -7,6 +7,7 @@ import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import type { Transaction } from "../transaction.ts";
 import { enqueue } from "./queue.ts";
+import { toTimerKey } from "../../model/retention/trash.ts";
 
 /** A volume whose creation has failed has no data, so its row is dropped. */
 export function onVolumeCreationEnded(tx: Transaction, task: Task): void {
@@ -22,6 +23,9 @@ export function onVolumeCreationEnded(tx: Transaction, task: Task): void {
 
 export function startDeletion(tx: Transaction, volume: Volume, targetNodeId: string, cause: Message): Task {
   tx.put("volumes", volume.id, { ...volume, state: "deleting", revision: tx.index });
+  // Whoever cancels this needs time to take the volume out of the trash.
+  const timerKey = toTimerKey({ kind: "volume", id: volume.id });
+  if (tx.get("trashTimers", timerKey) !== undefined) tx.put("trashTimers", timerKey, null);
   return enqueue(tx, { action: "delete-volume", volume, cause, targetNodeId });
 }
 
