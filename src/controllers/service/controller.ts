@@ -110,7 +110,8 @@ function judgeJob({ service, roles, task, nowMs }: Situation, job: Job): Service
   const isStart = job.name === "deploy-role" || job.name === "start-role";
   if (isStart ? ready.length >= Math.min(count, wanted) : isSettled(status) && (job.name === "scale-role" || !isUpdating(status)))
     return done(true);
-  const isDueToStart = (vm: Vm): boolean => vm.state === "failed" && vm.stateSinceMs < service.changedAtMs;
+  const isDueToStart = (vm: Vm): boolean =>
+    vm.state === "failed" && vm.stateSinceMs < service.changedAtMs && !wasStartedSinceChange(service, vm);
   const judged = staying.filter((vm) => !isDueToStart(vm) && (job.name !== "update-role" || !outdated.includes(vm)));
   const [error] = judged.flatMap((vm) => findFault(service, role, vm, nowMs) ?? []);
   return error === undefined ? [] : [{ kind: "end-job", path: job.path, error }];
@@ -191,9 +192,16 @@ function isLastReady({ ready }: RoleStatus, vm: Vm): boolean {
   return ready.length === 1 && ready[0] === vm;
 }
 
-function isStartDue({ service, task, nowMs }: Situation, { state, stateSinceMs, history }: Vm): boolean {
+function isStartDue({ service, task, nowMs }: Situation, vm: Vm): boolean {
+  const { state, stateSinceMs, history } = vm;
   if (state === "stopped" && (history.length === 1 || task?.action === "start-service")) return true;
-  return (state === "stopped" || state === "failed") && (stateSinceMs <= service.changedAtMs || nowMs - stateSinceMs >= RESTART_DELAY_MS);
+  const predatesChange = stateSinceMs <= service.changedAtMs && !wasStartedSinceChange(service, vm);
+  return (state === "stopped" || state === "failed") && (predatesChange || nowMs - stateSinceMs >= RESTART_DELAY_MS);
+}
+
+/** A change earns one immediate attempt. The dates alone would allow any number, if the clock that dated the change was ahead. */
+function wasStartedSinceChange({ changedAtMs }: Service, { member }: Vm): boolean {
+  return member?.startedAfterMs === changedAtMs;
 }
 
 /** The role whose members are being replaced: the first that has outdated ones, once the new members of the roles before it have become ready. */

@@ -87,6 +87,8 @@ export interface Membership {
   leaving?: { sinceMs: number; isDrained?: true };
   /** When the controller asked it to shut down. */
   stoppingSinceMs?: number;
+  /** The service's `changedAtMs` when the controller last started it. */
+  startedAfterMs?: number;
 }
 
 /** The new totals. A field is absent if it is not being raised. */

@@ -33,7 +33,10 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
         throw conflict("role-complete", `role ${step.role} has its members already`);
       break;
     case "start":
-      forEachVm((vm) => startMember(tx, vm));
+      forEachVm((vm) => {
+        updateMember(tx, vm, { startedAfterMs: service.changedAtMs });
+        startMember(tx, vm);
+      });
       break;
     case "leave":
       forEachVm((vm) => {

@@ -492,6 +492,20 @@ tap.test("apply asks about a member that has long failed to start", async (t) =>
   t.match((await apply(file(2))).err, "will be replaced by new VMs with new disks");
 });
 
+tap.test("a failing member is retried at the usual pace after a change on a node whose clock was ahead", async (t) => {
+  const { deploy, guests, pass, roost, store, vm } = await open(t);
+  await deploy(`name: shop\nroles:\n  db: {vm: {${VM}}}\n`);
+  const [service] = store.state.services.values();
+  store.state.write({ table: "services", key: service!.id, row: { ...service!, changedAtMs: store.nowMs + 86_400_000 } });
+  guests.fails = (_vm, { name }) => name === "configure";
+  guests.errorCode = "not-found";
+  await roost("vm stop shop-db-1");
+  await pass(25);
+  const { generation } = vm("shop-db-1");
+  await pass(4);
+  t.same([vm("shop-db-1").state, vm("shop-db-1").generation], ["failed", generation]);
+});
+
 tap.test("a restored state neither rolls back a deployment nor continues an update", async (t) => {
   const { deploy, guests, names, pass, roost, store, versions } = await open(t);
   const recover = (generation: number) =>
