@@ -166,7 +166,7 @@ export function parseCaptureSource(source: Text): { reference: string; what: Tex
 /** Formats a source for display. It leaves out the query of a URL, which may have a token or a signature. */
 export function describeSource(source: Text): Text {
   if (typeof source !== "string") return source;
-  if (/^[\w+.-]+:\/\//.test(source)) return source.split("?", 1)[0]!;
+  if (/^[\w+.-]+:\/\//.test(source)) return source.replace(/\?.*/s, "?...");
   return parseCaptureSource(source)?.what ?? (parseUploadSource(source) === null ? source : msg("upload"));
 }
 

@@ -32,7 +32,7 @@ t.test("an image is imported from a path on the node or a URL, and other sources
   ];
   for (const [path, checksum, message] of wrong) t.match((await errorOf(importFrom(path, checksum))).message, message, path);
   const { volume } = await importFrom("http://example.org/debian.qcow2?token=secret", sum.toUpperCase());
-  t.equal(volume?.source, "http://example.org/debian.qcow2", "its query is not shown");
+  t.equal(volume?.source, "http://example.org/debian.qcow2?...", "its query is not shown");
   t.match(store.view().volumes.get(volume?.id ?? ""), {
     source: "http://example.org/debian.qcow2?token=secret",
     checksum: sum,
