@@ -26,6 +26,8 @@ import { listAlarms } from "../../model/health/alarms.ts";
 import { failedFindings, fenceDeviceFindings, guardianFindings, strandedFindings } from "../health/state-findings.ts";
 import { diagnoseCluster, type Inspector } from "../health/inspection.ts";
 import { NOT_INSPECTED } from "./changes.ts";
+import { msg } from "../../model/messages/message.ts";
+import { listLocalDisks } from "../../model/volume/disk-transfer.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -140,6 +142,7 @@ export function recoveryProblems(view: View, nowMs: number): Problem[] {
     const overdueMs = RECOVERY_OVERDUE_MS + (view.diskReplicas.has(vm.id) ? getSettings(view)["ha.replicaAfterMs"] : 0);
     if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < overdueMs) return [];
     const what = `it is waiting for ${describeVmWait(view, vm, nowMs)}`;
+    const hasLostDisks = view.nodes.get(vm.homeNodeId ?? "")?.state === "removed" && listLocalDisks(view, vm).length > 0;
     return [
       {
         code: "recovery",
@@ -147,7 +150,7 @@ export function recoveryProblems(view: View, nowMs: number): Problem[] {
         where: "cluster",
         ...findingSubject("vm", name),
         what,
-        do: `see why with \`roost explain ${name}\``,
+        do: hasLostDisks ? formatText(msg("restore-lost-disks", { vm: name })) : `see why with \`roost explain ${name}\``,
       },
     ];
   });
