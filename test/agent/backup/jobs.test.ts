@@ -124,6 +124,7 @@ t.test("an unreachable store fails a backup at once, and the finding lasts until
   const { backUp, faults, findings, state, store } = await setUp(t);
   faults.gate = () => Promise.reject(unavailable("injected", "the mount is gone", "mount it"));
   t.match((await backUp("one"))(), { state: "failed", error: { message: /the mount is gone/ } });
+  t.same(findings(), ["backup-failed"]);
   t.match(backupFindings(state, store.nowMs, listPastTicks), [{ code: "backup-failed", do: /mount it/ }]);
   faults.gate = undefined;
   await backUp("two");

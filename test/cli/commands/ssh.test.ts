@@ -100,8 +100,12 @@ t.test("ssh is called through the cluster, and checks these keys", { skip: isRoo
   t.ok(second.endsWith(`-l debian -i key ${vm!.id}.roost -- uptime -p`), second);
   t.match(files.get(known), KEY);
   printed = "";
-  t.match(await ssh("web", "-l", "ann"), /StrictHostKeyChecking=yes .* -l ann \S+$/, "also when the guest has printed much since");
-  t.match(await ssh("ben@web"), / -l ben \S+$/, "as ssh takes it");
+  t.match(
+    await ssh("web", "-l", "ann"),
+    new RegExp(`StrictHostKeyChecking=yes .* -l ann ${vm!.id}\\.roost$`),
+    "also when the guest has printed much since",
+  );
+  t.match(await ssh("ben@web"), new RegExp(` -l ben ${vm!.id}\\.roost$`), "as ssh takes it");
   const row = state.vms.get(vm!.id)!;
   state.write({ table: "vms", key: row.id, row: { ...row, definition: { ...row.definition, context: { reruns: 1 } } } });
   printed = begins + PRINTED + ends + begins + ends;
