@@ -27,7 +27,9 @@ export function connectSocket(path: string, options: Omit<IpcNetConnectOpts, "pa
     if (fstatSync(fd).isSymbolicLink()) throw new UnsafeFileError(path, "is a symbolic link, which roost does not follow");
     const pinned = `/proc/self/fd/${fd}`;
     const socket = connect({ ...options, path: pinned });
-    (socket as EventEmitter).on(errorMonitor, (error: Error) => (error.message = error.message.replace(pinned, path)));
+    (socket as EventEmitter).on(errorMonitor, (error: NodeJS.ErrnoException) => {
+      if (error.syscall === "connect") error.message = error.message.replace(pinned, path);
+    });
     const held = stack.move();
     return socket.once("connect", () => held.dispose()).once("close", () => held.dispose());
   } catch (error) {

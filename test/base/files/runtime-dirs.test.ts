@@ -26,6 +26,7 @@ t.test("a link to a socket is refused, but not one to its directory", async (t) 
   await t.rejects(text(connectSocket(link)), /vnc.sock is a symbolic link/);
   await t.rejects(text(connectSocket(join(dir.path, "none"))), { code: "ENOENT" });
   await t.rejects(text(connectSocket(dir.path)), { code: "ECONNREFUSED", message: dir.path });
+  await t.rejects(text(connectSocket(dir.path).destroy(AbortSignal.abort().reason as Error)), { name: "AbortError" });
   const screen = toXml(`<graphics type="vnc"><listen type="socket" socket="${link}"/></graphics>`);
   await t.rejects(openScreen(screen).then(text), /is a symbolic link/, "also as a VM's console");
 });
