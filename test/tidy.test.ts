@@ -141,6 +141,7 @@ t.test("other programs' sockets and directories are reached only through runtime
   const check = (source: string): number =>
     runtimeDirFindings(made({ "src/a.ts": `import { connect } from "node:net"; ${source}` })).length;
   t.equal(check("connect({ path }); rm(dir, { recursive: true }); mkdtempDisposable(prefix);"), 3);
+  t.equal(check("connect(exportPath);"), 1);
   t.equal(check("connect({ host, port }); rm(file); mkdir(dir, { recursive: true });"), 0);
   t.same(runtimeDirFindings(FILES), []);
   t.end();

@@ -117,7 +117,7 @@ export function runtimeDirFindings(files: Files): string[] {
     const isMissing = {
       removeTree: /\brm(?:Sync)?\([^;]*\brecursive\b/.test(code),
       createTempDir: /\bmkdtempDisposable/.test(code),
-      connectSocket: mayConnect && /(?<![.\w#]|async )(?:connect|createConnection)\((?!.*port)/i.test(code),
+      connectSocket: mayConnect && /(?<![.\w#]|async )(?:connect|createConnection)\((?!.*(?:\bport|Port|PORT)\b)/.test(code),
     };
     return Object.entries(isMissing).flatMap(([name, missing]) => (missing ? `${path}: use ${name}, which follows no links` : []));
   });
