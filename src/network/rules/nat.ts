@@ -2,8 +2,7 @@
 import { parseIp } from "../../model/network/ipv4.ts";
 import type { LocalForward, NodeNetworks } from "../fabric.ts";
 import { nftSet, rule } from "./syntax.ts";
-
-const PROTOCOL_NUMBERS = { tcp: 6, udp: 17 };
+import { getProtocolNumbers } from "../../model/network/firewall-rule.ts";
 
 export function outboundChains({ networks, natEdges = [] }: NodeNetworks): string {
   const routed = networks.filter((network) => network.routed === true).map(({ subnet }) => subnet);
@@ -56,16 +55,20 @@ export function forwardChains(forwards: readonly LocalForward[]): string {
  */
 function zoneChains(forwards: readonly LocalForward[]): string {
   const getZone = ({ ip, vmPort }: LocalForward): number => 1 + (((parseIp(ip) ?? 0) * 257 + vmPort) % 65_521);
-  const rules = forwards.flatMap((one) =>
-    [`${one.protocol} dport ${one.port}`, matchErrors(one)].map((match) => `${match} ct original zone set ${getZone(one)}`),
+  // Every packet to the host passes here, so only ICMP walks through a rule for each forward.
+  const lookups = [...Map.groupBy(forwards, ({ protocol }) => protocol)].map(
+    ([protocol, group]) =>
+      `ct original zone set ${protocol} dport map { ${group.map((one) => `${one.port} : ${getZone(one)}`).join(", ")} }`,
   );
+  const errors = forwards.map((one) => `${matchErrors(one)} ct original zone set ${getZone(one)}`);
+  const rules = [...lookups, "meta l4proto != icmp return", ...errors];
   // Setting a zone would undo a `notrack`.
   return hookedChains("forward_zones", "filter", -299, ["ct state untracked accept", ...rules]);
 }
 
 /** ICMP errors about the forward's replies, which path MTU discovery needs. The offsets are those of the quoted packet's protocol and source port. */
 function matchErrors({ protocol, port }: LocalForward): string {
-  return `icmp type { destination-unreachable, time-exceeded } @th,136,8 ${PROTOCOL_NUMBERS[protocol]} @th,224,16 ${port}`;
+  return `icmp type { destination-unreachable, time-exceeded } @th,136,8 ${getProtocolNumbers(protocol)![0]} @th,224,16 ${port}`;
 }
 
 /** Applies the rules to packets that may be meant for a port forward. */
