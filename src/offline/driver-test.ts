@@ -1,5 +1,5 @@
 /** `roost driver test`: runs the driver contract on a plugin, in a temporary directory and under a cluster ID of its own. */
-import { copyFile, mkdtemp, realpath, readFile, writeFile } from "node:fs/promises";
+import { copyFile, realpath, readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../base/async/timeout.ts";
@@ -16,7 +16,7 @@ import { openScriptDriver } from "../hypervisor/script/driver.ts";
 import { Plugin } from "../hypervisor/script/plugin.ts";
 import type { DriverTestOptions, DriverTestResult } from "../model/cluster/offline-reports.ts";
 import { identifyImage, inspectImage } from "../storage/images/header.ts";
-import { removeTree } from "../base/files/runtime-dirs.ts";
+import { createTempDir } from "../base/files/runtime-dirs.ts";
 
 /** Without a serial console, nothing shows when the guest has booted. */
 const BLIND_BOOT_MS = 10_000;
@@ -31,7 +31,7 @@ export async function* testPlugin(program: string, { url, guest, signal }: Drive
     const hint = "see `roost docs plugin-protocol`";
     throw precondition("plugin-unusable", "the plugin declares none of `compute`, `cloud`, `probe` and `schemes`", hint);
   }
-  const dir = cleanup.adopt(await mkdtemp(join(tmpdir(), "roost-")), removeTree);
+  const dir = cleanup.use(await createTempDir(join(tmpdir(), "roost-"))).path;
   if (cloud || schemes.length > 0)
     yield await attempt("hello works in the jail", async () => {
       using confined = await Plugin.start(program, { kind: "unknown" });

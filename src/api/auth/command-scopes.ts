@@ -403,7 +403,7 @@ function addedByChange(view: View, { vmId, definition }: { vmId: string; definit
   const { boot } = definition;
   const hasBootFiles = present.some((has) => has.boot?.kernel === boot?.kernel && has.boot?.initrd === boot?.initrd);
   const isReadAlready = (disk: DiskDefinition): boolean =>
-    present.some(({ disks }) => disks.some((has) => readSameLocalFile(view, has, disk)));
+    present.some(({ disks }) => disks.some((has) => isSameReadOnlyLocalFile(view, has, disk)));
   return {
     ...(isSameTarget ? rest : definition),
     ha: {
@@ -419,7 +419,7 @@ function addedByChange(view: View, { vmId, definition }: { vmId: string; definit
 }
 
 /** A tenant may tune such a disk, although they could not add it. */
-function readSameLocalFile(view: View, a: DiskDefinition, b: DiskDefinition): boolean {
+function isSameReadOnlyLocalFile(view: View, a: DiskDefinition, b: DiskDefinition): boolean {
   const isLocal = (disk: DiskDefinition): boolean => disk.readonly && isLocalPool(view, findInPlaceFile(disk)?.pool ?? "");
   return a.source === b.source && a.format === b.format && isLocal(a) && isLocal(b);
 }

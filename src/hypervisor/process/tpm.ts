@@ -150,8 +150,9 @@ export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
 /** The domain's swtpm and its state file. Null if it has none, or if the state is not a file. */
 export async function findTpmState(dir: string, ref: DomainRef): Promise<{ pid: number; path: string } | null> {
   const pid = await findProcess(runFile(dir, ref, "pid"));
+  if (pid === null) return null;
   const path = await nullIfGone(readFile(statePathFile(dir, ref), "utf8"));
-  return pid === null || path === null ? null : { pid, path };
+  return path === null ? null : { pid, path };
 }
 
 async function findProcess(pidFile: string): Promise<number | null> {
