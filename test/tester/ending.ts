@@ -23,6 +23,7 @@ import { FINISHED_STATES } from "../../src/model/task/task.ts";
 import { findAnyBackup, isIntact, listTrashedBackups } from "../../src/model/backup/backup.ts";
 import { checkRestored } from "../../src/model/backup/dependencies.ts";
 import { formatText } from "../../src/model/messages/format.ts";
+import { DEFAULT_VDC } from "../../src/model/vm/vm.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -214,6 +215,8 @@ async function outlastLocks(run: Run): Promise<void> {
 async function restoreBackups(run: Run): Promise<void> {
   const { vmBackups } = run.view;
   if (vmBackups.size === 0) return;
+  // A fault may have kept the script from lifting this quota.
+  if (run.view.vdcs.has(DEFAULT_VDC)) await run.roost(`vdc set ${DEFAULT_VDC} --max-disk none`);
   for (const name of TENANTS) await run.roost(`vdc set ${name} --max-vms 99 --max-cpus 99 --max-disk 1T`);
   // Only a verification or a restore can know of damage, so runs differ in which comes first.
   const isVerified = run.seed % 2 === 0 && (await run.roost("backup verify --all --store store --wait")).code !== EXIT.timeout;
