@@ -159,13 +159,17 @@ export async function propose(context: CallContext, given: Command, requestId: s
   });
 }
 
+/** Of the concurrent calls with which a user changes their own row, such as by creating tokens, only one succeeds in each round. */
+const MAX_AUTHORIZATIONS = 100;
+
 /** The command has no effect if an earlier one in the log has revoked, demoted or deleted the caller's user. */
 async function proposeAsCaller(context: CallContext, command: Command, options: ProposeOptions): Promise<CommandResult> {
-  for (let { authorizedAt } = context; ;) {
+  let { authorizedAt } = context;
+  for (let attempt = 1; ; attempt++) {
     try {
       return await context.store.propose(command, { ...options, authorizedAt, timeoutMs: timeLeftMs(context) });
     } catch (error) {
-      if (!isExpected(error, "authorization-outdated")) throw error;
+      if (attempt === MAX_AUTHORIZATIONS || !isExpected(error, "authorization-outdated")) throw error;
       context.signal.throwIfAborted();
       context.reauthenticate();
       authorizedAt = context.store.view().index;

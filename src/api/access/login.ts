@@ -111,6 +111,7 @@ export const loginMethods: ApiHandlers<"UserService", "Login" | "EndSession" | "
 
   async SetPassword({ user: text, password, oldPassword }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const readAt = view.index;
     context.reauthenticate();
     const caller = requireUserCaller(context);
     const user = findUser(view, text, caller);
@@ -140,7 +141,7 @@ export const loginMethods: ApiHandlers<"UserService", "Login" | "EndSession" | "
     const hash = password === "" ? null : await sealPassword(view, user.id, password);
     // Anyone who knows the old password can change it, so that keeps its limit.
     const passwordVdcs = user.name === caller.name ? user.passwordVdcs : computeVdcLimit(context, user.name);
-    await propose(context, { type: "user.set-password", userId: user.id, hash, ...(passwordVdcs && { passwordVdcs }) }, "");
+    await propose(context, { type: "user.set-password", userId: user.id, hash, ...(passwordVdcs && { passwordVdcs }), readAt }, "");
     return {};
   },
 };

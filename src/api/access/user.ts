@@ -266,6 +266,7 @@ export const userService: ApiHandlers<"UserService"> = {
   async CreateUserToken({ user: text, name, grants, allowedMethods, ttlMs, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     context.reauthenticate();
+    const readAt = view.index;
     const user = findUser(view, text, requireUserCaller(context));
     requireSelfOrAdmin(context, view, user, `creating a token for ${user.name}`);
     if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
@@ -297,7 +298,7 @@ export const userService: ApiHandlers<"UserService"> = {
       expiresAtMs: computeExpiryMs(context, ttlMs, DEFAULT_TOKEN_MS),
       createdBy: actorName(context.identity),
     };
-    await propose(context, { type: "user.create-token", userId: user.id, token }, requestId);
+    await propose(context, { type: "user.create-token", userId: user.id, token, readAt }, requestId);
     const after = context.store.view();
     const info = latestUser(context, user.id)?.tokens?.find((one) => one.name === name) ?? null;
     if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {

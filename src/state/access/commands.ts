@@ -19,7 +19,7 @@ export const USER_COMMANDS = {
   /** Ends one session, which would otherwise last until `endsMs`. */
   "session.end": command({ id: text, endsMs: number }),
   /** `hash` is a sealed argon2id hash, or null to remove the password. Revokes all sessions. */
-  "user.set-password": command({ userId: text, hash: nullable(text), passwordVdcs }),
+  "user.set-password": command({ userId: text, hash: nullable(text), passwordVdcs, readAt: optional(wholeNumber) }),
   /** Ends all of the user's sessions except `keepSession`. `ifRevision` is that of the row against which the password was verified. */
   "user.enable-totp": command({ userId: text, ifRevision: wholeNumber, totp: totpSchema, keepSession: nullable(text) }),
   "user.disable-totp": command({ userId: text }),
@@ -29,7 +29,8 @@ export const USER_COMMANDS = {
   "user.revoke": command({ userId: text }),
   "user.revoke-certificate": command({ userId: text, serial: text }),
   "user.delete": command({ userId: text }),
-  "user.create-token": command({ userId: text, token: apiTokenSchema }),
+  /** `readAt`, here and in `user.set-password`, is the revision at which the API read the user. */
+  "user.create-token": command({ userId: text, token: apiTokenSchema, readAt: optional(wholeNumber) }),
   /** By the token's name. */
   "user.delete-token": command({ userId: text, name: text }),
 };

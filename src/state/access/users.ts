@@ -1,5 +1,5 @@
 /** Users, their roles and their API tokens. */
-import { alreadyExists, exhausted, notFound, precondition } from "../../base/errors.ts";
+import { alreadyExists, denied, exhausted, notFound, precondition } from "../../base/errors.ts";
 import { applyGrantChanges, hasRole, hasSameGrants, listVdcsWithRole } from "../../model/access/rbac.ts";
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
@@ -17,6 +17,14 @@ const REVOCATION_RETENTION_MS = 5 * 365 * 86_400_000;
 export function requireUser(tx: Transaction, id: string): User {
   const user = tx.get("users", id);
   if (user === undefined || !isActive(user)) throw notFound("user", user?.name ?? id);
+  return user;
+}
+
+/** Otherwise a request that overlaps with a revocation would leave the user a credential, and no second factor. */
+function requireUnrevokedUser(tx: Transaction, { userId, readAt = Infinity }: { userId: string; readAt?: number }): User {
+  const user = requireUser(tx, userId);
+  if (user.credentialsSince > readAt)
+    throw denied("credentials-revoked", `the credentials of ${user.name} were revoked while this request was in progress`);
   return user;
 }
 
@@ -126,8 +134,9 @@ export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessi
   return { ids: [userId] };
 }
 
-export function setPassword(tx: Transaction, { userId, hash, passwordVdcs }: Command<"user.set-password">): CommandResult {
-  const { passwordHash: _hash, passwordVdcs: _vdcs, ...user } = requireUser(tx, userId);
+export function setPassword(tx: Transaction, command: Command<"user.set-password">): CommandResult {
+  const { userId, hash, passwordVdcs } = command;
+  const { passwordHash: _hash, passwordVdcs: _vdcs, ...user } = requireUnrevokedUser(tx, command);
   if (hash !== null) requireSealedText(tx, hash);
   tx.put(
     "users",
@@ -180,8 +189,9 @@ export function remove(tx: Transaction, { userId }: Command<"user.delete">): Com
   return { ids: [userId] };
 }
 
-export function addToken(tx: Transaction, { userId, token }: Command<"user.create-token">): CommandResult {
-  const user = requireUser(tx, userId);
+export function addToken(tx: Transaction, command: Command<"user.create-token">): CommandResult {
+  const { userId, token } = command;
+  const user = requireUnrevokedUser(tx, command);
   const { name } = token;
   // Expired tokens are pruned when a new one is created, so no timer is needed.
   const tokens = user.tokens.filter(({ expiresAtMs }) => expiresAtMs > tx.atMs);

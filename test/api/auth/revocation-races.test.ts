@@ -98,3 +98,23 @@ tap.test("a refusal of the applier is not repeated", async (t) => {
   t.match(await catchError(enabling), { kind: "conflict" });
   t.equal(store.state.index, index + 3);
 });
+
+tap.test("an admin's call that overlaps with another user's revocation leaves that user no credential", async (t) => {
+  const { root, logIn, revokeBefore } = await setUp(t);
+  revokeBefore("user.set-password");
+  t.match(await catchError(root.call("UserService", "SetPassword", { user: "ann", password }, LIMITS)), DENIED);
+  t.match(await catchError(logIn()), DENIED);
+  revokeBefore("user.create-token");
+  t.match(await catchError(root.call("UserService", "CreateUserToken", { user: "ann", name: "ci" }, LIMITS)), DENIED);
+});
+
+tap.test("a call gives up if its caller's user keeps changing", async (t) => {
+  const { ann, store, userId } = await setUp(t);
+  const propose = store.propose.bind(store);
+  let changes = 0;
+  store.propose = async (command, options) => {
+    if (changes < 1000) await propose({ type: "user.set", userId, description: `change ${++changes}` }, { actor: "test" });
+    return await propose(command, options);
+  };
+  t.match(await catchError(ann.call("ClusterService", "CreateToken", {}, LIMITS)), { code: "authorization-outdated" });
+});

@@ -300,7 +300,7 @@ tap.test("join tokens end with their creator's access", async (t) => {
       .filter((one) => one.startsWith("user:"))
       .toSorted();
   const createJoinToken = (by: RpcClient) => by.call("ClusterService", "CreateToken", { voter: false }, LIMITS);
-  for (const name of ["al", "alice", "bob", "carol"]) {
+  for (const name of ["al", "alice", "bob", "carol", "dave"]) {
     await create(root, name, "admin");
     await createJoinToken(await certified(name));
   }
@@ -312,6 +312,7 @@ tap.test("join tokens end with their creator's access", async (t) => {
   await root.call("UserService", "DeleteUserToken", { user: "alice", name: "ci" }, LIMITS);
   await root.call("UserService", "SetUser", { user: "bob", grants: { role: "operator" } }, LIMITS);
   await root.call("UserService", "DeleteUser", { user: "carol" }, LIMITS);
+  await root.call("UserService", "RevokeUser", { user: "dave", serial: "1234abcd".repeat(4) }, LIMITS);
   t.same(listCreators(), ["user:alice", "user:alice/kept"]);
 });
 
