@@ -82,6 +82,8 @@ export interface BackupTest {
   passed: boolean;
   /** What proved that the guest booted, or why the test failed. */
   message: Text;
+  /** It was another copy of the backup that failed. */
+  isInherited?: true;
 }
 
 export interface TestResult extends BackupTest {

@@ -64,15 +64,21 @@ function listConsistentDates<T>(backups: readonly T[], getDay: (backup: T) => Lo
   return [keepMonotonic(backups, -1), keepMonotonic(backups.toReversed(), 1).toReversed()];
 }
 
-/** The VM's backups that no rule of the schedule keeps, in both of its stores. */
+/** The VM's backups that no rule of the schedule keeps, in both of its stores. A restore test counts for all copies of its backup. */
 export function listExpiredInTiers(
   backups: readonly VmBackup[],
   schedule: BackupScheduleSpec,
   toDay: (atMs: number) => LocalDay,
 ): VmBackup[] {
+  // The row of a copy that a scan has found does not have its original's failure.
+  const failed = new Map(backups.flatMap(({ id, test }) => (test?.passed === false ? [[getOriginalId(id), test] as const] : [])));
   return listTiers(schedule).flatMap((tier) => {
     const own = backups.filter((backup) => isScheduledBy(backup, tier));
-    return listExpired(own, tier.keep, toDay);
+    const judged = own.map((row) => {
+      const test = failed.get(getOriginalId(row.id));
+      return { ...row, ...(test !== undefined && { test }), row };
+    });
+    return listExpired(judged, tier.keep, toDay).map(({ row }) => row);
   });
 }
 

@@ -44,8 +44,10 @@ export function recordBackupTest(tx: Transaction, backupId: string, outcome: Pic
   // A failure counts for all copies, and they may outlive this one.
   for (const { test: earlier, ...copy } of tx.find("vmBackups", "byVm", backup.vmId)) {
     if (copy.id === backupId || !isSameBackup(copy, backup)) continue;
-    if (!test.passed) tx.put("vmBackups", copy.id, { ...copy, test });
-    else if (earlier?.passed === false) tx.put("vmBackups", copy.id, copy);
+    const hasOwnFailure = earlier?.passed === false && earlier.isInherited !== true;
+    if (hasOwnFailure) continue;
+    if (!test.passed) tx.put("vmBackups", copy.id, { ...copy, test: { ...test, isInherited: true } });
+    else if (earlier?.isInherited === true) tx.put("vmBackups", copy.id, copy);
   }
   if (tx.get("vms", backup.vmId) === undefined) return;
   const { failedTest, passedTest, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};

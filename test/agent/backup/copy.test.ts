@@ -85,6 +85,12 @@ async function setUp(t: Test) {
     list,
     days: (storeId: string) => list(storeId).map(({ atMs }) => new Date(atMs).getUTCDate()),
     change: (changes: Partial<BackupScheduleSpec>) => ask({ type: "resource.set", kind: "backup-schedule", spec: { ...spec, ...changes } }),
+    /** Records a restore test of the store's newest backup. */
+    recordTest: (storeId: string, passed: boolean): void => {
+      const tx = new Transaction(state, { requestId: "", origin: "", atMs: store.nowMs, actor: "test", term: 0 }, state);
+      recordBackupTest(tx, list(storeId)[0]!.id, { passed, message: msg("asked") });
+      for (const row of tx.changes()) state.write(row);
+    },
     night: () => pass(DAY_MS).then(() => pass(MINUTE_MS)),
   };
 }
@@ -269,13 +275,11 @@ t.test("purging the last known backups frees no chunks if the store does not lis
 });
 
 t.test("a copy stays doubtful after its original, which failed a restore test, has expired", async (t) => {
-  const { store, state, night, list, days, change } = await setUp(t);
+  const { recordTest, night, list, days, change } = await setUp(t);
   await change({ copy: { storeId: "far", keep: { ...keepLast(2), weekly: 2 } } });
   // The store's clock starts in 1970, when 4 January was a Sunday.
   for (let i = 0; i < 3; i++) await night();
-  const tx = new Transaction(state, { requestId: "", origin: "", atMs: store.nowMs, actor: "test", term: 0 }, state);
-  recordBackupTest(tx, list("nas")[0]!.id, { passed: false, message: msg("asked") });
-  for (const row of tx.changes()) state.write(row);
+  recordTest("nas", false);
   for (let i = 0; i < 4; i++) await night();
   t.same(days("far"), [8, 7, 4, 3], "Saturday's backup stands in for Sunday's");
 });
@@ -326,4 +330,26 @@ t.test("a manifest that returns after its chunks were collected is not trusted",
   await ask({ type: "backup-store.maintain", storeId: "nas", action: "scan-backups" });
   await pass(0);
   t.same(list("nas").map(isIntact), [false], "a scan notices that another cluster had deleted it");
+});
+
+t.test("a passed restore test clears the doubt that a copy has inherited, but not its own failure", async (t) => {
+  const { recordTest, night, list } = await setUp(t);
+  await night();
+  for (const passed of [false, true]) recordTest("nas", passed);
+  t.equal(list("far")[0]!.test, undefined);
+  recordTest("far", false);
+  for (const passed of [false, true]) recordTest("nas", passed);
+  t.match(list("far")[0]!.test, { passed: false });
+});
+
+t.test("a copy that a scan has found displaces no good backup if its original failed a restore test", async (t) => {
+  const { state, recordTest, night, pass, list, days, change } = await setUp(t);
+  for (let i = 0; i < 2; i++) await night();
+  const untested = list("far")[0]!;
+  recordTest("nas", false);
+  // A manifest says nothing about tests, so this is the row that a scan adds.
+  state.write({ table: "vmBackups", key: untested.id, row: untested });
+  await change({ copy: { storeId: "far", keep: keepLast(1) } });
+  await pass(0);
+  t.same(days("far"), [3, 2]);
 });
