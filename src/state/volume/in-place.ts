@@ -68,6 +68,14 @@ export function listDependentVmNames(tx: Transaction, volume: Volume): string[] 
   return [...new Set(users.map(({ definition }) => definition.name))];
 }
 
+/** The VM's disks that other VMs are about to use in place. */
+export function listDisksAboutToBeShared(tx: Transaction, vm: Vm): { volume: Volume; users: Vm[] }[] {
+  return listAttachedVolumes(tx.state, vm).flatMap((volume) => {
+    const users = listArrivingUsers(tx, volume, (disk) => !isOwnDisk(disk)).filter(({ id }) => id !== vm.id);
+    return users.length === 0 ? [] : { volume, users };
+  });
+}
+
 export function listArrivingWriters(tx: Transaction, volume: Volume): Vm[] {
   return listArrivingUsers(tx, volume, isOmittedDisk);
 }

@@ -22,7 +22,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { listDependentVmNames } from "./in-place.ts";
+import { listDependentVmNames, listDisksAboutToBeShared } from "./in-place.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, findTaskUsing, startDeletion } from "../task/volumes.ts";
@@ -211,7 +211,7 @@ export function removeVolume(tx: Transaction, volume: Volume): CommandResult {
 
 /** The error if another VM uses one of this VM's disks, or null. */
 export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null {
-  const [lent] = listSharedDisks(tx.state, vm);
+  const lent = listSharedDisks(tx.state, vm)[0] ?? listDisksAboutToBeShared(tx, vm)[0];
   if (lent === undefined) return null;
   const names = formatList(lent.users.map(({ definition }) => definition.name));
   return precondition(

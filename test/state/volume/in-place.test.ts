@@ -4,6 +4,7 @@ import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
+import { volumeReference } from "../../../src/model/volume/volume.ts";
 
 const IN_PLACE: DiskDefinition = { ...diskIn("san"), target: "vdb", source: "san/data", clone: false, sizeBytes: null };
 const ATTACH: Command = { type: "volume.attach", volumeId: "data", vmId: "other", bus: "virtio", readonly: false };
@@ -95,4 +96,20 @@ t.test("one command cannot both attach a volume and use it in place", async (t) 
     }));
     t.throws(() => log.ok({ type: "vm.create", vms }), /by (?:VM )?w0/);
   }
+});
+
+t.test("an unfinished rollback holds another VM's disk that its VM will use in place", async (t) => {
+  const log = setUp();
+  log.ok(pool("nas", true));
+  // Unlike LVM, a directory lets two VMs have the same disk.
+  log.state.write({ table: "pools", key: "p-san", row: { ...log.state.pools.get("p-san")!, kind: "dir" } });
+  log.running("owner", "n1", { disks: [{ ...diskIn("san"), shareable: true }] });
+  dispatch(log, { type: "vm.desire", vmId: "owner", action: "force-shutdown", nodeId: null });
+  log.done("owner", "power-off");
+  const { disks } = log.vm("v").definition;
+  log.ok(setDisks(log, "v", [...disks, { ...IN_PLACE, shareable: true, source: volumeReference(log.volume("owner", "vda")) }]));
+  copy(log, snapshot("s", "vm", "v"));
+  log.ok(setDisks(log, "v", disks));
+  log.ok(rollback("s"));
+  t.throws(() => log.ok({ type: "vm.move-disks", vmId: "owner", pool: "nas" }), /in use by v\b/);
 });
