@@ -129,7 +129,7 @@ function listGivenUpIds(tx: Transaction, recovery: Task): string[] {
   return tx.rows("cephDisks", ({ id, acceptsLoss }) => acceptsLoss === true || removed.includes(id)).map(({ id }) => id);
 }
 
-/** A recovery goes on without its task, so a user must not take the cancellation for having saved those disks. */
+/** Cancelling would not stop the recovery or save these disks. */
 function requireNothingGivenUp(tx: Transaction, task: Task): void {
   if (listGivenUpIds(tx, task).length === 0) return;
   const reason = `task ${task.id} can no longer be cancelled, because it has given up disks`;

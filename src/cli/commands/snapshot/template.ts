@@ -89,7 +89,7 @@ Examples:
   template
     .command("download <template> [file]")
     .summary("Download a template as a tar archive")
-    .description("Download a template to a new tar archive (default: NAME.tar). Use - to write to standard output.")
+    .description("Download a template to a new tar archive (default: TEMPLATE.tar). Use - to write to standard output.")
     .sessionAction(async (session, name: string, path: string | undefined) => {
       const found = await getObject(session, "template", name);
       const { downloadTemplate } = await import("../../client/template-archive.ts");
