@@ -133,7 +133,8 @@ function listGivenUpIds(tx: Transaction, recovery: Task): string[] {
 function requireNothingGivenUp(tx: Transaction, task: Task): void {
   if (listGivenUpIds(tx, task).length === 0) return;
   const reason = `task ${task.id} can no longer be cancelled, because it has given up disks`;
-  throw precondition("task-committed", reason, "if it is stuck, run `roost storage recover` again");
+  const hint = "if it is stuck, repair or delete the disks that are down; without monitor quorum, run `roost storage recover` again";
+  throw precondition("task-committed", reason, hint);
 }
 
 /** Until the monitors have had quorum, no disk has been formatted. */
