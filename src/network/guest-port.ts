@@ -1,7 +1,7 @@
 /** Connections from this node to a port of a guest. */
 import { connect, type Socket } from "node:net";
 import { invalid, precondition, wrongNode } from "../base/errors.ts";
-import { findNetworkByName } from "../model/network/network.ts";
+import { findNetworkByName, networkBridgeName } from "../model/network/network.ts";
 import type { View } from "../model/view.ts";
 import { listDisplayAddresses } from "../model/vm/guest-agent.ts";
 import type { Vm } from "../model/vm/vm.ts";
@@ -51,7 +51,9 @@ function getGuestAddress(view: View, nodeId: string, { definition: { name, nics 
   }
   const node = view.nodes.get(nodeId);
   const status = node?.info?.networks?.find(({ networkId }) => networkId === network.id);
-  if (status?.mode === "bridged") return nic.ip;
+  // Without the network's bridge, the host's own routes would lead to whichever machine has that address.
+  const isSetUp = status?.problem === "" || node?.info?.bridges.includes(networkBridgeName(network)) === true;
+  if (status?.mode === "bridged" && isSetUp) return nic.ip;
   const reason = status?.mode === "outgoing" ? "its VMs have outbound access only" : (status?.problem ?? "the network is not set up yet");
   throw wrongNode("network-unreachable", `${node?.name ?? nodeId} cannot reach network ${network.name}: ${reason}`);
 }

@@ -285,8 +285,14 @@ t.test("a port of the guest is reached from every node, with both directions ope
   state.write({ table: "vms", key: vm.id, row: { ...row, definition: { ...row.definition, nics } } });
   t.match((await login(t, root, { kind: "tcp", port }).ended())?.message, /n1 cannot reach network back/);
   const n1 = state.nodes.get(cluster.nodeIds[0]!)!;
-  const networks = [{ networkId: "net", mode: "bridged" as const, problem: "" }];
-  state.write({ table: "nodes", key: n1.id, row: { ...n1, info: { ...n1.info!, networks } } });
+  const report = (problem: string, bridges: string[]): void => {
+    const networks = [{ networkId: "net", mode: "bridged" as const, problem }];
+    state.write({ table: "nodes", key: n1.id, row: { ...n1, info: { ...n1.info!, networks, bridges } } });
+  };
+  report("the subnet overlaps a route", []);
+  const refused = await login(t, root, { kind: "tcp", port: 1 }).ended();
+  t.match(refused?.message, /cannot reach network back: the subnet overlaps/, "that route would lead to another machine");
+  report("only a warning", ["roost1"]);
   const ssh = login(t, root, { kind: "tcp", port });
   ssh.type("SSH-2.0");
   t.equal(await ssh.until("SSH-2.0"), `[web, port ${port}]SSH-2.0`);
