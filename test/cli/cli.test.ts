@@ -267,6 +267,20 @@ t.test("down stops the local agent", async (t) => {
   ]);
 });
 
+t.test("commands that act on this host follow no context", async (t) => {
+  const cli = await host(t);
+  cli.files.set("/config/roost/current", "elsewhere");
+  // A dry run, because this machine may have an agent on the default socket.
+  for (const words of [
+    ["down", "--dry-run"],
+    ["upgrade", "/roost"],
+  ]) {
+    const { err } = await cli.run(words, { env: { XDG_CONFIG_HOME: "/config" } });
+    t.notMatch(err, "elsewhere", `${words[0]} ignores the saved context`);
+    t.match(await cli.run([...words, "--context", "elsewhere"]), { code: 4, err: /acts on this host/ });
+  }
+});
+
 t.test("flags override the environment, which overrides the file", async (t) => {
   const { values, sources } = resolveConfig({
     file: { zone: "a", name: "f", driver: "libvirt" },

@@ -1,5 +1,5 @@
 /** Selects the cluster and the credentials: a context file, or the local socket. */
-import { denied, invalid, notFound, RoostError } from "../../base/errors.ts";
+import { denied, invalid, notFound, RoostError, precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ANY_ERROR, ignore, ignoring } from "../../base/failures.ts";
 import type { CallLimits, RpcClient } from "../../base/rpc/client.ts";
 import { CONFIG_RULES, socketPath } from "../../model/node/config.ts";
@@ -89,6 +89,7 @@ export interface TargetFlags {
 }
 
 const TOKEN_VARIABLE = "ROOST_API_TOKEN";
+const DEFAULT_TARGET: Target = { endpoints: [socketPath(CONFIG_RULES.data.initial)], from: "the default" };
 
 /** Returns the API token that overrides the context's credentials, or null. */
 async function readApiToken(io: Io, { tokenFile }: TargetFlags): Promise<string | null> {
@@ -109,10 +110,8 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   const token = await readApiToken(io, flags);
   if (chosen !== undefined && chosen !== "")
     return readContextTarget(io, { chosen, token, from: flag === undefined ? "ROOST_CONTEXT" : "--context" });
-  const socket = io.env["ROOST_SOCKET"];
-  if (socket !== undefined && socket !== "") return { endpoints: [absolute(socket)], from: "ROOST_SOCKET" };
-  const data = io.env["ROOST_DATA"];
-  if (data !== undefined && data !== "") return { endpoints: [absolute(socketPath(data))], from: "ROOST_DATA" };
+  const fromEnvironment = findSocketInEnvironment(io);
+  if (fromEnvironment !== null) return fromEnvironment;
   const current = await currentContext(io);
   if (current !== null) return readContextTarget(io, { chosen: current, token, from: "roost context use" });
   if (token !== null) {
@@ -122,7 +121,26 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
       "run `roost user token create --out FILE` to write a token and the address to one file, then pass that file with `--context` or ROOST_CONTEXT",
     );
   }
-  return { endpoints: [socketPath(CONFIG_RULES.data.initial)], from: "the default" };
+  return DEFAULT_TARGET;
+}
+
+/**
+ * This host's agent, whatever `roost login` or `roost context use` has saved. With a context, "this node" would be whichever responds first.
+ * @throws RoostError `precondition` if --context or ROOST_CONTEXT asks for one
+ */
+export async function resolveLocalTarget(io: Io, flags: TargetFlags): Promise<Target> {
+  if ((flags.socket ?? flags.data) !== undefined) return await resolveTarget(io, flags);
+  if ((flags.context ?? io.env["ROOST_CONTEXT"] ?? "") !== "") {
+    const hint = "run it on the node itself, without `--context` or ROOST_CONTEXT";
+    throw precondition("local-only", "this command acts on this host, and cannot be used with a context", hint);
+  }
+  return findSocketInEnvironment(io) ?? DEFAULT_TARGET;
+}
+
+function findSocketInEnvironment({ env }: Io): Target | null {
+  const { ROOST_SOCKET: socket = "", ROOST_DATA: data = "" } = env;
+  if (socket !== "") return { endpoints: [absolute(socket)], from: "ROOST_SOCKET" };
+  return data === "" ? null : { endpoints: [absolute(socketPath(data))], from: "ROOST_DATA" };
 }
 
 export async function readContextTarget(

@@ -7,7 +7,7 @@ import type { RpcClient } from "../../base/rpc/client.ts";
 import { isReadMethod } from "../../base/rpc/method-rules.ts";
 import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
-import { connect, refreshIfStale, resolveTarget, type Target } from "./context.ts";
+import { connect, refreshIfStale, resolveLocalTarget, resolveTarget, type Target } from "./context.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
 import { guardDryRun, type Io, isDryRun } from "../io.ts";
 import { type Column, type Format, isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
@@ -89,6 +89,12 @@ export async function withSession(
 ): Promise<void> {
   const options = command.optsWithGlobals<GlobalOptions>();
   await runSession(io, options, await resolveTarget(io, options), run, votersOnly);
+}
+
+/** Like `withSession`, for a command that acts on this host. */
+export async function withLocalSession(io: Io, command: Command, run: (session: Session) => Promise<void>): Promise<void> {
+  const options = command.optsWithGlobals<GlobalOptions>();
+  await runSession(io, options, await resolveLocalTarget(io, options), run);
 }
 
 async function runSession<T>(

@@ -14,7 +14,7 @@ import {
   SAVED_KEYS,
   savedOptionsPath,
 } from "../../../model/node/config.ts";
-import { asRoostError, notFound, precondition, RoostError } from "../../../base/errors.ts";
+import { asRoostError, notFound, RoostError } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/words.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
 import { formatDuration } from "../../../base/units.ts";
@@ -25,7 +25,7 @@ import { confirm, YES } from "../../input/confirm.ts";
 import { type Io, printNote, readOptionalFile } from "../../io.ts";
 import { readToken, TOKEN_HELP } from "../../input/secrets.ts";
 import { type Column, formatFields, printList, printValue } from "../../output/format.ts";
-import { type GlobalOptions, withSession } from "../../client/session.ts";
+import { withLocalSession } from "../../client/session.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import { waitUntilSpared } from "./restart-wait.ts";
 import { parseDurationOption } from "../../../base/text/option-values.ts";
@@ -122,13 +122,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .addOption(createAcceptOption())
     .action((options: { data?: string; park?: string | boolean; all?: boolean } & AcceptOption, command: RoostCommand) => {
       const parkMs = typeof options.park === "string" ? parseDurationOption("--park", options.park) : 0;
-      const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
-      if (socket === undefined && data === undefined && (context !== undefined || (io.env["ROOST_CONTEXT"] ?? "") !== "")) {
-        // Over the network, "this node" would be whichever node responds first.
-        const hint = "run it on the node itself, without a context";
-        throw precondition("local-only", "`roost down` stops the local agent and cannot be used with a remote context", hint);
-      }
-      return withSession(io, command, async (session) => {
+      return withLocalSession(io, command, async (session) => {
         const withoutParking = options.park === false;
         if (!withoutParking) await waitUntilSpared(session, readConsents(options));
         const request = { parkMs, withoutParking, all: options.all === true };

@@ -14,7 +14,7 @@ import { connectWithFailover, connectToNode } from "../../client/context.ts";
 import type { UploadSource, Handlers } from "../../handlers.ts";
 import { type Io, isDryRun, printWarnings } from "../../io.ts";
 import { printList } from "../../output/format.ts";
-import { type GlobalOptions, type Session, withSession } from "../../client/session.ts";
+import { type GlobalOptions, type Session, withLocalSession, withSession } from "../../client/session.ts";
 import { applyConsent, type Consent, explainCosts } from "../../../model/disruption/cost.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import { waitUntilSpared } from "./restart-wait.ts";
@@ -57,7 +57,7 @@ Examples:
     .action(async (file: string, options: { all?: boolean; data?: string } & AcceptOption, command: RoostCommand) => {
       const path = file.startsWith("/") ? file : `${io.env["PWD"] ?? process.cwd()}/${file}`;
       if (options.all === true) return await withSession(io, command, (session) => upgradeAll(session, command, handlers, path));
-      await withSession(io, command, (session) => waitUntilSpared(session, readConsents(options)));
+      await withLocalSession(io, command, (session) => waitUntilSpared(session, readConsents(options)));
       const format = command.outputFormat();
       const answer = await handlers.upgrade(path, options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial);
       await print(io, format, [{ node: answer.node, from: answer.from, to: answer.to, result: answer.isSame ? "same" : "done" }]);
