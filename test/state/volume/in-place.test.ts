@@ -103,11 +103,11 @@ t.test("an unfinished rollback holds another VM's disk that its VM will use in p
   log.ok(pool("nas", true));
   // Unlike LVM, a directory lets two VMs have the same disk.
   log.state.write({ table: "pools", key: "p-san", row: { ...log.state.pools.get("p-san")!, kind: "dir" } });
-  log.running("owner", "n1", { disks: [{ ...diskIn("san"), shareable: true }] });
+  log.running("owner", "n1", { disks: [{ ...diskIn("san"), readonly: true }] });
   dispatch(log, { type: "vm.desire", vmId: "owner", action: "force-shutdown", nodeId: null });
   log.done("owner", "power-off");
   const { disks } = log.vm("v").definition;
-  log.ok(setDisks(log, "v", [...disks, { ...IN_PLACE, shareable: true, source: volumeReference(log.volume("owner", "vda")) }]));
+  log.ok(setDisks(log, "v", [...disks, { ...IN_PLACE, readonly: true, source: volumeReference(log.volume("owner", "vda")) }]));
   copy(log, snapshot("s", "vm", "v"));
   log.ok(setDisks(log, "v", disks));
   log.ok(rollback("s"));
