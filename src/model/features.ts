@@ -33,7 +33,7 @@ export const FEATURES: readonly Feature[] = [
   { name: "Services and schedules", maturity: "real", guides: ["services"] },
   { name: "Several datacenters", maturity: "real", guides: ["datacenters"], drivers: ["roost"] },
   { name: "Plugins", maturity: "real", guides: ["plugins"], drivers: ["plugin"] },
-  { name: "Imports from files, Terraform, Ansible, virsh and OpenNebula's clients", maturity: "real", guides: ["import-vms"] },
+  { name: "Imports from files, the Terraform provider, Ansible, virsh and the OpenNebula API", maturity: "real", guides: ["import-vms"] },
   { name: "Access control and tenants", maturity: "real", guides: ["access"] },
   { name: "Monitoring, alerts and the web UI", maturity: "real", guides: ["monitoring"] },
   { name: "KVM and the kernel's watchdog", maturity: "emulated", guides: ["prepare-hosts", "self-test"], commands: ["cluster test"] },
@@ -44,10 +44,10 @@ export const FEATURES: readonly Feature[] = [
   { name: "VLANs", maturity: "emulated", guides: ["networks"], commands: ["network create"] },
   { name: "PCI and USB pass-through", maturity: "emulated", guides: ["host-devices"], commands: ["host-device", "host-device create"] },
   { name: "Xen", maturity: "emulated", guides: ["xen"], commands: ["driver"] },
-  { name: "Power fencing", maturity: "simulated", guides: ["fencing"], commands: ["node fencing", "node fencing set"] },
+  { name: "Power fencing", maturity: "simulated", guides: ["fencing"], commands: ["node fence", "node fencing", "node fencing set"] },
   { name: "Rebalancing", maturity: "simulated", guides: ["rebalance"], commands: ["cluster rebalance"] },
-  { name: "Amazon EC2", maturity: "simulated", guides: ["ec2"], commands: ["cloud", "cloud create"], drivers: ["ec2"] },
-  { name: "VMware vSphere", maturity: "simulated", guides: ["vsphere", "import-from-vsphere"], commands: ["cloud", "cloud create", "cloud adopt"], drivers: ["vsphere"] },
+  { name: "Amazon EC2", maturity: "simulated", guides: ["ec2", "clouds", "bursting"], commands: ["cloud", "cloud create"], drivers: ["ec2"] },
+  { name: "VMware vSphere", maturity: "simulated", guides: ["vsphere", "import-from-vsphere", "clouds"], commands: ["cloud", "cloud create", "cloud discover", "cloud adopt", "vm import", "vm move-home"], drivers: ["vsphere"] },
 ];
 
 /** An area of docs/development/audits.md. */
@@ -65,7 +65,8 @@ export const AUDIT_AREAS: readonly AuditArea[] = [
   { name: "Ceph, managed and external", isExperimental: true, guides: ["cluster-storage", "ceph"], commands: ["storage", "pool create"] },
   { name: "iSCSI, LVM and ZFS", isExperimental: true, guides: ["iscsi", "san", "lvm-and-zfs"], commands: ["pool create"] },
   { name: "Networks, firewalls, edges and certificates", isExperimental: true, guides: ["networks", "firewalls", "floating-ips", "load-balancers", "vpn", "certificates"], commands: ["network", "firewall", "ip", "lb", "vpn", "certificate"] },
-  { name: "Services, schedules, clouds, vSphere and datacenters", isExperimental: true, guides: ["services", "schedules", "clouds", "ec2", "vsphere", "datacenters"], commands: ["service", "schedule", "cloud", "datacenter"] },
+  { name: "Services, schedules, clouds, vSphere and datacenters", isExperimental: true, guides: ["services", "schedules", "clouds", "bursting", "ec2", "vsphere", "datacenters"], commands: ["service", "schedule", "cloud", "datacenter"] },
+  { name: "Plugins", isExperimental: true, guides: ["plugins", "xen"], commands: ["driver"] },
   { name: "Imports, exports, Terraform, virsh and OpenNebula", isExperimental: true, guides: ["import-vms", "export-vms", "terraform", "virsh", "opennebula"], commands: ["vm import", "vm export", "terraform", "onevm"] },
   { name: "Access, tenants, quotas and the threat model", isExperimental: true, guides: ["access", "quotas"], commands: ["user", "vdc"] },
   { name: "Membership, upgrades and recovery of the cluster", isExperimental: true, guides: ["nodes", "upgrade", "state-backups", "quorum-loss"], commands: ["node", "upgrade", "cluster"] },

@@ -28,6 +28,7 @@ function listCommands(command: Command, path: string): string[] {
   return [
     path,
     ...flags.map((flag) => `${path} ${flag}`),
+    ...command.commands.flatMap((one) => one.aliases().map((alias) => `${path} ${alias}`)),
     ...command.commands.flatMap((one) => listCommands(one, `${path} ${one.name()}`)),
   ];
 }
