@@ -124,7 +124,7 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
     ...params,
     ...(orderMs !== undefined && { orderMs }),
     ...(description && { description }),
-    ...(test?.passed === false && { test: { ...test, isInherited: true } }),
+    ...(test?.passed === false && { test: { ...test, isInherited: true as const } }),
     ...pickOrigin(original),
     ...pickFreezeError(original),
     ...pickVolumeIds(original),

@@ -275,7 +275,7 @@ t.test("purging the last known backups frees no chunks if the store does not lis
 });
 
 t.test("a copy stays doubtful after its original, which failed a restore test, has expired", async (t) => {
-  const { recordTest, night, list, days, change } = await setUp(t);
+  const { recordTest, night, days, change } = await setUp(t);
   await change({ copy: { storeId: "far", keep: { ...keepLast(2), weekly: 2 } } });
   // The store's clock starts in 1970, when 4 January was a Sunday.
   for (let i = 0; i < 3; i++) await night();
