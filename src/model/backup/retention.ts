@@ -70,15 +70,18 @@ export function listExpiredInTiers(
   schedule: BackupScheduleSpec,
   toDay: (atMs: number) => LocalDay,
 ): VmBackup[] {
-  // The row of a copy that a scan has found does not have its original's failure.
-  const failed = new Map(backups.flatMap(({ id, test }) => (test?.passed === false ? [[getOriginalId(id), test] as const] : [])));
   return listTiers(schedule).flatMap((tier) => {
     const own = backups.filter((backup) => isScheduledBy(backup, tier));
-    const judged = own.map((row) => {
-      const test = failed.get(getOriginalId(row.id));
-      return { ...row, ...(test !== undefined && { test }), row };
-    });
-    return listExpired(judged, tier.keep, toDay).map(({ row }) => row);
+    return listExpired(inheritFailedTests(own, backups), tier.keep, toDay).map(({ row }) => row);
+  });
+}
+
+/** The row of a copy that a scan has found does not have its original's failure. */
+function inheritFailedTests(rows: readonly VmBackup[], all: readonly VmBackup[]): (VmBackup & { row: VmBackup })[] {
+  const failed = new Map(all.flatMap(({ id, test }) => (test?.passed === false ? [[getOriginalId(id), test] as const] : [])));
+  return rows.map((row) => {
+    const test = row.test ?? failed.get(getOriginalId(row.id));
+    return { ...row, ...(test !== undefined && { test }), row };
   });
 }
 
@@ -113,7 +116,11 @@ export function listUncopied(
     const backups = listVmBackups(view, vmId).filter(isIntact);
     const missing = backups.filter((backup) => isScheduledBy(backup, schedule) && !hasIntactCopy(view, backup, store));
     if (missing.length === 0) return [];
-    const expired = new Set(listExpired([...missing, ...backups.filter((backup) => isScheduledBy(backup, second))], second.keep, toDay));
+    const candidates = inheritFailedTests(
+      [...missing, ...backups.filter((backup) => isScheduledBy(backup, second))],
+      listVmBackups(view, vmId),
+    );
+    const expired = new Set(listExpired(candidates, second.keep, toDay).map(({ row }) => row));
     return missing.filter((backup) => !expired.has(backup));
   });
   return uncopied.toSorted(compareBackups);

@@ -353,3 +353,15 @@ t.test("a copy that a scan has found displaces no good backup if its original fa
   await pass(0);
   t.same(days("far"), [3, 2]);
 });
+
+t.test("the failure of its copy does not cost the only backup that has since passed a restore test", async (t) => {
+  const { recordTest, night, pass, days, change } = await setUp(t);
+  await night();
+  recordTest("far", false);
+  recordTest("nas", true);
+  await night();
+  recordTest("nas", false);
+  await change({ keep: keepLast(1) });
+  await pass(0);
+  t.same(days("nas"), [3, 2]);
+});
