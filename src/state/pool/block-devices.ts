@@ -8,10 +8,10 @@ import type { Transaction } from "../transaction.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { findPoolByName, isForeignSource } from "../../model/pool/pool.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
-import { listSharedDisks, needsSource, volumeReference } from "../../model/volume/volume.ts";
+import { listAttachedVolumes, needsSource, volumeReference } from "../../model/volume/volume.ts";
 import { requireSourcesFree } from "../volume/in-place.ts";
 import { describeOtherVm } from "../../model/access/vdc.ts";
-import { listArrivingDisks } from "../volume/file-owners.ts";
+import { listArrivingDisks, listWriters } from "../volume/file-owners.ts";
 import { getHypervisor } from "../../model/placement/hypervisor.ts";
 import { DEFAULT_HYPERVISOR } from "../../model/vm/fields.ts";
 
@@ -36,7 +36,7 @@ function requireSourceFree(tx: Transaction, vmId: string, wanted: VmDefinition, 
     throw precondition("device-in-use", `the volume ${source} is already used by ${describeOtherVm(owner, wanted)}`, hint);
   }
   // Thousands of VMs may name the same image.
-  if (hasLock && !writesInPlace(disk)) return;
+  if (hasLock && !writesInPlace(disk) && listWriters(tx, source).length === 0) return;
 
   const isConflict = (other: DiskDefinition): boolean =>
     other.source === source && [disk, other].some(writesInPlace) && !(disk.shareable && other.shareable);
@@ -44,10 +44,7 @@ function requireSourceFree(tx: Transaction, vmId: string, wanted: VmDefinition, 
   const twin = locksFiles(wanted) ? undefined : wanted.disks.find((other) => other !== disk && isConflict(other));
   if (twin !== undefined)
     throw precondition("device-in-use", `disk ${disk.target} of VM ${wanted.name} is also its disk ${twin.target}`, "remove one of them");
-  // A clone, rollback or restore changes the VM's disks only when it is complete.
-  const arriving = listArrivingDisks(tx).flatMap((one) => (isConflict(one.disk) ? (tx.get("vms", one.vmId) ?? []) : []));
-  const present = tx.find("vms", "bySourceFile", source).filter((vm) => listDisksNeedingSource(tx, vm).some(isConflict));
-  const user = [...present, ...arriving].find((vm) => vm.id !== vmId && isUnguarded(vm));
+  const user = listUsers(tx, source, isConflict).find((vm) => vm.id !== vmId && isUnguarded(vm));
   if (user !== undefined)
     throw precondition(
       "device-in-use",
@@ -59,10 +56,21 @@ function requireSourceFree(tx: Transaction, vmId: string, wanted: VmDefinition, 
 /** Another VM may have got one of them while this VM was still for QEMU. */
 function requireOwnDisksUnshared(tx: Transaction, vmId: string, wanted: VmDefinition): void {
   const vm = tx.get("vms", vmId) ?? tx.state.trash.get(vmId)?.vm;
-  const [lent] = vm === undefined ? [] : listSharedDisks(tx.state, vm);
-  if (lent === undefined) return;
-  const reason = `the volume ${volumeReference(lent.volume)} is already used by ${describeOtherVm(lent.users[0]!, wanted)}`;
-  throw precondition("device-in-use", reason, "remove the disk from that VM");
+  for (const source of vm === undefined ? [] : listAttachedVolumes(tx.state, vm).map(volumeReference)) {
+    const user = listUsers(tx, source, (disk) => disk.source === source).find(({ id }) => id !== vmId);
+    if (user !== undefined)
+      throw precondition(
+        "device-in-use",
+        `the volume ${source} is already used by ${describeOtherVm(user, wanted)}`,
+        "remove the disk from that VM",
+      );
+  }
+}
+
+function listUsers(tx: Transaction, source: string, matches: (disk: DiskDefinition) => boolean): Vm[] {
+  // A clone, rollback or restore changes the VM's disks only when it is complete.
+  const arriving = listArrivingDisks(tx).flatMap(({ vmId, disk }) => (matches(disk) ? (tx.get("vms", vmId) ?? []) : []));
+  return [...tx.find("vms", "bySourceFile", source).filter((vm) => listDisksNeedingSource(tx, vm).some(matches)), ...arriving];
 }
 
 /** Xen turns QEMU's image locks off, and another hypervisor knows nothing of them. */

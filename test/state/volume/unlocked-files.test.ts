@@ -57,3 +57,16 @@ t.test("a VM's own disk is not lent, whenever either VM moves to Xen", async (t)
   moveToXen("owner");
   t.throws(() => borrow("latecomer", "owner"), /already used by VM owner/);
 });
+
+t.test("no VM reads a file that a Xen guest writes to", async (t) => {
+  const log = setUp();
+  log.create("writer", { ...XEN, disks: [RAW] }, "off");
+  t.throws(() => log.create("reader", { disks: [{ ...QCOW2, readonly: true }] }, "off"), /already used by VM writer/);
+});
+
+t.test("a disk counts as lent before its file is created", async (t) => {
+  const log = setUp();
+  log.create("lender", { disks: [diskIn("nas")] }, "off");
+  log.create("borrower", { disks: [{ ...RAW, source: volumeReference(log.volume("lender", "vda")) }] }, "off");
+  t.throws(() => log.ok({ type: "vm.set", vmId: "lender", definition: { ...log.vm("lender").definition, ...XEN } }), /by VM borrower/);
+});
