@@ -356,7 +356,8 @@ export class Run {
     const areNodesFine = [...nodes.values()].every(({ state }) => state === "removed" || state === "ready") && this.arePoolsUsable;
     const hasDamage = this.#needsLostFile || [...vmBackups.values()].some(({ damaged }) => damaged);
     const areStoresScanned = [...this.view.backupStores.values()].every(({ scannedAtMs }) => scannedAtMs !== undefined);
-    return this.isIdle && areNodesFine && !hasDamage && areStoresScanned && isStorageClean(this.view);
+    const isRebootUnfinished = this.view.cluster?.reboot?.state === "stopped";
+    return this.isIdle && areNodesFine && !isRebootUnfinished && !hasDamage && areStoresScanned && isStorageClean(this.view);
   }
 
   async #checkUndo(change: Invocation, undo: Invocation): Promise<void> {
@@ -479,7 +480,9 @@ export class Run {
       isExcused(
         "failure over a lost file",
         neededLostFile &&
-          (namesLostFile || task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced/.test(message)),
+          (namesLostFile ||
+            task.error?.code === "not-found" ||
+            /is missing|no longer exists|was deleted or replaced|\bEIO\b/.test(message)),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && namesDamage) ||
       isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||

@@ -101,9 +101,9 @@ async function listDomains(driver: Driver | null) {
 async function listDetachedDisks({ driver, listVms }: InspectDeps, onlyVmId: string, unchecked: FailedCheck[]) {
   const vms = listVms().filter(({ id }) => onlyVmId === "" || id === onlyVmId);
   const results = await Promise.all(
-    vms.map(async ({ id: vmId, claim, definition, diskTrouble }) => {
-      // Only a read shows that a block device has failed. It may hang, which must not delay stopping one VM.
-      const probe = onlyVmId === "" && diskTrouble?.cause === "io-error";
+    vms.map(async ({ id: vmId, state, claim, definition, diskTrouble }) => {
+      // Only a read shows that a block device has failed, and a paused guest does not read. It may hang, which must not delay stopping one VM.
+      const probe = onlyVmId === "" && (diskTrouble?.cause === "io-error" || state === "paused");
       try {
         const disks = await driver?.detachedDisks?.({ vmId, generation: claim?.generation ?? 0 }, { probe });
         return (disks ?? []).map((disk) => ({ ...disk, vmId }));
