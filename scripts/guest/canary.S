@@ -20,10 +20,11 @@
 # The result goes, in base64, into src/controllers/self-test/guest.ts. test/lab/guest.test.ts assembles it again and compares.
     .code16
     .globl _start
-    .set RX_RING, 0x1000        # 256 descriptors, then the available ring, then the used ring, each on its own page
-    .set TX_RING, 0x4000
-    .set AVAILABLE, 0x1002
-    .set USED, 0x2002
+    .set RINGS, 0x2000          # segment of both queues, in gs
+    .set RX_RING, 0x4000        # the available ring. Before it are 256 to 1024 descriptors, and on the next page is the used ring
+    .set TX_RING, 0xc000
+    .set AVAILABLE, 0x0002
+    .set USED, 0x1002
     .set REQUEST, 0x8400
     .set REQUEST_BYTES, 54
     .set RX, 0x9000             # virtio's header of 10 bytes, then the frame
@@ -69,26 +70,26 @@ find_nic:
     and $0xfffc, %cx
     mov %cx, nic
     mov %cx, %bx
-    mov $RX_RING, %di
-    mov $0x3000, %cx
-    xor %ax, %ax
-    rep stosw
-    movw $RX, RX_RING
-    movw $TX - RX, RX_RING+8
-    movb $2, RX_RING+12         # the device writes to it
-    movw $TX, TX_RING
+    mov $RINGS, %ax
+    mov %ax, %gs
+    xor %di, %di
+1:  movb $0, %gs:(%di)
+    inc %di
+    jnz 1b
     lea 18(%bx), %dx
     mov $3, %al                 # status: there is a driver
     out %al, %dx
-    lea 8(%bx), %dx
-    mov $RX_RING >> 12, %eax
-    out %eax, %dx
-    lea 14(%bx), %dx
-    mov $1, %al                 # the second queue
-    out %ax, %dx
-    lea 8(%bx), %dx
-    mov $TX_RING >> 12, %al
-    out %eax, %dx
+    xor %ax, %ax
+    mov $RX_RING, %di
+    call add_queue
+    movw $RX, %gs:(%di)
+    movw $TX - RX, %gs:8(%di)
+    movb $2, %gs:12(%di)        # the device writes to it
+    mov $1, %ax
+    mov $TX_RING, %di
+    call add_queue
+    movw $TX, %gs:(%di)
+    mov %di, tx_descriptor
     lea 18(%bx), %dx
     mov $7, %al                 # status: it is ready
     out %al, %dx
@@ -98,7 +99,7 @@ find_nic:
     add $2, %dx
     insw
 offer:
-    incw RX_RING+AVAILABLE
+    incw %gs:RX_RING+AVAILABLE
     xor %ax, %ax
     call notify
 active:
@@ -110,8 +111,8 @@ poll:
     jnz typed
     cmpw $0, nic
     je idle
-    mov RX_RING+AVAILABLE, %ax
-    cmp RX_RING+USED, %ax
+    mov %gs:RX_RING+AVAILABLE, %ax
+    cmp %gs:RX_RING+USED, %ax
     je received
 idle:
     cmpw $2 * REQUEST_BYTES, digits
@@ -201,6 +202,19 @@ drive:   .byte 0
     .org 510
     .word 0xaa55
 
+add_queue:                      # number ax of the NIC at bx, with its available ring at di. Returns its first descriptor in di
+    lea 14(%bx), %dx
+    out %ax, %dx
+    lea 12(%bx), %dx
+    in %dx, %ax                 # the device chooses the size
+    shl $4, %ax
+    sub %ax, %di
+    movzwl %di, %eax
+    shr $12, %ax
+    add $RINGS >> 8, %ax
+    lea 8(%bx), %dx
+    out %eax, %dx
+    ret
 swap:                           # the bx bytes at si with the next bx bytes
     mov %bx, %cx
 1:  mov (%si), %al
@@ -210,13 +224,14 @@ swap:                           # the bx bytes at si with the next bx bytes
     loop 1b
     ret
 transmit:                       # ax bytes from TX
-    mov %ax, TX_RING+8
-    incw TX_RING+AVAILABLE
+    mov tx_descriptor, %di
+    mov %ax, %gs:8(%di)
+    incw %gs:TX_RING+AVAILABLE
     mov $1, %ax
     call notify
-    mov TX_RING+AVAILABLE, %ax
+    mov %gs:TX_RING+AVAILABLE, %ax
 1:  pause
-    cmp TX_RING+USED, %ax
+    cmp %gs:TX_RING+USED, %ax
     jne 1b
     ret
 notify:                         # of queue ax
@@ -333,6 +348,7 @@ packet:  .byte 16, 0
 lba:     .long 0, 0
 digits:  .word 2 * REQUEST_BYTES
 nic:     .word 0
+tx_descriptor: .word 0
 mac:     .long 0                # the last four bytes of its MAC address
 spins:   .word 0
 written: .long 0
