@@ -1,16 +1,16 @@
-/** `roost cluster test` on a healthy lab, and when it is killed. */
+/** `roost cluster test` on a healthy lab, and when it is killed. The nodes run Debian 13, which the docs recommend. */
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
-import { labSkipReason } from "../support/real/lab.ts";
+import { debianSkipReason } from "../support/real/lab.ts";
 import { listFailures, type Report, runSelfTest, takeInventory } from "./self-test.ts";
 
 t.setTimeout(900_000);
-t.test("roost cluster test", { skip: await labSkipReason() }, async (t) => {
-  const cluster = await clusterForTest(t, "self-test");
+t.test("roost cluster test", { skip: await debianSkipReason("13") }, async (t) => {
+  const cluster = await clusterForTest(t, "self-test", 3, [], "13");
   await mkdir(join(cluster.lab.base, "backups"));
   await cluster.must(["backup", "store", "create", "nas", "--path", join(cluster.lab.base, "backups")]);
   await cluster.createGuests(["bystander"]);
