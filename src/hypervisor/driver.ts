@@ -504,6 +504,8 @@ export type DomainEvent =
   | ({ kind: "gone" } & DomainEnd & DomainRef)
   /** The guest has released a device, or has refused to. */
   | ({ kind: "devices-changed" } & DomainRef)
+  /** The guest boots again in the same domain. Only a driver that can migrate has to send it. */
+  | ({ kind: "rebooted" } & DomainRef)
   | { kind: "resync" }
   | { kind: "disconnected"; reason: string };
 

@@ -14,8 +14,6 @@ export const EXCUSES = {
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
   "task that waits for a user":
     "A VM that fits nowhere stays pending, and a service waits for a member that it may not touch. Both say so.",
-  "power-off after a restart and a migration":
-    "A migration makes libvirt forget that a power-off is part of a reboot, so roost assumes that it is (docs/known-limitations.md).",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
   "unknown file from an earlier recovery":
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",

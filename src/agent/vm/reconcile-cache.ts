@@ -48,6 +48,7 @@ export class ReconcileCache {
       gone: null,
       shutdownAskedMs: null,
       resumed: false,
+      hasRebooted: false,
       job: null,
       notBeforeMs: 0,
       ended: false,

@@ -5,6 +5,7 @@
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
 import { findClaim, needsDeadline } from "../../model/ha/claim.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import type { JobKey, TaskError } from "../../model/task/task.ts";
@@ -368,9 +369,12 @@ function planRegistration(context: VmContext, domain: LiveState, stoppedBy: Stop
 
 /** Sends or gives up the VM if it must leave this node. Otherwise resumes it if it should run, and reports what has changed. */
 function planWithoutJob(context: VmContext, registration: RegisteredVm, domain: LiveState, stoppedBy: StopCause): Plan | null {
-  const { vm, claim, input } = context;
+  const { vm, claim, cached, input } = context;
   // A failed suspend has left it paused, and its rollback is about to be sent.
   if (domain === "paused" && vm.memoryImage?.isComplete === false) return null;
+  // Before a migration, after which the guest's next power-off would count as the reboot.
+  if (cached?.hasRebooted === true && getGuest(vm).rebootRequest !== undefined)
+    return planAlone(context, "settle", [{ op: "report", observed: { kind: "rebooted" } }]);
   if (vm.migration?.phase === "incoming") return planOutgoing(context, vm.migration, domain, stoppedBy);
   if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
     return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: FENCED_BY_OPERATOR }]);

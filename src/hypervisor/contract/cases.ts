@@ -83,6 +83,7 @@ function testRestart(action: "reset" | "reboot"): ContractCase {
       await harness.guestReady(spec, 2);
       await expectState(spec, "running");
       assert.ok(!log.of(spec).some((kind) => kind.startsWith("gone")), "the domain was reported as gone");
+      if ((await harness.driver.capabilities()).actions.includes("migrate")) await log.has("rebooted");
     },
   };
 }

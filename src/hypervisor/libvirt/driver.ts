@@ -78,8 +78,11 @@ export class LibvirtDriver implements Driver {
         log,
         listener: {
           lifecycle: (event) => this.feed.lifecycle(event),
-          device: (dom) => this.feed.devicesChanged(dom),
-          monitor: ({ dom, event }) => signs.onMonitorEvent(formatUuid(dom.uuid), event),
+          device: (dom) => this.feed.guestChanged(dom, "devices-changed"),
+          monitor: ({ dom, event }) => {
+            if (event === "RESET") this.feed.guestChanged(dom, "rebooted");
+            else signs.onMonitorEvent(formatUuid(dom.uuid), event);
+          },
           connected: () => {
             // The daemon drops its migrations when the connection closes.
             this.context.pushed.clear();

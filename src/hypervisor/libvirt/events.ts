@@ -65,10 +65,10 @@ export class EventFeed {
     });
   }
 
-  /** A domain that is not in the inventory yet needs no event, because the receiver has not read its devices either. */
-  devicesChanged(dom: NonnullDomain): void {
+  /** A domain that is not in the inventory yet needs no event, because the receiver has neither read its devices nor asked it to reboot. */
+  guestChanged(dom: NonnullDomain, kind: "devices-changed" | "rebooted"): void {
     const mark = this.inventory.cachedMark(dom);
-    if (mark !== null) this.emit({ kind: "devices-changed", vmId: mark.vmId, generation: mark.generation });
+    if (mark !== null) this.emit({ kind, vmId: mark.vmId, generation: mark.generation });
   }
 
   private append(step: () => void | Promise<void>): void {

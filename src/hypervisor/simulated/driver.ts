@@ -248,8 +248,8 @@ export class SimulatedDriver implements Driver {
           this.confined.set(vmId, [...cpus]);
         }),
       setCpuShare: async (ref) => void (await this.require(ref)),
-      reboot: (ref) => runCounted("reboot", ref, "reboot", () => this.require(ref)),
-      reset: (ref) => runCounted("reset", ref, "reset", () => this.require(ref)),
+      reboot: (ref) => runCounted("reboot", ref, "reboot", () => this.reboot(ref)),
+      reset: (ref) => runCounted("reset", ref, "reset", () => this.reboot(ref)),
       pause: (ref) =>
         run("pause", ref, "pause", async () => {
           if (await this.change(ref, "paused")) count("pause", ref);
@@ -492,6 +492,11 @@ export class SimulatedDriver implements Driver {
     if (!this.isOurs(domain)) return null;
     const { vmId, generation, name, state, stoppedBy } = domain;
     return { vmId, generation, clusterId: this.options.clusterId, name, state, ...(stoppedBy === undefined ? {} : { stoppedBy }) };
+  }
+
+  private async reboot(ref: DomainRef): Promise<void> {
+    const { vmId, generation } = await this.require(ref);
+    this.emit({ kind: "rebooted", vmId, generation });
   }
 
   private emit(event: DomainEvent): void {

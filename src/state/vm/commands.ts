@@ -45,6 +45,8 @@ const vmObservation = tagged("kind", {
   "image-obsolete": {},
   /** From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation. */
   "handed-over": { generation: wholeNumber },
+  /** The guest has rebooted since it was asked to. */
+  rebooted: {},
   /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. */
   "deadline-armed": {},
   /** The guest is paused for a live disk move, and QEMU has the copies of these disks open. */

@@ -14,7 +14,7 @@ import { onDiskIoError } from "./disks.ts";
 import { abandonMigration, hasRunStably, releaseVm } from "./transitions.ts";
 import { onImageObsolete, onSaved } from "./suspend.ts";
 import { onDiskMoveResumed, onDisksSwitched } from "../volume/disk-transfer.ts";
-import { getGuest } from "../../model/vm/guest.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 
 /** How long a guest may take to act on a request to shut down or reboot, for example while it installs updates. */
 const SLOW_SHUTDOWN_MS = 3_600_000;
@@ -40,6 +40,8 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
       if (vm.state !== "running" && vm.state !== "unknown") return vm;
       if (observed.signal === true) return tx.transitionVm(vm, "paused", msg("stopped-by-signal"), msg("stopped-by-signal"));
       return onDiskIoError(tx, vm, claim, observed.trouble) ?? tx.transitionVm(vm, "paused", msg("vcpus-paused"));
+    case "rebooted":
+      return updateGuest(vm, { rebootRequest: undefined });
     case "deadline-armed":
       if (claim.deadline || !shouldHaveDeadline(tx.state, vm, claim.nodeId)) return vm;
       tx.emit("vm.changed", vm.id, vm.definition.name, msg("ha-active"), claim.nodeId);

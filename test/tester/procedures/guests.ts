@@ -4,7 +4,6 @@ import type { Vm } from "../../../src/model/vm/vm.ts";
 import type { Run } from "../run.ts";
 import { HOME, NODES, PATHS } from "../testbed.ts";
 import { type Procedure, RETURN_LIMIT_MS } from "./support.ts";
-import { isExcused } from "../excuses.ts";
 
 const SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ann";
 
@@ -17,10 +16,7 @@ export const GUEST_PROCEDURES = {
     await run.step("wait 3000");
     if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
     const { state } = run.view.vms.get(vm.id)!;
-    if (state === "stopped") return;
-    const rebootedIn = vm.claim!.guest?.rebootRequest?.generation;
-    if (isExcused("power-off after a restart and a migration", rebootedIn !== undefined && rebootedIn !== vm.claim!.generation)) return;
-    run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
+    if (state !== "stopped") run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
   },
 
   /** From now on, the VM is quiesced for its snapshots and backups. */

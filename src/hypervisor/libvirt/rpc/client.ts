@@ -36,8 +36,8 @@ const DOMAIN_EVENTS = [
   constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVED,
   constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVAL_FAILED,
 ];
-/** A regular expression for QEMU events that libvirt does not relay: a power button press, and an expired guest watchdog. */
-const MONITOR_EVENTS = "^(POWERDOWN|WATCHDOG)$";
+/** A regular expression for QEMU's own events: a power button press, an expired guest watchdog, and a reboot. */
+const MONITOR_EVENTS = "^(POWERDOWN|WATCHDOG|RESET)$";
 /** VIR_CONNECT_DOMAIN_QEMU_MONITOR_EVENT_REGISTER_REGEX (libvirt-qemu.h). */
 const BY_REGEX = 1;
 
@@ -159,7 +159,7 @@ export class LibvirtClient {
     return connection;
   }
 
-  /** Only QEMU has this monitor. Without it, the only loss is knowing who pressed a power button. */
+  /** Only QEMU has this monitor. Without it, the only loss is knowing who pressed a power button, and when a guest has rebooted. */
   private async registerMonitor(connection: Connection): Promise<void> {
     const registration = { dom: null, event: MONITOR_EVENTS, flags: BY_REGEX };
     const limit = { timeoutMs: this.options.connectTimeoutMs };
