@@ -27,6 +27,7 @@ import { requireAcceptable } from "./requests.ts";
 import type { Steps } from "../base/async/steps.ts";
 import { pauseIfSlow, runSliced } from "../base/async/time-slicing.ts";
 import type { Subsystems } from "./subsystems.ts";
+import { authorizeProposal } from "../state/authorization.ts";
 import { freezeState } from "../state/freeze.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
@@ -134,6 +135,8 @@ function scratchStore(context: CallContext, result: DryRunResult, proposals: boo
     async propose(command, { actor, acceptedLosses = [], timeoutMs = 0 }) {
       // A linearizable read, because the real change would also fail without a quorum.
       const present = await read({ timeoutMs });
+      const refusal = authorizeProposal(present, { origin: context.nodeId, actor, requestId: "", atMs: nowMs(), term: 0, command });
+      if (refusal !== null) throw refusal;
       function* simulate(): Steps<{ before: State; done: SimulationResult }> {
         // The live state changes during the pauses.
         const before = copy ?? freezeState(present);
