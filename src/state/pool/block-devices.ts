@@ -36,7 +36,7 @@ function requireSourceFree(tx: Transaction, vmId: string, wanted: VmDefinition, 
     throw precondition("device-in-use", `the volume ${source} is already used by ${describeOtherVm(owner, wanted)}`, hint);
   }
   // Thousands of VMs may name the same image.
-  if (hasLock && !writesInPlace(disk) && listWriters(tx, source).length === 0) return;
+  if (hasLock && !writesInPlace(disk) && !mayHaveUnlockedWriter(tx, source)) return;
 
   const isConflict = (other: DiskDefinition): boolean =>
     other.source === source && [disk, other].some(writesInPlace) && !(disk.shareable && other.shareable);
@@ -51,6 +51,11 @@ function requireSourceFree(tx: Transaction, vmId: string, wanted: VmDefinition, 
       `the ${isHostDisk(disk) ? "host block device" : isForeignSource(tx.state, source) ? "LUN" : "volume"} ${source} is already used by ${describeOtherVm(user, wanted)}`,
       `remove the disk from that VM${isHostDisk(disk) ? "" : ", or make it shareable in both if the guests use a cluster file system"}`,
     );
+}
+
+/** `listWriters` does not know the VMs that this command has created. */
+function mayHaveUnlockedWriter(tx: Transaction, source: string): boolean {
+  return listWriters(tx, source).length > 0 || tx.writtenRows("vms").some(({ definition }) => !locksFiles(definition));
 }
 
 /** Another VM may have got one of them while this VM was still for QEMU. */

@@ -2,7 +2,7 @@
 import t from "tap";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
-import { CommandLog, diskIn, INFO, pool } from "../log.ts";
+import { CommandLog, definition, diskIn, INFO, pool } from "../log.ts";
 
 const RAW: DiskDefinition = { ...diskIn("nas"), source: "nas/data", clone: false, sizeBytes: null };
 const QCOW2: DiskDefinition = { ...RAW, target: "vdb", format: "qcow2" };
@@ -62,6 +62,13 @@ t.test("no VM reads a file that a Xen guest writes to", async (t) => {
   const log = setUp();
   log.create("writer", { ...XEN, disks: [RAW] }, "off");
   t.throws(() => log.create("reader", { disks: [{ ...QCOW2, readonly: true }] }, "off"), /already used by VM writer/);
+});
+
+t.test("nor does a VM of the same request", async (t) => {
+  const vms = Object.entries({ writer: { ...XEN, disks: [RAW] }, reader: { disks: [{ ...QCOW2, readonly: true }] } }).map(
+    ([id, changes]) => ({ id, definition: definition(id, changes), hold: false, nodeId: null, power: "off" as const }),
+  );
+  t.throws(() => setUp().ok({ type: "vm.create", vms }), /already used by VM writer/);
 });
 
 t.test("a disk counts as lent before its file is created", async (t) => {
