@@ -77,10 +77,8 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
     return [task === undefined || task.action === "migrate" || task.action === "cold-migrate" ? null : task.vdc];
   }),
 
-  "snapshot.create": inVdcs(({ kind, sourceId }, view) => [
-    kind === "volume" ? (view.volumes.get(sourceId)?.vdc ?? null) : getVmScope(view, sourceId),
-  ]),
-  "snapshot.rollback": { ...ONE_SNAPSHOT, definitions: listRolledBack },
+  "snapshot.create": inVdcs(({ kind, sourceId }, view) => [(kind === "volume" ? getVolumeScope : getVmScope)(view, sourceId)]),
+  "snapshot.rollback": { vdcs: listRollbackScopes, definitions: listRolledBack },
   "snapshot.copy": ONE_SNAPSHOT,
   "snapshot.undelete": inVdcs(({ snapshotId }, view) => [getSnapshotScope(view, snapshotId)]),
   "snapshot.delete": ONE_SNAPSHOT,
@@ -340,6 +338,13 @@ function toStoreScope(view: View, storeId: string, vdc: Scope): Scope {
 function getVolumeScope(view: View, volumeId: string): Scope {
   const volume = view.volumes.get(volumeId);
   return volume === undefined || isPublicImage(volume) ? null : volume.vdc;
+}
+
+/** A rollback replaces its volume's file, and keeps the old one in a snapshot. */
+function listRollbackScopes({ snapshotId }: Command<"snapshot.rollback">, view: View): Scope[] {
+  const snapshot = view.snapshots.get(snapshotId);
+  const volume = snapshot?.kind === "volume" && view.volumes.has(snapshot.source.id) ? [getVolumeScope(view, snapshot.source.id)] : [];
+  return [getSnapshotScope(view, snapshotId), ...volume];
 }
 
 /** An update that moves a resource to another vdc needs permission in both. */

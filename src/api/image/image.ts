@@ -165,12 +165,15 @@ function isWorker({ identity, store }: CallContext): boolean {
   return identity.kind === "node" && store.view().nodes.get(identity.nodeId)?.role !== "voter";
 }
 
-/** An image may be a tenant's disk. Only operators of its vdc, voters, and nodes that are assigned a copy may read it. */
-function requireReader(context: CallContext, view: View, { image = "", vdc, role }: Volume): void {
+/** An image may be a tenant's disk. Only operators of its vdc and of those that have written to it, voters, and nodes that are assigned a copy may read it. */
+function requireReader(context: CallContext, view: View, volume: Volume): void {
   const { identity } = context;
+  const { image = "", vdc, role } = volume;
   if (identity.kind !== "node") {
-    if (vdc !== DEFAULT_VDC || role.kind === "snapshot")
-      requireRole(identity, view, { right: "operator", scope: vdc, what: `downloading image ${image}` });
+    const owners = vdc !== DEFAULT_VDC || role.kind === "snapshot" ? [vdc] : [];
+    const writers = indexWriters(unfiltered(view)).get(volumeReference(volume)) ?? [];
+    for (const scope of [...owners, ...writers])
+      requireRole(identity, view, { right: "operator", scope, what: `downloading image ${image}` });
   } else if (
     isWorker(context) &&
     groupImageCopies(view)

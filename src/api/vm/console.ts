@@ -4,7 +4,7 @@
  */
 import type { Duplex } from "node:stream";
 import { waitForDrain } from "../../base/async/drain.ts";
-import { asRoostError, invalid, precondition, RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, invalid, notFound, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { SharedIterator } from "../../base/async/handover.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
@@ -264,9 +264,12 @@ async function* dialGuest(
 ): AsyncGenerator<ConsoleOutput, Duplex> {
   const untilMs = nowMs() + target.waitMs;
   for (let lastSent = ""; ;) {
+    // The caller decides how long a `yield` lasts. By its end, the address of a deleted VM may be another tenant's.
+    const view = store.view();
+    const current = view.vms.get(vm.id);
+    if (current === undefined) throw notFound("vm", vm.definition.name);
     try {
-      const view = store.view();
-      return await connectToGuest(view, nodeId, view.vms.get(vm.id) ?? vm, target.port);
+      return await connectToGuest(view, nodeId, current, target.port);
     } catch (thrown) {
       if (signal.aborted || nowMs() >= untilMs || !store.view().vms.get(vm.id)?.claim) throw thrown;
       const reason = hasNoLease(vm)

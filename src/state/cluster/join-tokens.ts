@@ -8,7 +8,7 @@ import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { hasRole } from "../../model/access/rbac.ts";
-import { parseUserActor, type User } from "../../model/access/user.ts";
+import { isRoot, parseUserActor, type User } from "../../model/access/user.ts";
 
 const MAX_TOKENS = 1_000;
 
@@ -48,6 +48,7 @@ export function revoke(tx: Transaction, command: Command<"token.delete">): Comma
 
 /** A join token gives access to the whole state, so it must not outlast the access of the admin who created it. */
 export function revokeJoinTokens(tx: Transaction, { before, after }: Change<User>): void {
+  if (tx.state.users.size === 0) revokeTokensOfNonAdmins(tx);
   if (before === undefined || after === undefined) return;
   const hasLostAccess = !hasRole(after.grants, "admin", null) || after.credentialsSince !== before.credentialsSince;
   const hasLostCertificate = after.revokedSerials?.length !== before.revokedSerials?.length;
@@ -56,6 +57,16 @@ export function revokeJoinTokens(tx: Transaction, { before, after }: Change<User
     if (creator?.name !== after.name) continue;
     const hasLostCredential = creator.token === undefined ? hasLostCertificate : !after.tokens.some(({ name }) => name === creator.token);
     if (hasLostAccess || hasLostCredential) revoke(tx, { type: "token.delete", id });
+  }
+}
+
+/** Until the first user exists, everyone with a certificate is an admin. */
+function revokeTokensOfNonAdmins(tx: Transaction): void {
+  for (const { id, createdBy } of tx.rows("tokens")) {
+    const creator = parseUserActor(createdBy)?.name;
+    if (creator === undefined || isRoot(creator)) continue;
+    const isAdmin = tx.rows("users").some(({ name, grants }) => name === creator && hasRole(grants, "admin", null));
+    if (!isAdmin) revoke(tx, { type: "token.delete", id });
   }
 }
 

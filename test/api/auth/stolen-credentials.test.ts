@@ -273,6 +273,35 @@ tap.test("only a cluster-wide operator can cancel a migration", async (t) => {
   t.same(listAffectedVdcs(view, { type: "task.cancel", taskId: "t1" }), [null]);
 });
 
+tap.test("only a cluster-wide operator can snapshot or roll back a shared file, which a tenant may have written", async (t) => {
+  const file = { vdc: "default", vmId: null, role: { kind: "standalone" }, file: "f.raw" };
+  const snapshots = new Map([["s", { kind: "volume", vdc: "default", source: { id: "f" } }]]);
+  const view = { volumes: new Map([["f", file]]), snapshots } as never;
+  const creation = { type: "snapshot.create", id: "t", name: "t", kind: "volume", description: "", sourceId: "f" } as const;
+  for (const command of [creation, { type: "snapshot.rollback", snapshotId: "s", start: false } as const])
+    t.ok(listAffectedVdcs(view, command).includes(null), command.type);
+});
+
+tap.test("a viewer cannot download an image that their vdc's VM has written", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "eve", "", { web: "operator", db: "viewer" });
+  await cluster.store.propose(createPool({ name: "p", shared: false }), { actor: "test" });
+  const image = {
+    id: "i",
+    pool: "p",
+    file: "image-gold",
+    image: "gold",
+    vdc: "default",
+    vmId: null,
+    nodeId: cluster.nodeIds[0],
+    state: "ready",
+  };
+  cluster.store.state.write({ table: "volumes", key: "i", row: { ...image, role: { kind: "standalone" }, lastWriterVdc: "db" } as Volume });
+  const download = (await certified("eve")).watch("ImageService", "DownloadImage", { image: "gold" }, LIMITS);
+  t.match(await catchError(Array.fromAsync(download)), { code: "role-required" });
+});
+
 tap.test("a session from a password that a restore has lost does not get the user's earlier roles", async (t) => {
   const { root, certified, client, cluster } = await openTestApi(t);
   const { state } = cluster.store;
@@ -300,6 +329,8 @@ tap.test("join tokens end with their creator's access", async (t) => {
       .filter((one) => one.startsWith("user:"))
       .toSorted();
   const createJoinToken = (by: RpcClient) => by.call("ClusterService", "CreateToken", { voter: false }, LIMITS);
+  // Until the first user exists, every certificate is an admin's.
+  await createJoinToken(await certified("early"));
   for (const name of ["al", "alice", "bob", "carol", "dave"]) {
     await create(root, name, "admin");
     await createJoinToken(await certified(name));

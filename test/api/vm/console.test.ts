@@ -300,6 +300,13 @@ t.test("a port of the guest is reached from every node, with both directions ope
   ssh.leave();
   t.equal(await ssh.ended(), null);
   t.match((await login(t, root, { kind: "tcp", port: 1 }).ended())?.message, /cannot connect to web at 127.0.0.1, port 1: /);
+
+  const waiting = login(t, root, { kind: "tcp", port, waitMs: 60_000 });
+  await waiting.until("waiting]");
+  state.write({ table: "vms", key: vm.id, row: null });
+  const successor = createServer((socket) => socket.end()).listen(port, "127.0.0.1");
+  t.teardown(() => successor.close());
+  t.match((await waiting.ended())?.fault, { kind: "not-found" }, "the address of a deleted VM may be another tenant's");
 });
 
 for (const kind of ["serial", "vnc"])
