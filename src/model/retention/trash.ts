@@ -12,6 +12,7 @@ import { getSettings } from "../placement/constraints.ts";
 import { findPoolByName } from "../pool/pool.ts";
 import { describeSnapshot, findUsedDisk, type Snapshot } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
 import { predatesRecovery } from "../volume/newer-data.ts";
 import { listNodesWithPool, listSharedDisks, listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
 
@@ -59,7 +60,13 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
   vm: {
     listIds: ({ trash }) => trash.keys(),
     findEntryTime: ({ trash }, id) => trash.get(id)?.atMs,
-    isNeeded: (view, id) => listSharedDisks(view, view.trash.get(id)!.vm).length > 0,
+    isNeeded(view, id) {
+      const { vm, atMs } = view.trash.get(id)!;
+      // A VM that was deleted later can be restored for longer. Two VMs in the trash still cannot block each other.
+      const outlastsIt = ({ id: userId, desired }: Vm): boolean =>
+        (view.trash.get(userId)?.atMs ?? Infinity) > atMs && (!desired.deleted || desired.keepDisks === true);
+      return listSharedDisks(view, vm, outlastsIt).length > 0;
+    },
     describe: ({ trash }, id) => `VM ${trash.get(id)!.vm.definition.name}`,
   },
   volume: {

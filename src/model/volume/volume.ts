@@ -282,12 +282,19 @@ export function listVolumeUsers(view: VolumeView, volume: Volume): Vm[] {
   return owner === undefined ? listReferencingVms(view, volume) : [owner];
 }
 
-/** The VM's disks that other VMs use. Deleted VMs do not count, so that two of them cannot block each other. */
-export function listSharedDisks(view: VolumeView, vm: Vm): { volume: Volume; users: Vm[] }[] {
+/**
+ * The VM's disks that other VMs use.
+ * @param counts by default, deleted VMs do not count, so that two of them cannot block each other
+ */
+export function listSharedDisks(
+  view: VolumeView,
+  vm: Vm,
+  counts = ({ id, desired }: Vm): boolean => view.vms.has(id) && !desired.deleted,
+): { volume: Volume; users: Vm[] }[] {
   return vm.definition.disks.flatMap((disk) => {
     const volume = findAttachedVolume(view, vm.id, disk);
     if (volume === undefined || volume.state === "planned") return [];
-    const users = listReferencingVms(view, volume).filter(({ id, desired }) => id !== vm.id && view.vms.has(id) && !desired.deleted);
+    const users = listReferencingVms(view, volume).filter((user) => user.id !== vm.id && counts(user));
     return users.length === 0 ? [] : [{ volume, users }];
   });
 }

@@ -148,14 +148,16 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
   const { vmId, point } = replica;
   const vm = tx.state.vms.get(vmId) ?? tx.state.trash.get(vmId)?.vm;
   const synced = point?.disks.find(({ volumeId }) => volumeId === copy.id);
-  const isLive = copy.state === "ready" && tx.get("vms", vmId)?.desired.deleted === false;
-  if (vm !== undefined && synced !== undefined && isLive && point?.isOnlyCopy === true) return trashCopy(tx, vm, synced, copy);
   const source = tx.get("volumes", synced?.sourceId ?? "");
-  const isNeeded =
-    source?.state === "ready" &&
-    source.removed === undefined &&
-    (source.role.kind === "standalone" || tx.get("vms", vmId)?.desired.deleted === false);
-  const isOnlyCopy = isNeeded && copy.state === "ready" && (vm === undefined || isCutOffFromDisks(tx, vm, replica));
+  const isLive = tx.get("vms", vmId)?.desired.deleted === false;
+  const isCutOff = vm === undefined || isCutOffFromDisks(tx, vm, replica);
+  if (vm !== undefined && synced !== undefined && copy.state === "ready") {
+    // Whatever has taken the disk from its VM could not put it into a trash that anyone can reach.
+    const isSourceGone = isCutOff && (source === undefined || source.removed !== undefined) && !mayHaveFailedOver(tx, copy);
+    if (isSourceGone || (isLive && point?.isOnlyCopy === true)) return trashCopy(tx, vm, synced, copy);
+  }
+  const isNeeded = source?.state === "ready" && source.removed === undefined && (source.role.kind === "standalone" || isLive);
+  const isOnlyCopy = isNeeded && copy.state === "ready" && isCutOff;
   if (!isOnlyCopy && !mayHaveFailedOver(tx, copy)) return void discardVolume(tx, copy, msg("replica-not-needed"));
   tx.put("volumes", copy.id, null);
   const file = { file: volumeReference(copy), node: tx.requireNode(copy.nodeId ?? "").name };

@@ -208,12 +208,16 @@ export function startCleanup(tx: Transaction, vm: UnclaimedVm): Vm | null {
   if (vm.instance !== undefined) return tx.transitionVm(vm, "epilog", msg("being-deleted"));
   if (vm.homeNodeId === null) return null;
   const home = tx.get("nodes", vm.homeNodeId);
-  const keepsSharedDisk =
-    vm.desired.keepDisks === true && vm.definition.disks.some((disk) => isOwnDisk(disk) && !isLocalPool(tx.state, disk.pool));
+  const keepsData = vm.desired.keepDisks === true && hasDataOnOtherNodes(tx, vm);
   // Its local disks are gone together with their node.
-  if (home?.state === "removed" && !keepsSharedDisk && findCleanupNode(tx, vm) === vm.homeNodeId) return null;
+  if (home?.state === "removed" && !keepsData && findCleanupNode(tx, vm) === vm.homeNodeId) return null;
   const homeNodeId = home !== undefined && !isUnavailable(home) ? vm.homeNodeId : findCleanupNode(tx, vm);
   return tx.transitionVm({ ...vm, homeNodeId }, "epilog", msg("being-deleted"), homeNodeId === vm.homeNodeId ? null : vm.reason);
+}
+
+function hasDataOnOtherNodes(tx: Transaction, { id, definition }: Vm): boolean {
+  const hasReplica = (tx.get("diskReplicas", id)?.point ?? null) !== null;
+  return hasReplica || definition.disks.some((disk) => isOwnDisk(disk) && !isLocalPool(tx.state, disk.pool));
 }
 
 function isUnavailable(node: Node): boolean {

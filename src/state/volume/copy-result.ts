@@ -10,6 +10,7 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import { type DiskDefinition, getSystemUuid, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { leaveCloud, onMoveHomeFailed } from "../cloud/move-home.ts";
+import { markSourceLost } from "../replica/lost-source.ts";
 import { removeVm } from "../task/effects.ts";
 import { abandonTask } from "../task/queue.ts";
 import { addVolumes, newVolumeId } from "../task/vm-volumes.ts";
@@ -154,6 +155,8 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
   const onHosts = found.instance === undefined ? found : leaveCloud(tx, found);
   const { vm, disks } = reattachVolumes(tx, onHosts, destination, nodeId);
   const { machine, isNew } = destination;
+  // The trash cannot keep a file that is missing, but the VM's replica still has its data.
+  if ((getJobResult(task, "copy-volumes").missing ?? []).length > 0) markSourceLost(tx, vm);
   const undo = isNew ? "" : saveReplacedDisks(tx, task, vm, disks, copied);
   for (const { volume, replaces } of copied) {
     const old = replaces === undefined ? volume : (tx.get("volumes", replaces) ?? { ...volume, id: replaces });

@@ -232,11 +232,10 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): { volumeId: str
     if (snapshot !== undefined) return describeSnapshot(snapshot);
     return volume.role.kind !== "snapshot" ? describeVolume(volume) : "a deleted template that VMs have yet to copy";
   };
+  // An attached volume outlives a VM in the trash.
+  const isOnItsOwn = ({ vmId, role }: Volume): boolean => vmId === null || (role.kind === "standalone" && tx.state.trash.has(vmId));
   const only = tx
-    .rows(
-      "volumes",
-      (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
-    )
+    .rows("volumes", (volume) => volume.nodeId === nodeId && isOnItsOwn(volume) && volume.state === "ready" && volume.removed === undefined)
     .filter(({ role }) => role.kind !== "replica" || isLastCopy(tx.get("vms", role.ownerId)))
     .filter((volume) => !tx.state.volumes.find("byFile", volumeReference(volume)).some(isKept));
   return [...Map.groupBy(only, describe)].map(([what, [first]]) => ({ volumeId: first!.id, what }));

@@ -27,10 +27,10 @@ export const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes
 export class Cluster {
   readonly log = CommandLog.withNodes(3, NODE);
 
-  constructor(changes: Partial<VmDefinition> = {}) {
+  constructor(changes: Partial<VmDefinition> = {}, diskQuotaBytes = 3 * GIB) {
     const { log } = this;
     for (const name of ["local", "shared"]) log.ok(pool(name, name === "shared"));
-    log.ok(createVdc("shop", { diskBytes: 3 * GIB }));
+    log.ok(createVdc("shop", { diskBytes: diskQuotaBytes }));
     log.running("v", "n2", { vdc: "shop", disks: [disk("vda"), disk("vdb")], ha: { ...HA, replicaNode: "n3" }, ...changes });
     this.plan();
     this.sync();

@@ -88,6 +88,31 @@ t.test("a VM's disk is not deleted with it while another VM uses it in place", a
   t.notOk(log.state.trash.has("v"));
 });
 
+t.test("nor does it expire before a VM that used it and went to the trash later", async (t) => {
+  const log = cluster();
+  used(log, "v", { disks: [vda] });
+  used(log, "w", { disks: [vda, inPlace(`shared/${log.volume("v").file}`)] });
+  log.ok(toTrash("v"));
+  ageTrash(log, 2 * DAY_MS);
+  log.nowMs += 1_000;
+  log.ok(toTrash("w"));
+  ageTrash(log, 0);
+  t.same([...log.state.trash.keys()], ["v", "w"]);
+  for (const ms of [2 * DAY_MS, 0]) ageTrash(log, ms);
+  t.equal(log.state.trash.size, 0);
+});
+
+t.test("a node is not removed with a volume that is attached to a VM in the trash", async (t) => {
+  const log = cluster(3);
+  log.running("v", "n2", { disks: [diskIn("local")] });
+  log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+  log.done("v", "power-off");
+  const volume = log.volume("v");
+  log.state.write({ table: "volumes", key: volume.id, row: { ...volume, name: "data", nodeId: "n2", role: { kind: "standalone" } } });
+  log.ok(toTrash("v"));
+  t.match(log.refused({ type: "node.delete", nodeId: "n2", dead: false, proof: null }), { reason: mentions("volume data") });
+});
+
 t.test("an image is not deleted before a new disk of an old VM was copied from it", async (t) => {
   const log = cluster();
   log.ok({ type: "volume.import", volume: IMAGE, nodeId: "n1" });
