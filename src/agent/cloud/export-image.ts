@@ -2,6 +2,7 @@
 import { deferAsync } from "../../base/defer.ts";
 import { notFound, RoostError } from "../../base/errors.ts";
 import type { CloudImages } from "../../cloud/driver.ts";
+import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type JobContext, type JobHandler, pause } from "../jobs/handler.ts";
 
 export const exportImageJob: JobHandler<"export-image"> = {
@@ -28,7 +29,11 @@ export const exportImageJob: JobHandler<"export-image"> = {
       context.step("machine image registered", imageId);
       return { imageId };
     }),
-  undo: (context, { cloudId }) => useCloudImages(context, cloudId, (images) => images.discard(toKey(context))),
+  async undo(context, { cloudId }) {
+    // A restored state does not know that the task succeeded later.
+    if (predatesRecovery(context.view().cluster, context.task.createdAtMs)) return;
+    await useCloudImages(context, cloudId, (images) => images.discard(toKey(context)));
+  },
 };
 
 /** Task ids are reused after the cluster's state has been restored. */

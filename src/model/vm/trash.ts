@@ -14,7 +14,8 @@ export interface TrashedVm {
 /** Limited because their definitions are held in memory. */
 export const MAX_TRASHED_VMS = 10_000;
 
-/** True if the VM has its own disks and they have been created in a pool. */
-export function hasDataToKeep({ definition, homeNodeId, claim, instance }: Vm): boolean {
+/** True if the VM is a user's, has its own disks, and they have been created in a pool. */
+export function hasDataToKeep({ definition, homeNodeId, claim, instance, restoreTest, isCanary }: Vm): boolean {
+  if (restoreTest !== undefined || isCanary !== undefined) return false;
   return instance === undefined && (claim !== null || homeNodeId !== null) && definition.disks.some(isOwnDisk);
 }

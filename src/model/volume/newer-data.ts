@@ -24,6 +24,12 @@ export function predatesRecovery(cluster: Cluster | null | undefined, atMs: numb
   return atMs <= (cluster?.recoveredAtMs ?? -Infinity);
 }
 
+/** True for a service's member from before a recovery, while that has put deletion on hold. The service may have been told to keep it since. */
+export function isMemberInDoubt(cluster: Cluster, { member, createdAtMs }: Vm): boolean {
+  const isHeld = ["recovery", "storage-rollback"].includes(cluster.deletionHold?.cause.kind ?? "");
+  return member !== undefined && isHeld && predatesRecovery(cluster, createdAtMs);
+}
+
 /**
  * True for a copy of another pool's LUN that was taken over since the last recovery. No VM can have been moved to it before that, and any newer
  * data is in the original too. Every other pool that is taken over may be one that the state has forgotten.

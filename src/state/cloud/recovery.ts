@@ -28,8 +28,8 @@ export function interruptCloudTasks(tx: Transaction, why: Message): void {
   }
 }
 
-function withdrawStop(tx: Transaction, vm: Vm, why: Message): void {
+export function withdrawStop(tx: Transaction, vm: Vm, why: Message): void {
   const { keepDisks: _, ...desired } = vm.desired;
-  if (vm.claim !== null) revertToRunning(tx, { ...vm, desired }, why);
+  if (vm.claim !== null) revertToRunning(tx, vm, why);
   else if (vm.state === "epilog") tx.putVm(tx.transitionVm({ ...vm, desired: { ...desired, deleted: false } }, "stopped", why, why));
 }

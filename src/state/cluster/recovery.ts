@@ -12,13 +12,11 @@ import { markVmUnknown } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { trackUpToDate } from "../../model/ceph/rollback.ts";
-import { type Message, msg } from "../../model/messages/message.ts";
+import { msg } from "../../model/messages/message.ts";
 import { holdDeletion } from "../retention/hold.ts";
 import { interruptCloudTasks } from "../cloud/recovery.ts";
 import { interruptRollouts } from "../service/services.ts";
-import { isInternalVolume } from "../../model/volume/volume.ts";
-import { abandonTask } from "../task/queue.ts";
-import { putDisk } from "../ceph/tasks.ts";
+import { withdrawRequests } from "./unfinished-requests.ts";
 
 /** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
 const MAX_GENERATION = 2 ** 17 - 1;
@@ -94,7 +92,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, msg("interrupted-by-recovery", { why }));
   interruptRollouts(tx, msg("interrupted-by-recovery", { why }));
   interruptCloudTasks(tx, msg("interrupted-by-recovery", { why }));
-  withdrawConsents(tx, msg("interrupted-by-recovery", { why }));
+  withdrawRequests(tx, msg("interrupted-by-recovery", { why }));
   forgetReports(tx, why);
   forgetScans(tx);
   holdDeletion(tx, { kind: "recovery" });
@@ -108,17 +106,6 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     keepNodeId,
   );
   return { ids: [keepNodeId], peerId: tx.requireNode(keepNodeId).peerId };
-}
-
-/** These requests destroy data or take it from another owner. They may have been cancelled or carried out since, so users must repeat them. */
-function withdrawConsents(tx: Transaction, why: Message): void {
-  for (const task of tx.rows("tasks", ({ action, endedAtMs }) => action === "delete-volume" && endedAtMs === null)) {
-    const volume = tx.get("volumes", task.object.id);
-    if (volume !== undefined && !isInternalVolume(volume)) abandonTask(tx, task, why);
-  }
-  for (const { takeOver, ...pool } of tx.rows("pools"))
-    if (takeOver !== undefined) tx.put("pools", pool.id, { ...pool, takeOver: { ...takeOver, index: 0 } });
-  for (const { acceptsLoss, ...disk } of tx.rows("cephDisks")) if (acceptsLoss === true) putDisk(tx, disk);
 }
 
 /** These reports describe the time before the failure, and would pass for current until they are replaced. */

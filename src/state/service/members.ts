@@ -1,10 +1,11 @@
 /** Applies the steps of the service controller (src/controllers/service/controller.ts). Members change through the same appliers as any other VM. */
-import { conflict } from "../../base/errors.ts";
+import { conflict, precondition } from "../../base/errors.ts";
 import { generateMac } from "../../model/network/mac.ts";
 import { type Peers, withServiceEnv } from "../../model/service/context.ts";
 import { findRole, isReady, isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
 import { countsTowardMax, findMemberWithCloudData } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
+import { isMemberInDoubt } from "../../model/volume/newer-data.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Membership } from "../../model/vm/records.ts";
@@ -56,6 +57,7 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
     case "trash":
     case "purge": {
       const keepsDisks = step.kind === "trash" || !mayDelete(tx.cluster(), "disks of replaced service members");
+      if (step.kind === "trash") forEachVm((vm) => requireNoDoubtInCloud(tx, vm));
       forEachVm((vm) => request(tx, vm, "delete", keepsDisks));
       break;
     }
@@ -87,6 +89,15 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
       tx.emit("service.deleted", serviceId, service.name, task?.action === "deploy-service" ? msg("rolled-back") : msg("deleted"));
   }
   return {};
+}
+
+function requireNoDoubtInCloud(tx: Transaction, vm: Vm): void {
+  if (vm.instance === undefined || !isMemberInDoubt(tx.requireCluster(), vm)) return;
+  throw precondition(
+    "deletion-on-hold",
+    `VM ${vm.definition.name} is not deleted while automatic deletion is on hold, because its cloud has no trash`,
+    `if you no longer need it, run \`roost vm delete ${vm.definition.name}\``,
+  );
 }
 
 export function putService(tx: Transaction, service: Service): Service {

@@ -46,8 +46,7 @@ export function onJobResult(tx: Transaction, after: Task, path: string): void {
 }
 
 function onStopRefused(tx: Transaction, vm: Vm, why: Message): void {
-  const { keepDisks: _, ...desired } = vm.desired;
-  revertToRunning(tx, updateGuest({ ...vm, desired }, { stopRefusedAtMs: tx.atMs }), why);
+  revertToRunning(tx, updateGuest(vm, { stopRefusedAtMs: tx.atMs }), why);
 }
 
 /** Whether the guest may still act on a shutdown request. After a timeout, the request may have been delivered anyway. A rollback takes no such risk. */
@@ -112,9 +111,9 @@ function setPaused(tx: Transaction, vm: Vm, paused: boolean): Vm {
 /** Called when a task that would stop the VM has failed or been cancelled. The VM keeps running if that was the last one. */
 export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   const stops = tx.listOpenTasks(vm.id).filter((task) => isStopTask(task) && task.state !== "rolling-back");
+  const { keepDisks: _kept, ...desired } = vm.desired;
   if (stops.length > 0) {
     // The VM still stops, but a deletion that has been cancelled must not follow.
-    const { keepDisks: _kept, ...desired } = vm.desired;
     if (desired.deleted && stops.every(({ action }) => action !== "delete")) tx.putVm({ ...vm, desired: { ...desired, deleted: false } });
     return;
   }
@@ -122,7 +121,7 @@ export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   // If the guest still acts on a restart request, it starts again afterwards.
   const row: Vm = {
     ...(getGuest(vm).shutdownTimedOutAtMs !== undefined ? vm : kept),
-    desired: { ...vm.desired, power: "on", deleted: false },
+    desired: { ...desired, power: "on", deleted: false },
   };
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }

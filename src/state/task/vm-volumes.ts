@@ -1,4 +1,5 @@
 /** Creates, detaches and deletes the rows of a VM's volumes as the VM changes. */
+import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { NVRAM_TARGETS } from "../../model/volume/nvram.ts";
 import { deriveVolumeId, implicitVolumeId } from "../../model/volume/names.ts";
 import { diskVolumeId, volumeName, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/volume/volume.ts";
@@ -79,14 +80,17 @@ export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
     const row = tx.get("volumes", id);
     return all(after).some(({ id: other, pool, format }) => other === id && pool === row?.pool && format === row.format);
   };
+  // A removal that was pending in a restored state may have been withdrawn since, so it is dated like the trash of that state.
+  const wasPending = isRecoveredSince(before.definitionRevision ?? tx.index, tx.index);
+  const atMs = wasPending ? (tx.requireCluster().recoveredAtMs ?? tx.atMs) : tx.atMs;
   for (const volume of all(before)) {
     if (kept.has(volumeReference(volume)) || (volume.vmId !== null && isReplaced(volume))) continue;
     if (volume.vmId === null) forgetVolume(tx, before, volumeReference(volume));
-    else detach(tx, before, volume.id);
+    else detach(tx, before, volume.id, atMs);
   }
 }
 
-function detach(tx: Transaction, vm: Vm, volumeId: string): void {
+function detach(tx: Transaction, vm: Vm, volumeId: string, atMs = tx.atMs): void {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined || volume.vmId !== vm.id) return;
   if (volume.state === "planned") return tx.put("volumes", volumeId, null);
@@ -95,7 +99,7 @@ function detach(tx: Transaction, vm: Vm, volumeId: string): void {
   const row: Volume = { ...volume, vmId: null, nodeId, lastVmId: vm.id, revision: tx.index };
   const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
   if (volume.role.kind !== "standalone" && !isLost) {
-    tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs: tx.atMs } });
+    tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs } });
     return tx.emit("vm.disk", vm.id, name, msg("disk-removed", { volume: volumeReference(volume) }));
   }
   tx.put("volumes", volumeId, isLost ? null : row);

@@ -24,7 +24,7 @@ import { checkDisksDeletable } from "../volume/volumes.ts";
 import { deleteSnapshot } from "../snapshot/snapshots.ts";
 import { isSaving } from "../volume/save.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
+import { isMemberInDoubt, predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -56,11 +56,16 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
   const policyIds = tx.rows("policies", ({ members }) => members.includes(vm.id)).map(({ id }) => id);
   forgetVm(tx, vm.id);
   releaseLeases(tx, vm);
-  // A deletion that a restored state had only begun may have been undone since.
-  const atMs = task !== undefined && predatesRecovery(tx.cluster(), task.createdAtMs) ? task.createdAtMs : tx.atMs;
-  tx.put("trash", vm.id, { vm: { ...vm, desired: { ...desired, deleted: false } }, policyIds, atMs, by });
+  tx.put("trash", vm.id, { vm: { ...vm, desired: { ...desired, deleted: false } }, policyIds, atMs: getDeletionTime(tx, vm, task), by });
   tx.put("vms", vm.id, null);
   tx.emit("vm.deleted", vm.id, vm.definition.name, msg("deleted-to-trash"));
+}
+
+/** A deletion that a restored state had only begun may have been undone since. Dated before the restore, it does not expire. */
+function getDeletionTime(tx: Transaction, vm: Vm, task: Task | undefined): number {
+  const cluster = tx.requireCluster();
+  if (task !== undefined && predatesRecovery(cluster, task.createdAtMs)) return task.createdAtMs;
+  return isMemberInDoubt(cluster, vm) ? (cluster.recoveredAtMs ?? tx.atMs) : tx.atMs;
 }
 
 /** Removes the VM from the trash and returns it, stopped. */

@@ -199,7 +199,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       return updateTask(tx, task, { kind: "already-off", cleaned: false });
     }
     case "delete": {
-      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm) && (vm.restoreTest ?? vm.isCanary) === undefined;
+      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm);
       if (keeps) requireTrashSpace(tx, getVdcName(vm.definition));
       const refusal = keeps ? null : checkDisksDeletable(tx, vm);
       if (refusal !== null) throw refusal;

@@ -68,7 +68,7 @@ export function isSaving(tx: Transaction, vm: Vm): boolean {
   return tx.listOpenTasks(vm.id).some(({ jobs }) => findUnsavedJob(jobs) !== undefined);
 }
 
-function findUnsavedJob(jobs: readonly Job[]): Job | undefined {
+export function findUnsavedJob(jobs: readonly Job[]): Job | undefined {
   return jobs.find((job) => isSave(job) && (job.state !== "done" || job.result === undefined));
 }
 

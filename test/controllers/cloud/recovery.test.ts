@@ -72,3 +72,20 @@ await t.test("the stop of a service is not repeated", async (t) => {
   t.equal(aws.instances[0]?.state, "running");
   t.match(await roost("service list"), /shop +running/);
 });
+
+await t.test("a snapshot whose task fails after a restore stays in the cloud, because that task may have succeeded", async (t) => {
+  const { addHypervisor, changeLeader, pass, recover, roost, store } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  vc.addForeignVm("erp", "running");
+  await roost("cloud adopt vc erp");
+  vc.fault = () => "throttled";
+  await roost("snapshot create erp clean");
+  await pass(1);
+  await recover().then(changeLeader);
+  vc.fault = () => "denied";
+  await pass(20);
+  t.same(
+    [...store.state.tasks.values()].flatMap(({ action, state }) => (action.includes("snapshot") ? `${action} ${state}` : [])),
+    ["snapshot-instance failed"],
+  );
+});

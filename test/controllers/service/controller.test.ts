@@ -2,6 +2,7 @@
 // @lane background
 import tap from "tap";
 import { listBackends as listBalanced } from "../../../src/model/edge/load-balancer.ts";
+import { listTrash } from "../../../src/model/retention/trash.ts";
 import { DATA_LOSS } from "../../../src/model/volume/data-loss.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { worded } from "../../support/messages.ts";
@@ -538,6 +539,22 @@ tap.test("a restored state neither rolls back a deployment nor continues an upda
   t.match(await roost("service list"), "the update has stopped: interrupted by the restore");
   await deploy(shop({ version: 2 }), 30);
   t.same(versions(), ["v2", "v2"]);
+});
+
+tap.test("a member that a restored state removes may be needed again, so its data is kept", async (t) => {
+  const { deploy, pass, roost, store, vm } = await open(t);
+  await deploy(shop());
+  const instance = { cloudId: "east", generation: 1, type: "", costPerHour: 0, image: "" };
+  await roost("service stop shop");
+  await pass(10);
+  store.state.write({ table: "vms", key: vm("shop-db-1").id, row: { ...vm("shop-db-1"), instance } });
+  await roost("service delete shop --yes");
+  const recovery = { generation: 2, keepNodeId: store.origin, node: null, off: [], why: "restore" };
+  await store.propose({ type: "cluster.recover", ...recovery }, { actor: "test" });
+  store.nowMs += 1_000;
+  await pass(30);
+  t.same([store.state.trash.size, listTrash(store.state)], [2, []], "those in the trash do not expire");
+  t.match(vm("shop-db-1"), { desired: { deleted: false } }, "a cloud has no trash");
 });
 
 tap.test("a deployment is not rolled back once a member has data in a cloud", async (t) => {

@@ -69,6 +69,13 @@ await t.test("a restored state needs a new consent to give up a disk, which may 
   t.match(disk("n4"), { phase: "lost", acceptsLoss: undefined });
 });
 
+await t.test("a restored state needs a new consent to wipe a disk", async (t) => {
+  const { state, ask, node, disk } = await storageCluster(4);
+  state.write({ table: "cephDisks", key: disk("n4")!.id, row: { ...disk("n4")!, phase: "adding", wipe: ["ext4 1234"] } });
+  await ask({ type: "cluster.recover", generation: 2, keepNodeId: node("n1").id, node: null, off: [], why: "restore" });
+  t.match(disk("n4"), { phase: "adding", wipe: undefined });
+});
+
 await t.test("no cancellation brings back a disk that a rebuild has given up, or pretends to", async (t) => {
   const { state, ask, report, editNode, setCeph, disk } = await storageCluster(4);
   await report();
