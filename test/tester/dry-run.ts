@@ -9,6 +9,8 @@ import { isExcused } from "./excuses.ts";
 import { FOREIGN_DISK } from "./foreign-disks.ts";
 import { type CommandResult, listHosts, type Testbed } from "./testbed.ts";
 
+const OWN_PREVIEW = /^(apply|node drain|vm (create|set|apply|import|move-home|adopt)|cluster (reboot|recover|rejoin)|state restore)\b/;
+
 /** Something that a user would miss. A dry run must contain one of its names. */
 interface InventoryItem {
   what: string;
@@ -54,7 +56,6 @@ export function compareRefusals(dry: CommandResult, real: CommandResult): string
   const isRefused = ({ code }: CommandResult): boolean => code !== EXIT.ok && code !== EXIT.goal;
   if (isRefused(dry) === isRefused(real)) return null;
   if (isExcused("answer of a guest agent", isRefused(real) && real.err.startsWith("error: the guest agent"))) return null;
-  if (isExcused("command on a node that is not a voter", isRefused(real) && real.err.includes("is not a voter"))) return null;
   return isRefused(dry) ? `only the dry run was refused: ${dry.err}` : `the dry run passed, but the command was refused: ${real.err}`;
 }
 
@@ -80,9 +81,10 @@ export function findUnnamedLoss(
 /** @param events those that the real command emitted */
 export function checkSentences(words: readonly string[], { code, out, err }: CommandResult, events: readonly Event[]): string | null {
   if (code === EXIT.ok && (out + err).trim() === "") return "the dry run printed nothing";
-  if (!err.includes("Dry run: nothing was changed.") && (code !== EXIT.ok || isExcused("preview of its own", out.trim() !== "")))
-    return null;
+  const isReported = err.includes("Dry run: nothing was changed.");
+  if (!isReported && (code !== EXIT.ok || isExcused("preview of its own", OWN_PREVIEW.test(words.join(" "))))) return null;
   if (isExcused("preview of the cluster storage", /^storage (init|recover|disk add)/.test(words.join(" ")))) return null;
+  if (!isReported) return `the dry run does not say that it has changed nothing: ${out}`;
   const [first = ""] = out.split("\n");
   if (first === "Nothing would change")
     return events.length === 0 ? null : `the dry run promised no change, but ${events[0]?.kind} followed`;

@@ -362,7 +362,7 @@ async function checkLeftovers(run: Run): Promise<void> {
   for (const { vmId } of testbed.listGuests()) run.fail(`leftover: VM ${vmId} still has a QEMU`);
   const [left] = await listFindings(run);
   if (left !== undefined) {
-    if (!isExcused("leftover of a fault", run.hasHadFaults)) run.fail(`leftover: ${left.subject}: ${left.message}`);
+    if (!isExcused("leftover of a fault", run.mayHaveLeftovers)) run.fail(`leftover: ${left.subject}: ${left.message}`);
     await run.roost("doctor --fix --yes");
     await settle(run);
     await deleteEverything(run);

@@ -13,7 +13,7 @@ export const EXCUSES = {
     "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
   "task that waits for a user":
-    "A VM that fits nowhere stays pending, and a service waits for a member that it may not touch. Both say so.",
+    "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/known-limitations.md). A service waits for a member that it may not touch. Both say so.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
   "unknown file from an earlier recovery":
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",
@@ -25,12 +25,14 @@ export const EXCUSES = {
     "It stops at a VM that cannot be live-migrated, or at a cost that needs consent, and says so (docs/how-to/rolling-reboot.md).",
   "restore from a store that was not scanned":
     "Until a store has been scanned, roost cannot know which backup is the newest, so it refuses.",
-  "command on a node that is not a voter":
-    "Only voters accept a user's changes, and a node that has rejoined becomes one a moment later. It says so, and names the voters. A dry run there may pass (docs/known-limitations.md).",
+  "restore on a node that is not a voter":
+    "Only voters accept a user's changes, and a node that has rejoined becomes one a moment later. It says so, and names the voters.",
 
   // Dry runs.
   "preview of its own":
     "Some commands print a diff or a plan in place of a sentence. It must still name every VM that stops and all that is deleted.",
+  "dry run during a self-test":
+    "A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.",
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
   "member that its service removes":
     "A service replaces a broken member, or goes on with an update or a deletion, whatever command is running then.",
@@ -58,6 +60,9 @@ export const EXCUSES = {
   "last member in a cluster shutdown": "Nothing holds up `roost cluster shutdown` (docs/explanation/disruptions.md).",
   "update with consent": "A user has accepted the downtime of this update. That covers only the members that it replaces.",
   "update of a role that was down": "Nobody is asked about the downtime of a role that has no running member.",
+  "failover to a replica despite a lost disk": "That is what the replica is for. The cell of the VM's disks is not green.",
+  "test in a store that is not collected": "A failed garbage collection deletes nothing, so it does not undo a restore test.",
+  "store with another damaged backup": "That task has failed over damage that it has recorded. The cell names a backup without any.",
 
   // Data.
   "disk that changed during a backup":

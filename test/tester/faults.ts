@@ -9,6 +9,8 @@ interface Fault {
   weight: number;
   /** It needs no repair. */
   isInstant?: true;
+  /** It cuts no work short, so it excuses no leftover. */
+  leavesNothing?: true;
   pickArguments(pick: Picker): (string | number)[];
 }
 
@@ -31,19 +33,28 @@ const TABLE = {
   "kill-upgrade": { weight: 0, isInstant: true, pickArguments: () => [] },
   "kill-qemu": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.vm("running")] },
   /** The guest powers itself off. */
-  "guest-shutdown": { weight: 4, isInstant: true, pickArguments: (pick) => [pick.vm("running", "migrating")] },
+  "guest-shutdown": { weight: 4, isInstant: true, leavesNothing: true, pickArguments: (pick) => [pick.vm("running", "migrating")] },
   /** `fail-call pool 3 lost`: the third call to any pool from now on has its effect, but reports a failure (platform/call-faults.ts). */
   "fail-call": { weight: 12, pickArguments: pickCall },
   "power-off": { weight: 3, pickArguments: pickNode },
   partition: { weight: 2, pickArguments: pickNode },
-  "jump-clock": { weight: 2, pickArguments: (pick) => [pick.node(), pick.oneOf(-864_000, -600, -30, 30, 600, 864_000)] },
+  "jump-clock": {
+    weight: 2,
+    leavesNothing: true,
+    pickArguments: (pick) => [pick.node(), pick.oneOf(-864_000, -600, -30, 30, 600, 864_000)],
+  },
   fill: { weight: 2, pickArguments: pickFilesystem },
   stall: { weight: 2, pickArguments: pickFilesystem },
   "fail-disk": { weight: 1, pickArguments: pickNode },
   "delete-file": { weight: 6, isInstant: true, pickArguments: (pick) => pick.vmDisk({ withTpm: true }) },
-  "damage-chunk": { weight: 2, isInstant: true, pickArguments: (pick) => [pick.oneOf("flip", "delete"), pick.below(100)] },
+  "damage-chunk": {
+    weight: 2,
+    isInstant: true,
+    leavesNothing: true,
+    pickArguments: (pick) => [pick.oneOf("flip", "delete"), pick.below(100)],
+  },
   /** Another cluster backs up a VM with the same name to the same store. */
-  "foreign-backup": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.backup().id] },
+  "foreign-backup": { weight: 1, isInstant: true, leavesNothing: true, pickArguments: (pick) => [pick.backup().id] },
   "hide-store": { weight: 2, pickArguments: pickStore },
   "hide-manifests": { weight: 2, pickArguments: (pick) => [...pickStore(pick), pick.oneOf("moved", "unlisted")] },
 } satisfies Record<string, Fault>;

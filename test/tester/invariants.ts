@@ -142,7 +142,9 @@ export function findLeak(view: View, user: string, command: string, output: stri
   // Each vdc has its own names for volumes.
   const ownVolumes = new Set([...view.volumes.values()].filter(({ vdc }) => vdc === user).map(({ name }) => name));
   const names = rows.flatMap((row) => {
-    const isForAll = ("image" in row || ("kind" in row && row.kind === "template")) && findVdc(row) === "default";
+    // Every vdc can copy an imported file until a VM writes to it (docs/how-to/volumes.md).
+    const isUnusedImport = "file" in row && /^file\d+\.raw$/.test(row.file) && row.vmId === null && row.lastWriterVdc === undefined;
+    const isForAll = ("image" in row || isUnusedImport || ("kind" in row && row.kind === "template")) && findVdc(row) === "default";
     const isAlsoOwn = "file" in row && ownVolumes.has(row.name);
     return findVdc(row) === user || isForAll || isAlsoOwn ? [] : (("definition" in row ? row.definition.name : row.name) ?? []);
   });
@@ -365,6 +367,24 @@ function watchRollbacks(view: View, fail: Fail): Watcher {
   };
 }
 
+/** While a VM's node is down, its replica may be its last copy. Only the permanent deletion of the VM deletes that. */
+function watchLastCopies(view: View, fail: Fail): Watcher {
+  return ({ command }) => {
+    const isPurge = command.type === "vm.desire" ? !command.keepDisks && !command.keepVolumes : /^(trash|service)\./.test(command.type);
+    if (view.diskReplicas.size === 0 || isPurge) return;
+    const lastCopies = [...view.diskReplicas.values()].flatMap(({ vmId, point }) => {
+      const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
+      const isDown = ["fenced", "removed"].includes(view.nodes.get(vm?.homeNodeId ?? "")?.state ?? "");
+      return isDown ? (point?.disks.map((disk) => ({ ...disk, name: vm!.definition.name })) ?? []) : [];
+    });
+    return () => {
+      for (const { volumeId, target, name } of lastCopies)
+        if (view.volumes.get(volumeId)?.state === "deleting")
+          fail(`data loss: ${command.type} deletes the last copy of ${name}'s ${target}`);
+    };
+  };
+}
+
 export const INVARIANTS = [
   watchRollbacks,
   watchPrivateFiles,
@@ -379,6 +399,7 @@ export const INVARIANTS = [
   watchRestarts,
   watchRequestedRestarts,
   watchReplicas,
+  watchLastCopies,
   watchFailovers,
   watchAddresses,
   watchSlots,

@@ -106,7 +106,7 @@ function findOpenFinding(view: View, vm: Vm, { aspect, evidence }: Cell, finding
   const ofStore = { codes: STORE_CODES, subject: `backup store ${evidence?.store}` };
   const subject = `vm ${vm.definition.name}`;
   const rules: Record<Aspect, { codes: string[]; subject: string }> = {
-    failover: { codes: view.diskReplicas.has(vm.id) ? [] : LOST_DISK_CODES, subject },
+    failover: { codes: LOST_DISK_CODES, subject },
     disks: { codes: DISK_CODES, subject },
     backup: ofStore,
     copy: ofStore,
@@ -114,7 +114,10 @@ function findOpenFinding(view: View, vm: Vm, { aspect, evidence }: Cell, finding
   };
   const rule = rules[aspect];
   const found = findings.find((one) => rule.codes.includes(one.code) && one.subject.endsWith(rule.subject));
-  return found === undefined ? null : `the doctor reports ${found.code} for ${found.subject}`;
+  if (found === undefined) return null;
+  const hasReplica = (view.diskReplicas.get(vm.id)?.point ?? null) !== null;
+  if (isExcused("failover to a replica despite a lost disk", aspect === "failover" && hasReplica)) return null;
+  return `the doctor reports ${found.code} for ${found.subject}`;
 }
 
 /** Reads the history of tasks, so that it does not depend on what the product has remembered of them. */
@@ -125,9 +128,11 @@ function findContradiction({ view, model }: Run, vm: Vm, { aspect, evidence }: C
   const omitted = aspect === "backup" ? model.findDiskNotIn(backup.id, vm.id) : undefined;
   if (omitted !== undefined) return `backup ${backup.id} does not contain the volume of disk ${omitted}`;
   const ended = [...tasks.values()].filter(({ state }) => state === "done" || state === "failed").toSorted((a, b) => a.number - b.number);
-  for (const action of ["scan-backups", "verify-backups", ...(aspect === "test" ? [] : ["collect-garbage"])]) {
+  for (const action of ["scan-backups", "verify-backups", "collect-garbage"]) {
     const last = ended.findLast((task) => task.object.id === backup.storeId && task.action === action);
-    if (last?.state === "failed" && last.error?.code !== "damaged") return `task ${last.id} (${action}) has failed in its store`;
+    if (last?.state !== "failed" || isExcused("store with another damaged backup", last.error?.code === "damaged")) continue;
+    if (isExcused("test in a store that is not collected", aspect === "test" && action === "collect-garbage")) continue;
+    return `task ${last.id} (${action}) has failed in its store`;
   }
   if (aspect !== "test") return null;
   const findTest = (id: string) => ended.findLast(({ action, uses }) => action === "test-backup" && uses?.[0]?.id === id);

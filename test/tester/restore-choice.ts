@@ -85,7 +85,7 @@ export class RestoreChoices {
       }
       if (code === EXIT.ok || this.#restored.length > 0 || !/backup store/.test(err)) return;
       if (isExcused("restore from a store that was not scanned", /not been scanned/.test(err))) return;
-      if (isExcused("command on a node that is not a voter", /is not a voter/.test(err))) return;
+      if (isExcused("restore on a node that is not a voter", /is not a voter/.test(err))) return;
       const copy = findReachableCopy(listOfName(subject), (storeId) => readable.includes(storeId) && this.#canRead(storeId));
       if (copy !== undefined) fail(`failed, although ${copy.id} is the newest and can be read: ${err}`);
     };

@@ -4,12 +4,12 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { APPLY_FAILED_MESSAGE } from "../../src/cluster/errors.ts";
 import { formatText } from "../../src/model/messages/format.ts";
 import type { NodeState } from "../../src/model/node/node.ts";
-import { getSpaceLevel } from "../../src/model/pool/pool.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { View } from "../../src/model/view.ts";
 import { createHaEvaluator } from "../../src/controllers/ha/verdict.ts";
 import { isStorageClean } from "./cluster-storage.ts";
+import { listBrokenPools, listLostFileUsers, listNeededIds } from "./damage.ts";
 import { DataModel } from "./data-model.ts";
 import { checkSentences, compareRefusals, findUnnamedLoss, takeInventory } from "./dry-run.ts";
 import { isExcused } from "./excuses.ts";
@@ -122,8 +122,8 @@ export class Run {
   /** The first broken promise. Its kind comes before the colon. */
   violation: string | null = null;
   hasFaults = false;
-  /** Unlike `hasFaults`, it stays true after a repair, and counts the faults that need none. */
-  hasHadFaults = false;
+  /** A fault may have cut work short. Unlike `hasFaults`, it stays true after a repair, and counts faults that need none. */
+  mayHaveLeftovers = false;
   /** The commands and their output, and the cluster's events and warnings. */
   readonly transcript: string[] = [];
   /** The files of the standalone volumes that have ever been ready. */
@@ -229,7 +229,7 @@ export class Run {
       // The cluster is not idle until it has noticed.
       if (name === "guest-shutdown" || name === "kill-qemu") this.#lastTaskChangeMs = this.#nowMs;
       this.retention.hasDamage ||= name === "damage-chunk";
-      this.hasHadFaults = true;
+      this.mayHaveLeftovers ||= FAULTS[name].leavesNothing !== true;
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);
     this.testbed.checkIdleVolumes();
@@ -336,25 +336,16 @@ export class Run {
     else await this.#finish(this.#start(first));
   }
 
-  /** As the nodes have last reported. They notice the end of a fault only at their next check. */
   get arePoolsUsable(): boolean {
-    return [...this.view.nodes.values()].every(
-      ({ state, info }) => state === "removed" || info?.pools.every((pool) => pool.available && getSpaceLevel(pool) !== "full"),
-    );
-  }
-
-  /** A file that a fault has destroyed still belongs to a volume or a VM. UEFI and TPM state may have no row, and is named after its VM. */
-  get #needsLostFile(): boolean {
-    const { volumes, vms, trash } = this.view;
-    const names = [...[...volumes.values()].map(({ file }) => file), ...vms.keys(), ...trash.keys()];
-    return [...this.testbed.lostFiles].some((lost) => names.some((name) => lost.includes(name)));
+    return listBrokenPools(this.view).length === 0;
   }
 
   /** Nothing is in progress, and no fault has left a trace that would justify a refusal. */
   get isHealthy(): boolean {
     const { nodes, vmBackups } = this.view;
     const areNodesFine = [...nodes.values()].every(({ state }) => state === "removed" || state === "ready") && this.arePoolsUsable;
-    const hasDamage = this.#needsLostFile || [...vmBackups.values()].some(({ damaged }) => damaged);
+    const hasDamage =
+      listLostFileUsers(this.view, this.testbed.lostFiles).length > 0 || [...vmBackups.values()].some(({ damaged }) => damaged);
     const areStoresScanned = [...this.view.backupStores.values()].every(({ scannedAtMs }) => scannedAtMs !== undefined);
     const isRebootUnfinished = this.view.cluster?.reboot?.state === "stopped";
     return this.isIdle && areNodesFine && !isRebootUnfinished && !hasDamage && areStoresScanned && isStorageClean(this.view);
@@ -422,8 +413,8 @@ export class Run {
     await this.#waitForGuests();
     const automaticCommands = this.#automaticCommands;
     const userCommands = this.#userCommands;
-    // A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.
-    if ([...this.view.selfTests.values()].some(({ phase }) => phase !== "done")) return void (await this.#finish(this.#start(command)));
+    const isTesting = [...this.view.selfTests.values()].some(({ phase }) => phase !== "done");
+    if (isExcused("dry run during a self-test", isTesting)) return void (await this.#finish(this.#start(command)));
     const before = takeInventory(this.view, this.testbed);
     const earlierSteps = this.#memberSteps.length;
     const dry = await this.#finish(this.#start({ ...command, words: [...command.words, "--dry-run"] }));
@@ -451,7 +442,7 @@ export class Run {
   /** For a cluster without faults. Returns a function that checks the tasks that have been created since. */
   expectTasksToSucceed(): (cause: string) => void {
     const oldTasks = new Set(this.view.tasks.keys());
-    const before = { werePoolsUsable: this.arePoolsUsable, neededLostFile: this.#needsLostFile };
+    const before = { brokenPools: listBrokenPools(this.view), lostFileUsers: listLostFileUsers(this.view, this.testbed.lostFiles) };
     return (cause) => {
       for (const task of this.view.tasks.values())
         if (!oldTasks.has(task.id) && task.state === "failed" && !this.#isFailureExcused(task, before))
@@ -472,20 +463,19 @@ export class Run {
   }
 
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
-  #isFailureExcused(task: Task, { werePoolsUsable, neededLostFile }: { werePoolsUsable: boolean; neededLostFile: boolean }): boolean {
+  #isFailureExcused(task: Task, { brokenPools, lostFileUsers }: { brokenPools: string[]; lostFileUsers: string[] }): boolean {
     const message = describeError(task);
     const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`file "${basename(lost)}"`));
+    const saysMissing = task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
+    const namesBrokenPool = [...brokenPools, ...listBrokenPools(this.view)].some((name) => message.split(/[^\w-]+/).includes(name));
     const namesDamage = task.error?.code === "damaged" || /is not fully restored: chunk .* is damaged/.test(message);
     return (
       isExcused(
         "failure over a lost file",
-        neededLostFile &&
-          (namesLostFile ||
-            task.error?.code === "not-found" ||
-            /is missing|no longer exists|was deleted or replaced|\bEIO\b/.test(message)),
+        (namesLostFile && lostFileUsers.length > 0) || (saysMissing && listNeededIds(task).some((id) => lostFileUsers.includes(id))),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && namesDamage) ||
-      isExcused("failure in a broken pool", !(werePoolsUsable && this.arePoolsUsable) && /\bpool\b/.test(message)) ||
+      isExcused("failure in a broken pool", namesBrokenPool) ||
       isExcused("restore test without a pattern", task.action === "test-backup" && message.includes("no guest agent responded")) ||
       this.isAboutUnimportedFile(message) ||
       this.#isBlockedByOldFile(message)

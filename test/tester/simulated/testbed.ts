@@ -1,7 +1,7 @@
 /** The simulated hosts as a testbed. Import ../platform/loader.ts first, and then this file dynamically. */
 import { listFiles } from "../platform/filesystem.ts";
 import { outsideProcesses } from "../platform/kernel.ts";
-import { DISK_FILE, type OpenTestbed, PATHS } from "../testbed.ts";
+import { DISK_FILE, type Drivers, type OpenTestbed, PATHS } from "../testbed.ts";
 import { listDevices } from "./block-stores.ts";
 import { SimulatedCluster } from "./cluster.ts";
 import { INJECTORS, repair } from "./faults.ts";
@@ -12,8 +12,7 @@ import { StoreFaults } from "./store-faults.ts";
 import { listVsphereGuests, watchVsphere } from "./vsphere.ts";
 
 /** Consecutive seeds go through all pairs of drivers. */
-export const openVariedSimulation: OpenTestbed = (seed, judge, drivers = DRIVER_PAIRS[seed % DRIVER_PAIRS.length]) =>
-  openSimulation(seed, judge, drivers);
+export const openVariedSimulation: OpenTestbed = (seed, judge, drivers = chooseDrivers(seed)) => openSimulation(seed, judge, drivers);
 
 export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local: "dir", shared: "dir" }) => {
   const cluster = new SimulatedCluster(seed, {
@@ -73,3 +72,8 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     close: () => {},
   };
 };
+
+/** Other choices take the seed modulo 2 or 4. Shifting the order for each hundred seeds lets every driver meet all of them. */
+function chooseDrivers(seed: number): Drivers {
+  return DRIVER_PAIRS[(seed + Math.floor(seed / 100)) % DRIVER_PAIRS.length]!;
+}

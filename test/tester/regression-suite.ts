@@ -1,0 +1,29 @@
+/** Replays the scripts that once found a fault. Those that have a mutation are part of every run, in mutations.test.ts. */
+import "./platform/loader.ts";
+import { globSync } from "node:fs";
+import { basename, join } from "node:path";
+import t from "tap";
+import { MUTATIONS } from "./mutations.ts";
+
+const { listSkippedProcedures, readScript, replay } = await import("./tester.ts");
+const { openSimulation } = await import("./simulated/testbed.ts");
+
+/** For each check that can be skipped, a script in which it must reach a verdict. */
+const SCRIPT_BY_CHECK: Readonly<Record<string, string>> = {};
+
+/** @param letters a range such as `a-d`, with which the names of the scripts begin */
+export async function replayRegressions(letters: string): Promise<void> {
+  for (const path of globSync(join(import.meta.dirname, "regressions", `[${letters}]*.txt`)).toSorted()) {
+    const name = basename(path);
+    if (Object.values(MUTATIONS).some(({ script }) => script === name)) continue;
+    await t.test(name, async (t) => {
+      const { seed, script } = readScript(path);
+      const outcome = await replay(openSimulation, seed, script);
+      t.equal(outcome.violation, null);
+      t.same(listSkippedProcedures(outcome), [], "each of its procedures has reached a verdict");
+      t.comment("CHECKED", name, [...outcome.checked].join());
+      for (const check of Object.keys(SCRIPT_BY_CHECK).filter((one) => SCRIPT_BY_CHECK[one] === name))
+        t.ok(outcome.checked.has(check), `the check "${check}" has reached a verdict`);
+    });
+  }
+}

@@ -1,0 +1,4 @@
+// @lane background
+import { replayRegressions } from "./regression-suite.ts";
+
+await replayRegressions("e-p");
