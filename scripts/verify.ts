@@ -129,7 +129,10 @@ function dropTestVariables(): void {
 }
 
 async function runRemaining(entries: readonly Entry[], runner: Runner, recorder: Recorder | null): Promise<void> {
-  for (const group of planRemainingWork(readStatuses(entries))) {
+  const groups = planRemainingWork(readStatuses(entries));
+  // Some fast tests skip a part without the packages of the other tiers.
+  if (process.getuid?.() === 0 && groups.flat().some(({ entry }) => entry.tier !== "fast")) await runner.prepare();
+  for (const group of groups) {
     const secondsByEntry = new Map(group.map((status) => [status.entry, estimateSeconds(status)]));
     const fits = (entry: Entry): boolean => process.uptime() + secondsByEntry.get(entry)! <= 60 * options.minutes;
     await runner.run([...secondsByEntry.keys()], (entry) => fits(entry) && recorder?.hasTreeChanged !== true);
