@@ -119,7 +119,7 @@ class Verifier {
   async #checkMarked(sizeBytes: number, page: number, ids: readonly ChunkId[]): Promise<void> {
     for (const [entry, id] of ids.entries())
       if (this.#marked.has(id) && !this.damaged.has(id))
-        await this.#check(id, this.#repository.readChunk(id, getChunkLength(sizeBytes, page * CHUNKS_PER_PAGE + entry)).then(free));
+        await this.#checkChunk(id, getChunkLength(sizeBytes, page * CHUNKS_PER_PAGE + entry));
   }
 
   async #checkPage(sizeBytes: number, page: number, pageId: ChunkId, report: ((chunk: number) => void) | null): Promise<void> {
@@ -131,9 +131,13 @@ class Verifier {
       const chunk = page * CHUNKS_PER_PAGE + entry;
       const length = getChunkLength(sizeBytes, chunk);
       report?.(chunk);
-      await this.#check(id, this.#repository.readChunk(id, length).then(free));
+      await this.#checkChunk(id, length);
       this.checkedBytes += length;
     });
+  }
+
+  async #checkChunk(id: ChunkId, length: number): Promise<void> {
+    await this.#check(id, this.#repository.readChunk(id, length).then(free));
   }
 
   async #check<T>(id: ChunkId, reading: Promise<T>): Promise<T | null> {
