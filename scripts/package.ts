@@ -35,6 +35,8 @@ const DEPENDS = ["libvirt-daemon-system", "libvirt-clients", "qemu-utils", "dnsm
 /** What Node and the native addons are linked with. */
 const LIBRARIES = ["libc6 (>= 2.36)", "libgcc-s1", "libstdc++6"];
 const RECOMMENDS = [
+  "ca-certificates",
+  "openssh-client",
   "systemd-container",
   "xz-utils",
   "zstd",

@@ -38,7 +38,7 @@ export const FEATURES: readonly Feature[] = [
   { name: "Monitoring, alerts and the web UI", maturity: "real", guides: ["monitoring"] },
   { name: "KVM and the kernel's watchdog", maturity: "emulated", guides: ["prepare-hosts", "self-test"], commands: ["cluster test"] },
   { name: "Rolling reboots", maturity: "emulated", guides: ["rolling-reboot"], commands: ["cluster reboot"] },
-  { name: "NFS", maturity: "emulated", guides: ["nfs"], commands: ["pool create"] },
+  { name: "NFS", maturity: "emulated", guides: ["nfs"], commands: ["pool create", "backup store create"] },
   { name: "Shared LVM", maturity: "emulated", guides: ["san"], commands: ["pool create"], drivers: ["lvm"] },
   { name: "Thin LVM and ZFS", maturity: "emulated", guides: ["lvm-and-zfs"], commands: ["pool create"], drivers: ["lvm-thin", "zfs"] },
   { name: "VLANs", maturity: "emulated", guides: ["networks"], commands: ["network create"] },
