@@ -511,7 +511,7 @@ export class Agent {
 
   #onEvent(event: DomainEvent): void {
     this.#devices.onEvent(event);
-    if (event.kind === "rebooted") this.#cache.entry(event).hasRebooted = true;
+    if (event.kind === "rebooted") this.#cache.entry(event).hasGuestRebooted = true;
     if (event.kind === "gone") {
       const { vmId, generation, detail } = event;
       const isForHost = event.cause === "host" || this.#stoppedForShutdown.has(vmId);

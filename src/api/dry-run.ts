@@ -28,6 +28,7 @@ import type { Steps } from "../base/async/steps.ts";
 import { pauseIfSlow, runSliced } from "../base/async/time-slicing.ts";
 import type { Subsystems } from "./subsystems.ts";
 import { authorizeProposal } from "../state/authorization.ts";
+import { nodeRequestId } from "../state/requests/deduplication.ts";
 import { freezeState } from "../state/freeze.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
@@ -135,7 +136,8 @@ function scratchStore(context: CallContext, result: DryRunResult, proposals: boo
     async propose(command, { actor, acceptedLosses = [], timeoutMs = 0 }) {
       // A linearizable read, because the real change would also fail without a quorum.
       const present = await read({ timeoutMs });
-      const refusal = authorizeProposal(present, { origin: context.nodeId, actor, requestId: "", atMs: nowMs(), term: 0, command });
+      const envelope = { origin: context.nodeId, actor, requestId: nodeRequestId(present.index, ""), atMs: nowMs(), term: 0, command };
+      const refusal = authorizeProposal(present, envelope);
       if (refusal !== null) throw refusal;
       function* simulate(): Steps<{ before: State; done: SimulationResult }> {
         // The live state changes during the pauses.

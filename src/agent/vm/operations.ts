@@ -263,7 +263,7 @@ export class Operations {
       case "reboot":
         await inSession("asking the guest to reboot", (session) => {
           if (job !== null) cache.trackJob(ref, job).acted = true;
-          cache.entry(ref).hasRebooted = false;
+          cache.entry(ref).hasGuestRebooted = false;
           return session.reboot(ref);
         });
         return this.#step(STEPS.askedToReboot, "");

@@ -96,7 +96,7 @@ export interface VmCacheEntry {
   /** This run of the agent has resumed the VM's CPUs, or tried to. */
   resumed: boolean;
   /** The guest has rebooted since it was last asked to. */
-  hasRebooted: boolean;
+  hasGuestRebooted: boolean;
   /** The job that was worked on last. */
   job: JobCacheEntry | null;
   /** After a transient failure, no plan starts before this time (monotonic ms). */

@@ -48,7 +48,7 @@ export class ReconcileCache {
       gone: null,
       shutdownAskedMs: null,
       resumed: false,
-      hasRebooted: false,
+      hasGuestRebooted: false,
       job: null,
       notBeforeMs: 0,
       ended: false,

@@ -373,7 +373,7 @@ function planWithoutJob(context: VmContext, registration: RegisteredVm, domain: 
   // A failed suspend has left it paused, and its rollback is about to be sent.
   if (domain === "paused" && vm.memoryImage?.isComplete === false) return null;
   // Before a migration, after which the guest's next power-off would count as the reboot.
-  if (cached?.hasRebooted === true && getGuest(vm).rebootRequest !== undefined)
+  if (cached?.hasGuestRebooted === true && getGuest(vm).rebootRequest !== undefined)
     return planAlone(context, "settle", [{ op: "report", observed: { kind: "rebooted" } }]);
   if (vm.migration?.phase === "incoming") return planOutgoing(context, vm.migration, domain, stoppedBy);
   if (domain === "unseen" && input.givenUp?.has(vm.id) === true)

@@ -44,12 +44,12 @@ export const AUTOMATIC_DELETIONS = {
   },
   "incomplete replicas": {
     fate: "trash",
-    evidence: "A file of the replica is missing, or its source was lost or replaced.",
+    evidence: "A file of the replica is missing, its source was lost or replaced, or that disk was removed while it was out of reach.",
     continuesBecause: "The files stay in the trash until the hold has ended.",
   },
   "superseded replicas": {
     fate: "final",
-    evidence: "The disk that it copies is in use on a responding node, or a user has deleted that disk.",
+    evidence: "The disk that it copies is in use on a responding node, or a user has deleted that disk there, or has purged its VM.",
     continuesBecause: "Failover needs a current replica. Files from before a recovery are never deleted or overwritten.",
   },
   "unfinished work": {

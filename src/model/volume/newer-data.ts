@@ -25,8 +25,8 @@ export function predatesRecovery(cluster: Cluster | null | undefined, atMs: numb
 }
 
 /** True for a service's member from before a recovery, while that has put deletion on hold. The service may have been told to keep it since. */
-export function isMemberInDoubt(cluster: Cluster, { member, createdAtMs }: Vm): boolean {
-  const isHeld = ["recovery", "storage-rollback"].includes(cluster.deletionHold?.cause.kind ?? "");
+export function isMemberInDoubt(cluster: Cluster | null, { member, createdAtMs }: Vm): boolean {
+  const isHeld = ["recovery", "storage-rollback"].includes(cluster?.deletionHold?.cause.kind ?? "");
   return member !== undefined && isHeld && predatesRecovery(cluster, createdAtMs);
 }
 

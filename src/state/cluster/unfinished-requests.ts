@@ -19,11 +19,10 @@ type Verdict = string | ((task: Task, tx: Transaction) => boolean);
 
 const CHANGES_NO_DATA = "It changes no data.";
 const CREATES_FILES = "It only creates files, and its rollback deletes none that has been written since.";
-const NEEDS_CLAIM = "It ends with the VM's claim, unless that is on the surviving node, which has seen all of it.";
 const NEEDS_CONSENT = "Its disks need a new consent before anything is lost or wiped.";
-const MOVES_TO_TRASH = "The members that it deletes stay in the trash, or wait for the hold to end (state/service/members.ts).";
+const MOVES_TO_TRASH = "A member with data stays in the trash, or in its cloud until the hold ends (state/service/members.ts).";
 const INTERRUPTED_ROLLOUT = "`interruptRollouts` has dealt with it.";
-const IN_A_CLOUD = "`interruptCloudTasks` has dealt with it.";
+const IN_A_CLOUD = "state/cloud/recovery.ts abandons it, or says why it is safe.";
 
 /** A new action does not compile until it has a line. */
 const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
@@ -38,14 +37,14 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   suspend: CHANGES_NO_DATA,
   // Any other deletion ends in the trash.
   delete: ({ jobs }) => findUnsavedJob(jobs) !== undefined,
-  migrate: NEEDS_CLAIM,
+  migrate: "Its rollback keeps the copies of local disks, and the trash keeps their sources.",
   reconfigure: "A disk that it removes stays in the trash (state/task/vm-volumes.ts).",
   "update-devices": CHANGES_NO_DATA,
 
   // A copy that an earlier attempt has finished may be out of date.
   "move-disks": () => true,
   "cold-migrate": () => true,
-  "live-move-disks": NEEDS_CLAIM,
+  "live-move-disks": "Its job refuses to go on, and ends the mirrors (agent/volume/disk-transfer.ts).",
   "create-volume": CREATES_FILES,
   "import-volume": CREATES_FILES,
   "copy-image": CREATES_FILES,
@@ -55,7 +54,7 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   "check-disks": CHANGES_NO_DATA,
   snapshot: CREATES_FILES,
   clone: CREATES_FILES,
-  import: CREATES_FILES,
+  import: "It only creates files, and refuses to touch the original of a VM that moves home.",
   rollback: replacesData,
   restore: replacesData,
 

@@ -28,6 +28,8 @@ import { msg } from "../../model/messages/message.ts";
 import { isStopTask } from "../../model/task/flow.ts";
 import { canExpire } from "../../model/ha/proof.ts";
 
+type SyncedDisk = RecoveryPoint["disks"][number];
+
 const MAX_MESSAGE_LENGTH = 500;
 const MAX_CHECKPOINT_LENGTH = 64;
 /** Leaves room for the rest of a kept disk's name. */
@@ -153,8 +155,8 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
   const isCutOff = vm === undefined || isCutOffFromDisks(tx, vm, replica);
   if (vm !== undefined && synced !== undefined && copy.state === "ready") {
     // Whatever has taken the disk from its VM could not put it into a trash that anyone can reach.
-    const isSourceGone = isCutOff && (source === undefined || source.removed !== undefined) && !mayHaveFailedOver(tx, copy);
-    if (isSourceGone || (isLive && point?.isOnlyCopy === true)) return trashCopy(tx, vm, synced, copy);
+    const isSourceGone = isCutOff && (source === undefined || source.removed !== undefined) && !isPurge(tx.envelope.command);
+    if ((isSourceGone && !mayHaveFailedOver(tx, copy)) || (isLive && point?.isOnlyCopy === true)) return trashCopy(tx, vm, synced, copy);
   }
   const isNeeded = source?.state === "ready" && source.removed === undefined && (source.role.kind === "standalone" || isLive);
   const isOnlyCopy = isNeeded && copy.state === "ready" && isCutOff;
@@ -164,10 +166,15 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
   tx.emit("vm.replica", vmId, vm?.definition.name ?? "", msg("replica-kept", { ...file, isOnlyCopy }));
 }
 
+function isPurge(command: Command): boolean {
+  if (command.type === "vm.desire") return command.action === "delete" && command.keepDisks !== true && command.keepVolumes !== true;
+  return command.type === "trash.purge" || command.type === "trash.expire";
+}
+
 /** The file has data that the VM's disk no longer has. */
-function trashCopy(tx: Transaction, { id, definition }: Vm, { target, sourceId }: ReplicaDisk, copy: Volume): void {
+function trashCopy(tx: Transaction, { id, definition }: Vm, { target, sourceId, sizeBytes: syncedBytes }: SyncedDisk, copy: Volume): void {
   const name = `${definition.name.slice(0, MAX_NAME_PREFIX)}-${target}-replica`;
-  const sizeBytes = tx.get("volumes", sourceId)?.sizeBytes ?? null;
+  const sizeBytes = tx.get("volumes", sourceId)?.sizeBytes ?? (syncedBytes === 0 ? null : syncedBytes);
   const removed = { vm: definition.name, atMs: tx.atMs };
   tx.put("volumes", copy.id, { ...copy, name, sizeBytes, lastVmId: id, role: { kind: "standalone" }, removed, revision: tx.index });
   tx.emit("vm.replica", id, definition.name, msg("replica-trashed", { target, volume: name }));
@@ -181,7 +188,7 @@ export function trashCopiesOfDeletedDisks(tx: Transaction, vm: Vm, point: Recove
   }
 }
 
-function trashSyncedCopy(tx: Transaction, vm: Vm, disk: ReplicaDisk): void {
+function trashSyncedCopy(tx: Transaction, vm: Vm, disk: SyncedDisk): void {
   const copy = tx.get("volumes", disk.volumeId);
   if (copy?.role.kind === "replica" && copy.state === "ready" && !mayHaveFailedOver(tx, copy)) trashCopy(tx, vm, disk, copy);
 }

@@ -65,7 +65,8 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
 function getDeletionTime(tx: Transaction, vm: Vm, task: Task | undefined): number {
   const cluster = tx.requireCluster();
   if (task !== undefined && predatesRecovery(cluster, task.createdAtMs)) return task.createdAtMs;
-  return isMemberInDoubt(cluster, vm) ? (cluster.recoveredAtMs ?? tx.atMs) : tx.atMs;
+  const isByService = task?.actor.startsWith("service:") === true;
+  return isByService && isMemberInDoubt(cluster, vm) ? (cluster.recoveredAtMs ?? tx.atMs) : tx.atMs;
 }
 
 /** Removes the VM from the trash and returns it, stopped. */

@@ -30,7 +30,7 @@ const memory = (wish: Partial<VmCacheEntry>): VmCacheEntry => ({
   gone: null,
   shutdownAskedMs: null,
   resumed: false,
-  hasRebooted: false,
+  hasGuestRebooted: false,
   job: null,
   notBeforeMs: 0,
   ended: false,

@@ -2,6 +2,7 @@
 // @lane background
 import tap from "tap";
 import { listBackends as listBalanced } from "../../../src/model/edge/load-balancer.ts";
+import { listHeldLosses } from "../../../src/model/retention/losses.ts";
 import { listTrash } from "../../../src/model/retention/trash.ts";
 import { DATA_LOSS } from "../../../src/model/volume/data-loss.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
@@ -555,6 +556,7 @@ tap.test("a member that a restored state removes may be needed again, so its dat
   await pass(30);
   t.same([store.state.trash.size, listTrash(store.state)], [2, []], "those in the trash do not expire");
   t.match(vm("shop-db-1"), { desired: { deleted: false } }, "a cloud has no trash");
+  t.match(listHeldLosses(store.state), [{ action: /shop-db-1/ }], "ending the hold needs consent");
 });
 
 tap.test("a deployment is not rolled back once a member has data in a cloud", async (t) => {

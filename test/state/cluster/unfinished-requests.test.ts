@@ -2,6 +2,7 @@
 import t from "tap";
 import { exportImageJob } from "../../../src/agent/cloud/export-image.ts";
 import type { JobContext } from "../../../src/agent/jobs/handler.ts";
+import { mirrorDisksJob } from "../../../src/agent/volume/disk-transfer.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import type { TrashedBackup } from "../../../src/model/backup/backup.ts";
 import { listTrash } from "../../../src/model/retention/trash.ts";
@@ -104,4 +105,11 @@ t.test("the rollback of an image's export leaves the machine image alone", async
   await t.rejects(undo(), /cloud "?aws/, "it would open the cloud");
   recover(log);
   await t.resolves(undo());
+});
+
+t.test("a live move does not mirror a disk again, because its guest may be running from the copy", async (t) => {
+  const log = cluster("shared");
+  const context = { task: { createdAtMs: log.nowMs }, view: () => log.state } as unknown as JobContext;
+  recover(log);
+  await t.rejects(mirrorDisksJob.run(context, { pool: "local" }), /recovered or restored/);
 });

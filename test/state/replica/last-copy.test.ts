@@ -71,3 +71,12 @@ t.test("the replica goes to the trash if a rollback finds the disk's file missin
   cluster.sync();
   t.equal(listStates()[0], "ready");
 });
+
+t.test("a permanent deletion leaves nothing of the replica", async (t) => {
+  const cluster = new Cluster({ firmware: "uefi" });
+  const listStates = followCopies(cluster);
+  cluster.fail("n2", 1_000);
+  removeHome(cluster);
+  cluster.log.ok(DELETION);
+  t.same(listStates(), ["deleting", "deleting", "deleting"]);
+});

@@ -169,7 +169,7 @@ export class Reconciler {
       case "reset":
         this.#cache.trackJob(plan, plan.job!).acted = true;
         this.#requireDomain(plan).bootId = `${host.machine.simulation.nowMs}`;
-        this.#cache.entry(plan).hasRebooted = true;
+        this.#cache.entry(plan).hasGuestRebooted = true;
         return;
       case "destroy":
         if (domain?.generation === generation) host.domains.delete(vmId);
