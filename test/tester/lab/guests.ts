@@ -16,6 +16,7 @@ import { BLOCKS, type Guest, type Judge } from "../testbed.ts";
 /** A request is lost if the guest has not opened its port yet. */
 const TIMEOUT_MS = { booting: 1_500, running: 10_000 };
 const MAX_PAUSE_MS = 2_000;
+const MAX_REBOOT_MS = 60_000;
 const isUuid = (word: string): boolean => /^[\da-f-]{36}$/.test(word);
 const QEMU = "/usr/bin/qemu-system-x86_64";
 
@@ -58,6 +59,8 @@ export class LabGuests {
   readonly #connections = new Map<string, Connection>();
   /** For each VM, the QEMUs in which it has run, the latest last. */
   readonly #history = new Map<string, Connection[]>();
+  /** The boots that have been asked to end. A real guest answers for some seconds after its restart task is done. */
+  readonly #endingBootIds = new Set<string>();
   #requests = 0;
   /** How many writes the guests have acknowledged. */
   writes = 0;
@@ -68,10 +71,26 @@ export class LabGuests {
     this.#judge = judge;
     this.#random = random;
     this.#catchUp = catchUp;
+    judge.watch(({ command }) => () => {
+      if (command.type === "vm.desire" && command.action.endsWith("restart")) this.#expectReboot(command.vmId);
+    });
   }
 
   list(): Guest[] {
-    return [...this.#connections.values()].map(({ vmId, bootId, reads }) => ({ vmId, bootId, reads, isRunning: reads > 0 }));
+    return [...this.#connections.values()].map(({ vmId, bootId, reads }) => ({
+      vmId,
+      bootId: this.#endingBootIds.has(bootId) ? "" : bootId,
+      reads,
+      isRunning: reads > 0,
+    }));
+  }
+
+  #expectReboot(vmId: string): void {
+    for (const { bootId } of [...this.#connections.values()].filter((connection) => connection.vmId === vmId)) {
+      this.#endingBootIds.add(bootId);
+      // The request may fail.
+      setTimeout(() => this.#endingBootIds.delete(bootId), MAX_REBOOT_MS).unref();
+    }
   }
 
   connectNew(): void {
