@@ -6,7 +6,7 @@ import type { Store } from "../../cluster/store.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { exportUnlocked } from "../../storage/copy/export.ts";
-import { type ScratchFile, type StoragePool, unsupportedError } from "../../storage/pool.ts";
+import { type Checkpoint, type ScratchFile, type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import type { GuestManager } from "../guest-agents/guests.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import { InterruptedError } from "../jobs/handler.ts";
@@ -71,7 +71,8 @@ export interface InstantCopy {
 
 /** Null if the pool has no snapshots. The snapshot is deleted when the capture ends. */
 export async function planSnapshot({ cleanup, request, vm }: CaptureContext, { disk, pool, name }: Source): Promise<InstantCopy | null> {
-  const snapshot = await pool.prepareSnapshot?.(name, { isInUse: vm.claim !== null, checkpoint: request.checkpoint });
+  const checkpoint = request.checkpoint && bindToTarget(request.checkpoint, disk.target);
+  const snapshot = await pool.prepareSnapshot?.(name, { isInUse: vm.claim !== null, checkpoint });
   if (snapshot === undefined) return null;
   cleanup.defer(() => snapshot.remove());
   return {
@@ -81,6 +82,11 @@ export async function planSnapshot({ cleanup, request, vm }: CaptureContext, { d
       return { disk, ...readable, bitmap: null, ...(changes !== null && { changedRanges: changes }) };
     },
   };
+}
+
+/** Otherwise a file that has replaced another disk of its VM would list its own changes, which would be applied to that disk's earlier data. */
+function bindToTarget({ series, name, since }: Checkpoint, target: string): Checkpoint {
+  return { series, name: `${name}.${target}`, since: since === null ? null : `${since}.${target}` };
 }
 
 export function interruptedError({ definition }: Vm, reason: string): RoostError {

@@ -7,6 +7,7 @@ import { basename, join } from "node:path";
 import t from "tap";
 import { Captures } from "../../../src/agent/capture/captures.ts";
 import { planBitmaps } from "../../../src/agent/capture/checkpoints.ts";
+import { planSnapshot } from "../../../src/agent/capture/context.ts";
 import { Leftovers } from "../../../src/agent/capture/leftovers.ts";
 import { GuestManager } from "../../../src/agent/guest-agents/guests.ts";
 import { systemClock } from "../../../src/base/clock.ts";
@@ -56,6 +57,18 @@ t.test("a bitmap belongs to one disk, size and series", async (t) => {
   t.match(planBitmaps({ ...next, series: "t" }, disk, has), { since: null, remove: { length: 0 } });
   t.match(planBitmaps(next, disk, [{ name, isBroken: true }]), { since: null, remove: [name] });
   t.same(planBitmaps({ series: "s", name: "1", since: null }, disk, has), { since: null, remove: [], add: [] }, "a retry keeps its bitmap");
+});
+
+t.test("a pool's checkpoint belongs to one target, because a VM's disks can exchange their files", async (t) => {
+  const next = { series: "s", name: "2", since: "1" };
+  const listNames = async (target: string): Promise<unknown[]> => {
+    let asked: typeof next | undefined;
+    const pool = { prepareSnapshot: async (_: string, options: { checkpoint: typeof next }) => void (asked = options.checkpoint) };
+    const context = { request: { checkpoint: next }, vm: { claim: null } };
+    await planSnapshot(context as never, { disk: { target }, pool, name: "file" } as never);
+    return [asked?.name, asked?.since];
+  };
+  t.equal(new Set([...(await listNames("vda")), ...(await listNames("vdb"))]).size, 4);
 });
 
 t.test("incremental backups of a stopped VM", async (t) => {
