@@ -37,9 +37,11 @@ import { nodeCaller } from "../../cluster/node-calls.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { isPublicImage, indexWriters } from "../../state/volume/file-owners.ts";
 
-function toImage(view: View, name: string, copies: readonly Volume[]): Image {
+function toImage(view: View, name: string, copies: readonly Volume[], writers = indexWriters(unfiltered(view))): Image {
   const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
   const ready = copies.filter(({ state }) => state === "ready");
+  // Other datacenters and `roost image copy` take the default vdc for a proof that it is public.
+  const tenant = copies.flatMap((volume) => writers.get(volumeReference(volume)) ?? []).find((vdc) => vdc !== DEFAULT_VDC);
   const users = new Set(copies.flatMap((volume) => listVolumeUsers(view, volume).map((vm) => vm.definition.name)));
   return {
     name,
@@ -52,7 +54,7 @@ function toImage(view: View, name: string, copies: readonly Volume[]): Image {
     source: formatText(describeSource(first?.source ?? "")),
     // It is the checksum of the imported file, which a pool without files has converted.
     checksum: hasFiles(findPoolByName(view, first?.pool ?? "")) ? (ready[0]?.checksum ?? first?.checksum ?? "") : "",
-    vdc: first?.vdc ?? DEFAULT_VDC,
+    vdc: tenant ?? first?.vdc ?? DEFAULT_VDC,
     createdAtMs: first?.createdAtMs ?? 0,
   };
 }
@@ -186,6 +188,19 @@ function requireReader(context: CallContext, view: View, volume: Volume): void {
     );
 }
 
+/** The caller can delay a download for as long as they like. By then, the file or its name may have passed to another vdc. */
+async function* whileReadable<Part>(context: CallContext, { id, image = "" }: Volume, parts: AsyncIterable<Part>): AsyncGenerator<Part> {
+  let checkedIndex = -1;
+  for await (const part of parts) {
+    const view = unfiltered(context.store.view());
+    const volume = view.volumes.get(id);
+    if (volume?.state !== "ready") throw notFound("image", image);
+    if (view.index !== checkedIndex) requireReader(context, view, volume);
+    checkedIndex = view.index;
+    yield part;
+  }
+}
+
 function parseExportFormat(wanted: string, from: number): ExportFormat | undefined {
   if (wanted === "") return undefined;
   const format = EXPORT_FORMATS.find((one) => one === wanted);
@@ -208,7 +223,8 @@ function actOnImage(
 export const imageService: ApiHandlers<"ImageService"> = {
   ListImages: serveRead(async (view, _request, context) => {
     const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
-    return { images: await mapSliced(context, images, ([name, copies]) => toImage(view, name, copies)) };
+    const writers = indexWriters(unfiltered(view));
+    return { images: await mapSliced(context, images, ([name, copies]) => toImage(view, name, copies, writers)) };
   }),
 
   GetImage: serveRead((view, request) => {
@@ -292,8 +308,10 @@ export const imageService: ApiHandlers<"ImageService"> = {
     );
     for (const { volume } of found) requireReader(context, view, volume);
     const here = found.find(({ node }) => node.id === context.nodeId);
-    if (here !== undefined)
-      return yield* context.subsystems.volumes.read({ pool: here.volume.pool, file: here.volume.file, from, format }, context.signal);
+    if (here !== undefined) {
+      const { pool, file } = here.volume;
+      return yield* whileReadable(context, here.volume, context.subsystems.volumes.read({ pool, file, from, format }, context.signal));
+    }
     const there = found.find(({ node }) => isResponsive(node));
     // A request for this node's own copy is never forwarded.
     if (image === "") throw notFound("image copy on this node", id);
@@ -304,7 +322,8 @@ export const imageService: ApiHandlers<"ImageService"> = {
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw voterRequiredError(view, context.nodeId, "it can only serve images that it stores itself");
     using client = context.dialer.connect(there.node.id, there.node.apiAddress);
-    yield* client.watch("ImageService", "DownloadImage", { volume: there.volume.id, from, format: wanted }, { signal: context.signal });
+    const forwarded = { volume: there.volume.id, from, format: wanted };
+    yield* whileReadable(context, there.volume, client.watch("ImageService", "DownloadImage", forwarded, { signal: context.signal }));
   },
 
   PublishImage: (request, context) =>

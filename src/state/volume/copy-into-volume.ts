@@ -9,7 +9,7 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { listDependentVmNames } from "./in-place.ts";
 import { copyIntoVm } from "./copy-into-vm.ts";
-import { type CopySource, findAttachment, requireUsableVolume, selectDisks } from "./copy-sources.ts";
+import { type CopySource, findAttachment, requireOwnData, requireUsableVolume, selectDisks } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 
 interface VolumeCopyRequest extends Placement {
@@ -49,6 +49,7 @@ export function copyIntoVolume(
     const { taskIds = [] } = copyIntoVm(tx, { action, source: only, vmId: attached.vmId, targets: [attached.target], start, force });
     return { ids: [old.id], taskIds };
   }
+  requireOwnData(tx, old);
   // They would keep using the old file, until the trash deletes it.
   const users = listDependentVmNames(tx, old);
   if (users.length > 0) {

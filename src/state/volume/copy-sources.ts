@@ -14,6 +14,7 @@ import {
   listVolumeUsers,
   volumeReference,
 } from "../../model/volume/volume.ts";
+import { listWriters } from "./file-owners.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { type DiskDefinition, listDefinitions } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
@@ -105,9 +106,21 @@ export function getVolumeSource(tx: Transaction, volumeId: string): CopySource {
   const label = msg("volume", { volume: volumeName(volume) });
   const attached = findAttachment(tx, volume);
   if (attached !== null) return { ...getVmSource(tx, attached.vmId, [attached.target]), label, config: null };
+  requireOwnData(tx, volume);
   const disks = [toSourceDisk(volume)];
   const writers = requireWritersStopped(tx, volume);
   return { origin: { kind: "volumes" }, label, vdc: volume.vdc, config: null, disks, writers, nodeId: volumeNodeId(tx.state, volume) };
+}
+
+/** A copy or an undo belongs to the volume's vdc, so it must not get what another vdc's VM has written. */
+export function requireOwnData(tx: Transaction, volume: Volume): void {
+  const reference = volumeReference(volume);
+  if (listWriters(tx, reference).every((vdc) => vdc === volume.vdc)) return;
+  throw precondition(
+    "file-of-other-vdc",
+    `volume ${volumeName(volume)} holds the data of another vdc, whose VM has used it in place`,
+    `to copy it, give a VM of that vdc a disk with \`source: ${reference}\``,
+  );
 }
 
 /** Returns the uses that keep the VMs which write to the volume from starting or being deleted while it is copied. */

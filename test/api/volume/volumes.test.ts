@@ -67,4 +67,17 @@ t.test("a node can read another node's images, but not its VM disks", async (t) 
   };
   t.equal(await read("i1"), "image");
   for (const id of ["i2", "v1", "none"]) t.match((await errorOf(read(id))).fault, { kind: "not-found" }, id);
+
+  store.state.volumes.write("i1", { ...store.state.volumes.get("i1")!, lastWriterVdc: "db" });
+  const { image } = await imageService.GetImage({ image: "debian", consistency: "CONSISTENCY_STALE" }, cluster.as());
+  t.equal(image?.vdc, "db", "another datacenter must not take a written image for a public one");
+
+  const context = cluster.as();
+  async function* readLate(): AsyncGenerator<{ data: Uint8Array }> {
+    store.state.write({ table: "volumes", key: "i1", row: null });
+    yield { data: Buffer.from("another tenant's image with the same name") };
+  }
+  const subsystems = { ...context.subsystems, volumes: { ...context.subsystems.volumes, read: readLate } } as never;
+  const late = imageService.DownloadImage({ volume: "i1", image: "", from: 0, format: "" }, { ...context, subsystems });
+  await t.rejects(Array.fromAsync(late), /not found/, "a download ends with its image");
 });
