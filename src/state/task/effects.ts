@@ -134,8 +134,10 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
   const before = tx.requireVm(task.object.id);
   const { claim } = before;
   if (claim === null) return;
-  const vm = onStartUndone(before, claim);
-  setVolumesPrepared(tx, vm, false);
+  // A rollback leaves this job done if the guest has run (reduce.ts).
+  const keepsDisks = ended.jobs.some(({ name, state }) => name === "configure" && state === "done");
+  const vm = keepsDisks ? before : onStartUndone(before, claim);
+  setVolumesPrepared(tx, vm, keepsDisks);
   const { error } = ended;
   const what = quote(error?.message ?? "");
   const retry = (): Vm => scheduleRetry(tx, vm, vm.failures + 1, msg("start-failed", { detail: what }));

@@ -436,7 +436,8 @@ t.test("a start that is cancelled long after its guest began to run keeps the di
     [1_000, HOUR_MS, "undone"],
   ] as const) {
     const log = CommandLog.withNodes(1);
-    log.create("v");
+    log.ok(pool("local", false));
+    log.create("v", { disks: [diskIn("local")] });
     log.place("v", "n1");
     log.done("v", "configure");
     log.send("v");
@@ -459,6 +460,8 @@ t.test("a start that is cancelled long after its guest began to run keeps the di
       jobs: [{ state: "undone" }, { name: "configure", state: disks }, { state: "undone" }],
     });
     t.match(log.vm("v"), { state: "stopped", claim: null });
+    const known = [log.volume("v").state, log.vm("v").written?.["vda"] !== undefined];
+    t.same(known, disks === "done" ? ["ready", true] : ["planned", false], "the state knows whether the disk has data");
   }
   t.end();
 });
