@@ -10,7 +10,7 @@ const { explore, formatOutcome, listMutatingMethods, readScript, replay } = awai
 const { openSimulation, openVariedSimulation } = await import("./simulated/testbed.ts");
 const { openFastTier } = await import("./fast/testbed.ts");
 const { NOT_COVERED } = await import("./operations.ts");
-const { listProcedures } = await import("./procedures.ts");
+const { listProcedures, PROCEDURE_NAMES } = await import("./procedures.ts");
 
 const STEPS = 150;
 const FAST_SEED = 2;
@@ -38,6 +38,15 @@ for (const path of globSync(join(import.meta.dirname, "tours/*.txt")).toSorted()
     const skipped = listProcedures(script).filter((name) => !outcome.checked.has(name));
     t.same(skipped, [], "each of its procedures has reached a verdict");
   });
+
+await t.test("every procedure is part of a tour or a regression script, which must reach its verdict", async (t) => {
+  const paths = globSync(join(import.meta.dirname, "{tours,regressions}/*.txt"));
+  const scripted = new Set<string>(paths.flatMap((path) => listProcedures(readScript(path).script)));
+  t.same(
+    PROCEDURE_NAMES.filter((name) => !scripted.has(name)),
+    [],
+  );
+});
 
 await t.test("random scripts reach every API method that changes something", async (t) => {
   const excused = Object.values(NOT_COVERED).flat();
