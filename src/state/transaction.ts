@@ -17,6 +17,9 @@ import { Table } from "./table.ts";
 import { type IndexName, type Rows, TABLE_NAMES, type TableName } from "./tables.ts";
 import type { Reference } from "./vm/rows.ts";
 
+/** A change of leader or membership has no command. */
+type TransactionEnvelope = Omit<Envelope, "command"> & Partial<Pick<Envelope, "command">>;
+
 /** Of each value in the message of an event. */
 const MAX_MESSAGE_LENGTH = 2_000;
 
@@ -28,7 +31,7 @@ interface JournalEntry {
 
 export class Transaction {
   readonly state: State;
-  readonly envelope: Omit<Envelope, "command">;
+  readonly envelope: TransactionEnvelope;
   readonly index: number;
   /** Term of the log entry being applied. */
   readonly term: number;
@@ -45,7 +48,7 @@ export class Transaction {
   /** Ids of the tasks that this command created, by queue. */
   readonly #createdTasks = new Map<string, string[]>();
 
-  constructor(state: State, envelope: Omit<Envelope, "command">, position: { index: number; term: number }) {
+  constructor(state: State, envelope: TransactionEnvelope, position: { index: number; term: number }) {
     this.state = state;
     this.envelope = envelope;
     this.index = position.index;

@@ -9,7 +9,6 @@ import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import { formatDiskAddress } from "../../model/volume/disk.ts";
 import { resolveTransfers } from "../../model/volume/disk-transfer.ts";
 import { findAttachedVolume, locateDisk, mustExist } from "../../model/volume/volume.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
@@ -28,7 +27,7 @@ const SYNC_TIMEOUT_MS = 3_600_000;
 export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
   async run(context, { pool: name }) {
     // The move may have ended since, and the guest would then be mirrored onto its own disk.
-    if (predatesRecovery(context.view().cluster, context.task.createdAtMs))
+    if (context.task.number < (context.view().cluster?.firstTaskSinceRecovery ?? 0))
       throw precondition(
         "move-interrupted",
         "the cluster was recovered or restored during this move",

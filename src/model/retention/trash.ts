@@ -12,6 +12,7 @@ import { getSettings } from "../placement/constraints.ts";
 import { findPoolByName } from "../pool/pool.ts";
 import { describeSnapshot, findUsedDisk, type Snapshot } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
+import { canRunAgain } from "../vm/trash.ts";
 import type { Vm } from "../vm/vm.ts";
 import { predatesRecovery } from "../volume/newer-data.ts";
 import { listNodesWithPool, listSharedDisks, listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
@@ -63,8 +64,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
     isNeeded(view, id) {
       const { vm, atMs } = view.trash.get(id)!;
       // A VM that was deleted later can be restored for longer. Two VMs in the trash still cannot block each other.
-      const outlastsIt = ({ id: userId, desired }: Vm): boolean =>
-        (view.trash.get(userId)?.atMs ?? Infinity) > atMs && (!desired.deleted || desired.keepDisks === true);
+      const outlastsIt = (user: Vm): boolean => canRunAgain(user) && (view.trash.get(user.id)?.atMs ?? Infinity) > atMs;
       return listSharedDisks(view, vm, outlastsIt).length > 0;
     },
     describe: ({ trash }, id) => `VM ${trash.get(id)!.vm.definition.name}`,

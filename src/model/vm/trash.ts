@@ -19,3 +19,8 @@ export function hasDataToKeep({ definition, homeNodeId, claim, instance, restore
   if (restoreTest !== undefined || isCanary !== undefined) return false;
   return instance === undefined && (claim !== null || homeNodeId !== null) && definition.disks.some(isOwnDisk);
 }
+
+/** False for a VM that is being deleted permanently. One in the trash can be restored. */
+export function canRunAgain({ desired }: Vm): boolean {
+  return !desired.deleted || desired.keepDisks === true;
+}

@@ -9,6 +9,7 @@ import type { DiskDefinition, Vm, VmDefinition } from "../vm/vm.ts";
 import type { DiskTransfer } from "../vm/records.ts";
 import { findNvramHost, isNvram, listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { getSpaceLevel } from "../pool/pool.ts";
+import { canRunAgain } from "../vm/trash.ts";
 import { findAttachedVolume, findOwnerId, listAttachedVolumes, listSharedDisks, type Volume, volumeReference } from "./volume.ts";
 import { isOwnDisk } from "./own-disk.ts";
 import { isHostDisk, listHostDisks, offersHostDisk } from "./host-disk.ts";
@@ -68,8 +69,11 @@ export function findCopyBlocker(view: View, vm: Vm): string | null {
     disks: disks.filter((disk) => !isOwnDisk(disk) && !isHostDisk(disk)),
   });
   if (inPlace !== null) return `VM ${name} uses a file directly from pool ${inPlace}, which is local to its node`;
-  const [lent] = listSharedDisks(view, vm).filter(({ volume }) => isLocalPool(view, volume.pool));
-  if (lent !== undefined) return `${volumeReference(lent.volume)}, a local disk of VM ${name}, is in use by another VM`;
+  const [lent] = listSharedDisks(view, vm, canRunAgain).filter(({ volume }) => isLocalPool(view, volume.pool));
+  if (lent !== undefined) {
+    const where = lent.users.some(({ id }) => view.vms.has(id)) ? "" : " in the trash";
+    return `${volumeReference(lent.volume)}, a local disk of VM ${name}, is in use by another VM${where}`;
+  }
   if (vm.claim === null) return null;
   const readonly = listLocalDisks(view, vm).find((disk) => disk.readonly || disk.device === "cdrom" || disk.shareable === true);
   if (readonly !== undefined)

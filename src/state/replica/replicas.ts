@@ -166,9 +166,9 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
   tx.emit("vm.replica", vmId, vm?.definition.name ?? "", msg("replica-kept", { ...file, isOnlyCopy }));
 }
 
-function isPurge(command: Command): boolean {
-  if (command.type === "vm.desire") return command.action === "delete" && command.keepDisks !== true && command.keepVolumes !== true;
-  return command.type === "trash.purge" || command.type === "trash.expire";
+function isPurge(command: Command | undefined): boolean {
+  if (command?.type === "vm.desire") return command.action === "delete" && command.keepDisks !== true && command.keepVolumes !== true;
+  return command?.type === "trash.purge" || command?.type === "trash.expire";
 }
 
 /** The file has data that the VM's disk no longer has. */

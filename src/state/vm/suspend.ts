@@ -75,7 +75,9 @@ function requireSuspendable(tx: Transaction, vm: Vm): Claim {
   const files = listDiskFiles(tx, vm);
   const writesToFiles = (other: Vm): boolean =>
     other.id !== vm.id && listDefinitions(other).some((definition) => listWrittenInPlace(definition).some((file) => files.has(file)));
-  if (disks.some(({ shareable }) => shareable === true) || tx.rows("vms", writesToFiles).length > 0)
+  const belongsToOtherVm = (file: string): boolean =>
+    tx.find("volumes", "byFile", file).some(({ vmId }) => vmId !== null && vmId !== vm.id);
+  if (disks.some(({ shareable }) => shareable === true) || [...files].some(belongsToOtherVm) || tx.rows("vms", writesToFiles).length > 0)
     throw refuse("another VM could write to its disks in the meantime", `stop it instead with \`roost vm stop ${name}\``);
   return vm.claim;
 }

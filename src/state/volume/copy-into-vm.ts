@@ -26,7 +26,7 @@ import { belongsToOtherVdc, listWriters, listUsedFiles, listDiskConflicts } from
 import { requireFilesMayReturn } from "../access/file-references.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
-import { checkDisksDeletable } from "./volumes.ts";
+import { checkDisksReplaceable } from "./volumes.ts";
 import { findKeptLocalDisk, requireRestartable, requireStoppable } from "./switch.ts";
 
 interface VmCopyRequest extends Placement {
@@ -265,8 +265,7 @@ function requireReplaceable(tx: Transaction, vmId: string, force: boolean): Vm {
   if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   requireNoDiskMove(tx, vm);
   requireStoppable(tx, vm, force);
-  // Another VM would silently keep using the old file.
-  const lent = checkDisksDeletable(tx, vm);
+  const lent = checkDisksReplaceable(tx, vm);
   if (lent !== null) throw lent;
   return { ...vm, definition: vm.nextDefinition ?? vm.definition };
 }

@@ -15,6 +15,7 @@ import {
   volumeNodeId,
   volumeReference,
 } from "../../model/volume/volume.ts";
+import { canRunAgain } from "../../model/vm/trash.ts";
 import type { ResourceUse } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
@@ -212,13 +213,19 @@ export function removeVolume(tx: Transaction, volume: Volume): CommandResult {
 /** The error if another VM uses one of this VM's disks, or null. */
 export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null {
   const lent = listSharedDisks(tx.state, vm)[0] ?? listDisksAboutToBeShared(tx, vm)[0];
-  if (lent === undefined) return null;
+  return lent === undefined ? null : lentDiskError(vm, lent, "first detach it from these VMs with `roost vm set VM --remove-disk DISK`");
+}
+
+/** The error if the VM's disks cannot get new files. Another VM would silently keep using an old one, even after it has come back from the trash. */
+export function checkDisksReplaceable(tx: Transaction, vm: Vm): RoostError | null {
+  const [lent] = listSharedDisks(tx.state, vm, canRunAgain);
+  const hint = "these VMs are in the trash; purge them, or restore them and remove that disk";
+  return checkDisksDeletable(tx, vm) ?? (lent === undefined ? null : lentDiskError(vm, lent, hint));
+}
+
+function lentDiskError(vm: Vm, lent: { volume: Volume; users: readonly Vm[] }, hint: string): RoostError {
   const names = formatList(lent.users.map(({ definition }) => definition.name));
-  return precondition(
-    "volume-in-use",
-    `${volumeReference(lent.volume)}, a disk of VM ${vm.definition.name}, is in use by ${names}`,
-    "first detach it from these VMs with `roost vm set VM --remove-disk DISK`",
-  );
+  return precondition("volume-in-use", `${volumeReference(lent.volume)}, a disk of VM ${vm.definition.name}, is in use by ${names}`, hint);
 }
 
 /** Describes the data that exists only on this node, apart from VM disks and the trash. */

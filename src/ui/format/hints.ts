@@ -17,7 +17,8 @@ const VERB_LABELS: Readonly<Record<string, string>> = {
   init: "set up",
 };
 
-const VM_VERBS = "start stop restart pause unpause suspend resume migrate move-disks move-home edit failover replace-disk unprotect";
+const VM_VERBS =
+  "start stop restart pause unpause suspend resume migrate move-disks move-home edit failover replace-disk protect unprotect";
 
 /** By the words after `roost`. */
 // oxfmt-ignore

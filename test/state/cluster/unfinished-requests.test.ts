@@ -109,7 +109,7 @@ t.test("the rollback of an image's export leaves the machine image alone", async
 
 t.test("a live move does not mirror a disk again, because its guest may be running from the copy", async (t) => {
   const log = cluster("shared");
-  const context = { task: { createdAtMs: log.nowMs }, view: () => log.state } as unknown as JobContext;
+  const context = { task: { number: 1 }, view: () => log.state } as unknown as JobContext;
   recover(log);
   await t.rejects(mirrorDisksJob.run(context, { pool: "local" }), /recovered or restored/);
 });

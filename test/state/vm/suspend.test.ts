@@ -204,3 +204,12 @@ t.test("a VM that writes to the disk of a suspended VM cannot come back from the
   log.report("v", { kind: "saved" });
   t.match(log.refused({ type: "vm.undelete", vmId: "w", name: null }), { code: "disk-of-suspended-vm" });
 });
+
+t.test("a VM that uses another VM's disk in place is not suspended, because that VM could start", async (t) => {
+  const log = running();
+  const inPlace = { ...diskIn("shared"), target: "vdb", source: `shared/${log.volume("v").file}`, sizeBytes: null, clone: false };
+  log.ok(desire("force-shutdown"));
+  log.done("v", "power-off");
+  log.running("w", "n2", { disks: [diskIn("shared"), inPlace] });
+  t.match(log.refused({ type: "vm.suspend", vmId: "w" }), { code: "suspend-blocked" });
+});

@@ -252,3 +252,12 @@ t.test("no guest can write the header of a qcow2 volume, which a move would then
   const disks = [{ ...diskIn("shared"), source: volumeReference(log.volume("v")), clone: false }];
   t.throws(() => log.create("guest", { disks }, "off"), /its format is qcow2/);
 });
+
+t.test("a disk does not move while a VM in the trash uses it, which would come back to the old file", async (t) => {
+  const log = cluster("shared");
+  const inPlace = { ...diskIn("shared"), target: "vdb", source: volumeReference(log.volume("v")), sizeBytes: null, clone: false };
+  log.running("w", "n1", { vdc: "shop", disks: [diskIn("shared"), inPlace] });
+  log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null, keepDisks: true });
+  log.done("w", "power-off");
+  t.match(log.refused(to("other")), { code: "volume-in-use" });
+});
