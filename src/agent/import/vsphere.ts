@@ -1,6 +1,6 @@
 /** Shuts down a VM in vSphere, and copies its disks (docs/design/import.md). */
 import { asRoostError, notFound, precondition, RoostError } from "../../base/errors.ts";
-import { requireTaskSinceRecovery } from "../../model/cloud/cloud.ts";
+import { requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import type { ImportSource } from "../../model/import/source.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { STEPS } from "../../model/task/definitions.ts";

@@ -3,12 +3,13 @@
  * could mistake the VM's current disk for an unfinished copy.
  */
 import { deferAsync } from "../../base/defer.ts";
-import { asRoostError, conflict, isRetryable, notFound, precondition, unavailable } from "../../base/errors.ts";
+import { asRoostError, conflict, isRetryable, notFound, unavailable } from "../../base/errors.ts";
 import { runTool } from "../../storage/confine.ts";
 import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import { formatDiskAddress } from "../../model/volume/disk.ts";
 import { resolveTransfers } from "../../model/volume/disk-transfer.ts";
 import { findAttachedVolume, locateDisk, mustExist } from "../../model/volume/volume.ts";
+import { requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
@@ -27,12 +28,7 @@ const SYNC_TIMEOUT_MS = 3_600_000;
 export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
   async run(context, { pool: name }) {
     // The move may have ended since, and the guest would then be mirrored onto its own disk.
-    if (context.task.number < (context.view().cluster?.firstTaskSinceRecovery ?? 0))
-      throw precondition(
-        "move-interrupted",
-        "the cluster was recovered or restored during this move",
-        "check `roost doctor`, then move the disks again",
-      );
+    requireTaskSinceRecovery(context.view(), context.task, "check `roost doctor`, then move the disks again");
     const pool = requirePool(context.pools, name, "target of the move");
     const { ref, transfers } = await confirmMove(context);
     const locations: VolumeLocation[] = [];

@@ -4,7 +4,7 @@ import { asRoostError, isRetryable, precondition, RoostError } from "../../base/
 import { formatDuration } from "../../base/units.ts";
 import type { CloudDriver, CloudSnapshots, Instance, InstanceSpec } from "../../cloud/driver.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, getInstanceSize, requireTaskSinceRecovery } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, getInstanceSize } from "../../model/cloud/cloud.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { getSnapshotParams } from "../../model/task/cloud-tasks.ts";
 import type { InstanceSize } from "../../model/vm/records.ts";
@@ -18,7 +18,7 @@ import type { DeviceReconciler } from "./devices.ts";
 import { type CloudSession, POLL_MS } from "./session.ts";
 import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
 import { resolveGuestContext } from "../../model/vm/placeholders.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
+import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 
 const MAX_BACKOFF_MS = 30_000;
 /** A listing does not show that a guest has run and stopped again, so a rollback trusts the snapshot that undoes it only for this long. */

@@ -175,15 +175,6 @@ export function findMoveHome({ copy }: Task): { shutsDown: boolean } | undefined
   return source?.kind === "vsphere" && source.movesHome ? source : undefined;
 }
 
-/**
- * A cloud does not go back in time with the state, so a task that was open in a recovered state may have ended there long ago. This compares
- * numbers, because a wrong date would also refuse new tasks.
- */
-export function requireTaskSinceRecovery({ cluster }: Pick<View, "cluster">, task: Task, hint: string): void {
-  if (task.number >= (cluster?.firstTaskSinceRecovery ?? 0)) return;
-  throw precondition("cancelled", "the task is not repeated, because it may have ended after the restored state was saved", hint);
-}
-
 /** A vCenter and its hosts have different references for one VM. Only the UUID at the end of its id is the same. */
 export function parseInstanceUuid(instanceId = ""): string | undefined {
   return /\/([\da-f-]{36})$/i.exec(instanceId)?.[1];

@@ -2,10 +2,12 @@
  * A restored or recovered state is older than the pools. Whatever it does not know, or takes for deleted, may have been in use since. So such
  * data is offered back, and only an operator deletes it. Pure.
  */
+import { precondition } from "../../base/errors.ts";
 import { isPoolAllowedOn, type Pool } from "../pool/pool.ts";
 import type { NodeSurvey } from "../pool/survey.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import { isResponsive, type Node } from "../node/node.ts";
+import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
 import { isSuccessorFile } from "./names.ts";
@@ -22,6 +24,15 @@ export function findSurvey({ cluster, nodes }: Pick<View, "cluster" | "nodes">, 
 /** True if the cluster was recovered after this time, so that the state may not know what happened next. */
 export function predatesRecovery(cluster: Cluster | null | undefined, atMs: number): boolean {
   return atMs <= (cluster?.recoveredAtMs ?? -Infinity);
+}
+
+/**
+ * Pools and clouds do not go back in time with the state, so a task that was open in a recovered state may have ended long ago. This compares
+ * numbers, because a wrong date would also refuse new tasks.
+ */
+export function requireTaskSinceRecovery({ cluster }: Pick<View, "cluster">, task: Task, hint: string): void {
+  if (task.number >= (cluster?.firstTaskSinceRecovery ?? 0)) return;
+  throw precondition("cancelled", "the task is not repeated, because it may have ended after the restored state was saved", hint);
 }
 
 /** True for a service's member from before a recovery, while that has put deletion on hold. The service may have been told to keep it since. */

@@ -111,5 +111,5 @@ t.test("a live move does not mirror a disk again, because its guest may be runni
   const log = cluster("shared");
   const context = { task: { number: 1 }, view: () => log.state } as unknown as JobContext;
   recover(log);
-  await t.rejects(mirrorDisksJob.run(context, { pool: "local" }), /recovered or restored/);
+  await t.rejects(mirrorDisksJob.run(context, { pool: "local" }), /is not repeated/);
 });
