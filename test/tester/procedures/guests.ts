@@ -69,8 +69,10 @@ export const GUEST_PROCEDURES = {
 } satisfies Record<string, Procedure>;
 
 /** Undefined unless it is running on a host, and no schedule or service may act on it. */
-function findUndisturbedVm({ view }: Run, name: string): Vm | undefined {
+function findUndisturbedVm({ view, testbed }: Run, name: string): Vm | undefined {
   const vm = view.vms.get(view.vmIdByName.get(name) ?? "");
+  // Its keeper may have killed it while the node had no quorum, and the report of that may still be on its way.
+  if (!testbed.listGuests().some(({ vmId, isRunning }) => vmId === vm?.id && isRunning)) return undefined;
   const isAlone = view.schedules.size + view.backupSchedules.size === 0 && vm?.member === undefined;
   return isAlone && vm?.state === "running" && vm.instance === undefined && vm.claim?.guest?.quiesced === undefined ? vm : undefined;
 }
