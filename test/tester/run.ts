@@ -235,11 +235,15 @@ export class Run {
     this.testbed.checkIdleVolumes();
   }
 
-  /** Runs a command as root, by default on a host whose agent is running. */
-  async roost(
-    line: string,
-    node: string = NODES.find((name) => this.testbed.findAgent(name) !== undefined) ?? NODES[0],
-  ): Promise<CommandResult> {
+  /** A host whose agent is running. A voter comes first, because a node that has just rejoined refuses changes. */
+  #chooseHost(): string {
+    const running = NODES.filter((name) => this.testbed.findAgent(name) !== undefined);
+    const isVoter = (name: string): boolean => this.view.nodes.get(this.view.nodeIdByName.get(name) ?? "")?.role === "voter";
+    return running.find(isVoter) ?? running[0] ?? NODES[0];
+  }
+
+  /** Runs a command as root. */
+  async roost(line: string, node = this.#chooseHost()): Promise<CommandResult> {
     this.#log(`root@${node}$ roost ${line}`);
     return await this.#finish(this.#start({ user: "root", node, words: splitWords(line) }));
   }
