@@ -19,6 +19,8 @@ export const EXCUSES = {
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",
   "undo for a replaced VM":
     "A service may replace a member under the same name before the step begins. The second command then undoes nothing, and is a request of its own.",
+  "resume after a recovery":
+    "Suspending a suspended VM changes nothing, so there is nothing to undo. Its memory predates a recovery, and is not resumed (docs/how-to/suspend.md).",
   "rolling reboot that is refused":
     "It does not begin before the last one has ended, or if its plan shows that it would stop, and then names what is in its way.",
   "rolling reboot that stops":

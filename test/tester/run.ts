@@ -360,6 +360,7 @@ export class Run {
     await this.waitUntilIdle(4 * IDLE_MS);
     const isOtherVm = namedVmIds.some((id) => !this.view.vms.has(id));
     const wasHealthy = this.isHealthy;
+    const wasSuspended = namedVmIds.some((id) => this.view.vms.get(id)?.state === "suspended");
     const wasOverQuota = namedVmIds.some((id) => isOverQuota(this.view, id));
     const automaticCommands = this.#automaticCommands;
     if ((await this.#finish(this.#start(change))).code !== EXIT.ok) return;
@@ -373,6 +374,7 @@ export class Run {
     if (isExcused("undelete over a lowered quota", wasOverQuota && undo.words[1] === "undelete" && err.includes("quota exceeded"))) return;
     if (isExcused("undo against a policy", /no node could start VM .*: policy /.test(err))) return;
     if (isExcused("undo for a replaced VM", isOtherVm)) return;
+    if (isExcused("resume after a recovery", wasSuspended && err.includes("was suspended before the cluster was recovered"))) return;
     this.fail(`needless refusal: roost ${undo.words.join(" ")}: ${err}`);
   }
 
