@@ -42,7 +42,8 @@ t.test("a leader whose main thread is paused stays the leader, and keeps acknowl
   const folder = await mkdtemp(join(tmpdir(), "roost-pause-"));
   const keeper = new Worker(KEEPER, { eval: true, workerData: folder });
   await new Promise((resolve) => keeper.once("message", resolve));
-  const cluster = await TestCluster.create(3, { keeperDataDir: folder });
+  // An election timeout of 0.8 to 1.6 s is shorter than the pause, and longer than a busy machine keeps a thread waiting.
+  const cluster = await TestCluster.create(3, { keeperDataDir: folder, electionTicks: 40 });
   t.teardown(async () => {
     await cluster.close();
     await keeper.terminate();

@@ -91,8 +91,13 @@ t.test("three nodes", async (t) => {
     await until(back.raftStore, () => back.raftStore.view().tokens.has("after"));
     await back.raftStore.read({ timeoutMs: 10_000 });
     const target = Math.max(...cluster.nodes.map((node) => node.raftStore.view().index));
-    for (const node of cluster.nodes) await until(node.raftStore, () => node.raftStore.view().index >= target);
-    t.equal(new Set(cluster.nodes.map(tables)).size, 1, "all tables are equal at the same index");
+    let seen: string[] = [];
+    await until(back.raftStore, () => {
+      const indexes = cluster.nodes.map((node) => node.raftStore.view().index);
+      if (indexes.every((index) => index >= target && index === indexes[0])) seen = cluster.nodes.map(tables);
+      return seen.length > 0;
+    });
+    t.equal(new Set(seen).size, 1, "all tables are equal at the same index");
   });
 
   await t.test("without a quorum, writes and reads fail and name the missing nodes, but stale reads work", async (t) => {

@@ -29,7 +29,8 @@ replace(
 
 async function groupOf(test: { teardown(run: () => Promise<void>): void }, voters: number, nonVoters: number): Promise<Group> {
   timeStands = false;
-  const group = await Group.create(voters, nonVoters);
+  // The fast election gives up after one election timeout of real time, which a busy machine must not use up.
+  const group = await Group.create(voters, nonVoters, { electionTicks: 50 });
   test.teardown(() => group.close());
   await until(() => group.peers.every((peer) => peer.status?.leaderPeerId === group.leader()?.peer.peerId), "all know the leader");
   timeStands = true;

@@ -36,25 +36,31 @@ export interface TestNode {
   stop(): Promise<void>;
 }
 
+interface ClusterOptions {
+  /** Of n1: it sends heartbeats through the keeper there. */
+  keeperDataDir?: string;
+  /** A tick is 20 ms. */
+  electionTicks?: number;
+}
+
 export class TestCluster {
   readonly nodes: TestNode[] = [];
   readonly #root: string;
   readonly #ca: Ca;
   readonly #clusterId = newId();
 
-  /** Of n1: it sends heartbeats through the keeper there. */
-  readonly #keeperDataDir: string | null;
+  readonly #options: ClusterOptions;
 
-  private constructor(root: string, ca: Ca, keeperDataDir: string | null) {
-    this.#keeperDataDir = keeperDataDir;
+  private constructor(root: string, ca: Ca, options: ClusterOptions) {
+    this.#options = options;
     this.#root = root;
     this.#ca = ca;
   }
 
-  static async create(count: number, options: { keeperDataDir?: string } = {}): Promise<TestCluster> {
+  static async create(count: number, options: ClusterOptions = {}): Promise<TestCluster> {
     const root = await mkdtemp(join(tmpdir(), "roost-replicas-"));
     const ca = await createCa({ clusterId: "test", nowMs: Date.now(), serial: newSecret(16) });
-    const cluster = new TestCluster(root, ca, options.keeperDataDir ?? null);
+    const cluster = new TestCluster(root, ca, options);
     await cluster.#bootstrap();
     for (let i = 2; i <= count; i++) await cluster.join();
     return cluster;
@@ -155,10 +161,10 @@ export class TestCluster {
       bootstrap: options.bootstrap,
       position: loaded.position,
       tickMs: 20,
-      electionTicks: 10,
+      electionTicks: this.#options.electionTicks ?? 10,
       heartbeatTicks: 1,
       seed: options.peerId,
-      keeperDataDir: options.peerId === 1 ? this.#keeperDataDir : null,
+      keeperDataDir: options.peerId === 1 ? (this.#options.keeperDataDir ?? null) : null,
       logLevel: process.env["ROOST_TEST_LOG"] === undefined ? "error" : "debug",
     };
     const { port1: killer, port2: killPort } = new MessageChannel();

@@ -31,7 +31,9 @@ const leads = (peer: GroupPeer): boolean => peer.status?.leading === true;
 const diskPosts = (peer: GroupPeer): boolean[] => peer.posted.flatMap((post) => (post.kind === "disk" ? [post.stuck] : []));
 
 t.test("hashicorp/raft 503: a leader whose write hangs hands over, and comes back as a follower", async (t) => {
-  const group = await threeOf(t);
+  // With a shorter election timeout, one slow fsync would cost the successor a second term.
+  const group = await Group.create(3, 0, { electionTicks: 50 });
+  t.teardown(() => group.close());
   const old = group.leader()!;
   const term = old.status!.term;
   const release = hold(old);

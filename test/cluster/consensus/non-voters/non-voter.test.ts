@@ -13,6 +13,8 @@ async function groupOf(test: Pick<typeof t, "teardown">, nonVoters: number): Pro
   const group = await Group.create(VOTERS, nonVoters);
   test.teardown(() => group.close());
   await until(() => group.peers.every((peer) => peer.status?.leaderPeerId === leaderOf(group).peer.peerId), "all know the leader");
+  const hasAllVoters = ({ membership }: GroupPeer): boolean => membership.voters.length === VOTERS && membership.outgoing.length === 0;
+  await until(() => group.peers.every(hasAllVoters), "all have the membership, which may follow the news of the leader");
   return group;
 }
 
@@ -60,12 +62,12 @@ t.test("non-voters apply, propose, read and get acknowledgements like voters", a
   const group = await groupOf(t, 2);
   const nonVoters = group.peers.slice(VOTERS);
   for (const peer of nonVoters) {
-    await until(() => peer.membership.voters.length > 0, "it has the membership, which may follow the news of the leader");
     t.same(peer.membership.voters, [1, 2, 3]);
     t.same(peer.log.lastIndex(), 0, "it keeps no log");
     peer.propose(`by ${peer.peer.nodeId}`);
     await until(has(group.peers, `by ${peer.peer.nodeId}`), "applied everywhere");
-    t.ok((await read(peer)) >= leaderOf(group).index, "a linearizable read");
+    const { index } = leaderOf(group);
+    t.ok((await read(peer)) >= index, "a linearizable read");
     peer.send({ kind: "claims", sets: [], settings: { heartbeatMs: 20, claimMs: 4_000, checkpointMbps: 400 } });
   }
   await until(() => nonVoters.every((peer) => peer.acks.length > 3), "acknowledgements from the leader");

@@ -165,6 +165,7 @@ t.test("a partitioned leader acknowledges no heartbeats, and nothing is lost", a
   t.notOk(old.applied.includes("meanwhile"));
   group.isolate(old, false);
   await until(() => old.applied.includes("meanwhile") && old.acks.length > before, "it is back");
+  await until(allHave("lost?"), "its own proposal, which it repeats to the new leader");
   t.same(old.applied, others[0]!.applied);
   noneFatal(t);
 });
