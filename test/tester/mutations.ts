@@ -43,6 +43,12 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "disruption",
     script: "restart-on-a-disabled-node.txt",
   },
+  "the source of a migration destroys its guest although the handover was refused": {
+    edits: [["agent/vm/status-reporter.ts", 'observed.kind === "handed-over"', "!MUTATED && $&"]],
+    causes: "disruption",
+    script: "abort-just-before-the-handover.txt",
+    isFast: true,
+  },
   "a drain splits a same-node group": {
     edits: [["model/placement/same-node.ts", "if (companions.length === 0) return null;", "if (MUTATED) return null; $&"]],
     causes: "disruption",

@@ -68,6 +68,7 @@ export function observe(view: View, host: HostReport, { notReady, isRetired, ...
   const presentIds = [...domains.map(({ vmId }) => vmId), ...registered.keys()];
   return {
     ...agent,
+    clusterGeneration: view.cluster?.generation ?? 0,
     host,
     domains,
     registered,

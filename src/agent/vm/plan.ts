@@ -120,6 +120,8 @@ export interface JobCacheEntry {
 
 export interface ReconcileInput {
   clusterId: string;
+  /** It rises with each recovery. */
+  clusterGeneration: number;
   nodeId: string;
   /** This run of the agent. */
   run: string;

@@ -4,6 +4,7 @@
  * plan, and considers only the current state. A job is a goal, so steps that are already done are not repeated.
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
+import { toClusterGeneration } from "../../model/cluster/cluster.ts";
 import { findClaim, needsDeadline } from "../../model/ha/claim.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
@@ -285,6 +286,11 @@ function mayHaveRun(job: DispatchedJob, cached: VmCacheEntry | null, { run }: Re
 const DISAPPEARED = { kind: "gone", cause: "crashed", detail: "its domain disappeared" } as const;
 const FORCED_OFF = { kind: "gone", cause: "destroyed", detail: "" } as const;
 const FENCED_BY_OPERATOR = { kind: "gone", cause: "fenced", detail: "an operator fenced its node" } as const;
+const MIGRATION_UNDECIDED = {
+  kind: "gone",
+  cause: "fenced",
+  detail: "a migration had paused it when the cluster was recovered, and its disks may have changed since",
+} as const;
 const STRANDED = { kind: "gone", cause: "stranded", detail: "" } as const;
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
@@ -347,6 +353,10 @@ function planWithDomain(context: VmContext, domain: LiveState, stoppedBy: StopCa
   // The keeper kills the VM and retries until it is gone, but helping does no harm.
   if (phase !== "live") return planAlone(context, "end", [{ op: "destroy" }]);
 
+  // The recovered state may have the wrong outcome of the migration, and the other copy may have written to the disks since.
+  if (domain === "paused" && mayHaveLeft(vm, stoppedBy) && isFromBeforeRecovery(context))
+    return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: MIGRATION_UNDECIDED }]);
+
   const switching = job?.name === "power-off" || domain === "unseen" ? null : diskSwitchActions(vm);
   // It goes before any job, because nothing else may resume the guest.
   if (switching !== null) return planAlone(context, "settle", switching);
@@ -396,6 +406,8 @@ function planWithoutJob(context: VmContext, registration: RegisteredVm, domain: 
 function planOutgoing(context: VmContext, migration: Migration, domain: LiveState, stoppedBy: StopCause): Plan {
   const abort = (detail: string): Plan => planAlone(context, "settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
   if (stoppedBy === "signal") return abort("its QEMU process was stopped by a signal (SIGSTOP)");
+  // Its target would not resume the guest.
+  if (isFromBeforeRecovery(context)) return abort("the cluster was recovered");
   // In any other state, the guest may have arrived completely. Only the cluster state can say whether the VM was handed over.
   const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && shouldStayPaused(context.vm));
   if (!isReady) return abort(context.input.notReady ?? "the agent on the source node restarted");
@@ -419,6 +431,16 @@ function findResumeActions({ vm, input }: VmContext, domain: LiveState, stoppedB
   // One that a user has paused since the I/O error stays paused.
   const isAfterIoError = typeof stoppedBy === "object" && vm.diskTrouble !== undefined && input.resumable?.has(vm.id) === true;
   return isAfterMigration || isAfterIoError ? [...resume, { op: "report", observed: { kind: "running" } }] : null;
+}
+
+/** Whether a paused domain may be a copy of a guest that continued on another node. Only a running guest is paused by a capture or an I/O error. */
+function mayHaveLeft(vm: Vm, stoppedBy: StopCause): boolean {
+  return stoppedBy === "migration" || (lastKnownState(vm) === "migrating" && stoppedBy !== "capture" && typeof stoppedBy !== "object");
+}
+
+/** True unless the VM was placed, or its latest migration began, after the last recovery. */
+function isFromBeforeRecovery({ vm, input }: VmContext): boolean {
+  return toClusterGeneration(vm.generation) < input.clusterGeneration;
 }
 
 /** The job of a VM whose domain the hypervisor reports. */

@@ -12,6 +12,7 @@ export type Propose = (command: Command) => Promise<unknown>;
 
 /** Each resolves when the local state has the change. */
 export interface StatusReporter {
+  /** A late report is not an error. A refused handover is, because the source must then keep its guest. */
   report(vmId: string, generation: number, observed: VmObservation): Promise<void>;
   /** Commits that this agent run is about to act on the job. Throws if the job is no longer assigned to it. */
   begin(job: DispatchedJob): Promise<void>;
@@ -47,7 +48,10 @@ export function createStatusReporter(
     }
   };
   return {
-    report: (vmId, generation, observed) => unlessLate("a report", { type: "vm.report", vmId, generation, ...by(), observed }),
+    async report(vmId, generation, observed) {
+      const command: Command = { type: "vm.report", vmId, generation, ...by(), observed };
+      await (observed.kind === "handed-over" ? propose(command) : unlessLate("a report", command));
+    },
     begin: async ({ key }) => void (await propose({ type: "task.begin", ...key, ...by() })),
     answer: ({ key, generation }, error, steps, left = [], refused = []) =>
       unlessLate("job result", {

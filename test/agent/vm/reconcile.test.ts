@@ -2,6 +2,7 @@ import t from "tap";
 import { isStillWanted, isUnguarded, planCancel, reconcile } from "../../../src/agent/vm/reconcile.ts";
 import type { RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
 import type { DomainState, DomainStatus } from "../../../src/hypervisor/driver.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../../src/model/cluster/cluster.ts";
 import type { HypervisorJob } from "../../../src/model/task/task.ts";
 import type { Vm, VmState } from "../../../src/model/vm/vm.ts";
 import { quote } from "../../../src/model/messages/message.ts";
@@ -58,6 +59,7 @@ interface World {
   domain?: DomainStatus | undefined;
   kept?: RegisteredVm | undefined;
   memory?: VmCacheEntry;
+  clusterGeneration?: number;
   hasCurrentClaims?: boolean;
   notReady?: string;
   givenUp?: boolean;
@@ -74,6 +76,7 @@ function plan(world: World): string {
     clusterId: "c",
     nodeId: ME,
     run: "this run",
+    clusterGeneration: world.clusterGeneration ?? 0,
     hasCurrentClaims: world.hasCurrentClaims ?? true,
     notReady: world.notReady ?? null,
     givenUp: new Set(world.givenUp === true ? ["v"] : []),
@@ -292,6 +295,7 @@ t.test("a job that has failed permanently is only answered, and a timeout names 
       clusterId: "c",
       nodeId: ME,
       run: "this run",
+      clusterGeneration: 0,
       hasCurrentClaims: true,
       notReady: null,
       nowMs: NOW,
@@ -403,6 +407,7 @@ t.test("a defined domain does not hide a running one, in whatever order they are
       clusterId: "c",
       nodeId: ME,
       run: "this run",
+      clusterGeneration: 0,
       hasCurrentClaims: true,
       notReady: null,
       nowMs: NOW,
@@ -450,6 +455,23 @@ t.test("a migration's source sends a running VM, and resumes it only after an ab
   t.equal(plan({ vm: reset, job: job("reset", { begunBy: "this run" }) }), "job: answer unknown");
   const gone = { ...landed, claim: { ...landed.claim!, nodeId: "other", generation: 2 } };
   t.equal(plan({ vm: gone, domain: domain("paused"), kept: kept() }), `leftover: ${UNDO}`, "handed over");
+});
+
+t.test("after a recovery, a copy that an earlier migration has left paused is never resumed", async (t) => {
+  const recovered = { clusterGeneration: 1, kept: kept() };
+  const end = `end: ${UNDO}, report gone:fenced`;
+  for (const vm of [migrating("source"), migrating("source", "aborting"), landed])
+    t.equal(plan({ ...recovered, vm, domain: domain("paused") }), end);
+  t.equal(plan({ ...recovered, vm: landed, domain: domain("paused"), job: job("unpause") }), end, "also not by a job");
+  t.equal(plan({ ...recovered, vm: landed, domain: domain("running") }), "settle: report running", "one that is running has never left");
+  t.equal(plan({ ...recovered, vm: claimed("paused"), domain: domain("paused") }), "nothing", "a user has paused this one");
+  const outgoing = { ...recovered, vm: migrating("source"), domain: domain("running") };
+  t.equal(plan(outgoing), "settle: report not-migrated", "so it is not sent, which would end both copies");
+  const sent: DomainStatus = { ...domain("paused"), stoppedBy: "migration" };
+  t.equal(plan({ ...recovered, vm: claimed("boot"), job: job("power-on"), domain: sent }), end, "the state has missed the whole migration");
+  t.notMatch(plan({ ...recovered, vm: landed, domain: { ...sent, stoppedBy: "capture" } }), "destroy", "it has run here since");
+  const since = { ...landed, generation: GENERATIONS_PER_CLUSTER_GENERATION + 1 };
+  t.equal(plan({ ...recovered, vm: since, domain: domain("paused") }), "settle: confirm, resume, report running", "a later migration");
 });
 
 t.test("a migration's target destroys nothing until the cluster has aborted the migration", async (t) => {

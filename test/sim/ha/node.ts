@@ -402,6 +402,7 @@ export class SimHost {
       clusterId,
       nodeId,
       run,
+      clusterGeneration: peer.state.cluster?.generation ?? 0,
       hasCurrentClaims: this.#fresh,
       notReady: null,
       nowMs,

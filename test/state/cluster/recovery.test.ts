@@ -127,6 +127,7 @@ t.test("a start that the old cluster may have continued is not repeated: its cla
       clusterId: "c",
       nodeId: "n2",
       run: "r",
+      clusterGeneration: log.state.cluster!.generation,
       hasCurrentClaims: true,
       notReady: null,
       nowMs: 0,

@@ -37,6 +37,7 @@ const DURATIONS_MS: Partial<Record<Action["op"], number>> = {
   plug: 100,
   "clean-disks": 50,
   push: 600,
+  report: 50,
   answer: 20,
 };
 const RETRY_MS = 500;
@@ -87,7 +88,8 @@ export class Reconciler {
       if (job?.generation !== plan.generation || planCancel(vmId, job) !== null) abort.abort(conflict("superseded", "the job has ended"));
     }
     const observed = { vms, jobs, domains: [...domains.values()], registered, cache: this.#cache.vms };
-    const node = { clusterId: view.cluster!.id, nodeId, run, hasCurrentClaims: true, notReady: null, nowMs: systemClock.monotonicMs() };
+    const { id: clusterId, generation: clusterGeneration } = view.cluster!;
+    const node = { clusterId, clusterGeneration, nodeId, run, hasCurrentClaims: true, notReady: null, nowMs: systemClock.monotonicMs() };
     for (const plan of reconcile({ ...node, ...observed }))
       if (!busy.has(plan.vmId) && !this.#isArriving(plan.vmId)) runInBackground("running a plan", this.#runPlan(plan));
   }
@@ -172,6 +174,8 @@ export class Reconciler {
         this.#cache.entry(plan).hasGuestRebooted = true;
         return;
       case "destroy":
+        if (plan.goal === "emigrate" && this.#view.vms.get(vmId)?.claim?.generation === generation)
+          this.#agent.judge.fail(`disruption: ${host.name} destroys VM ${domain?.name}, which it has not handed over`);
         if (domain?.generation === generation) host.domains.delete(vmId);
         return;
       case "unregister":
