@@ -6,9 +6,10 @@ import { IDLE_CONTEXT } from "../support/fakes/cloud-context.ts";
 import type { CloudDriver, InstanceSpec } from "../../src/cloud/driver.ts";
 import { openCloudDriver } from "../../src/cloud/drivers.ts";
 import { RemoteCluster } from "../../src/cloud/roost/client.ts";
-import { RoostDriver } from "../../src/cloud/roost/driver.ts";
+import { getRemoteName, RoostDriver } from "../../src/cloud/roost/driver.ts";
 import { LABELS } from "../../src/cloud/roost/labels.ts";
 import type { CloudSpec, CloudVm } from "../../src/model/cloud/cloud.ts";
+import type { Vm } from "../../src/model/vm/vm.ts";
 import { cloudContract } from "../contract/cloud.ts";
 import { catchError, LIMITS } from "../support/api/users.ts";
 import { startOtherCluster } from "./other-cluster.ts";
@@ -85,6 +86,24 @@ t.test("with an admin's token, the tunnel goes through a port forward that is de
   t.same([state.vms.size, state.portForwards.size], [0, 0]);
 });
 
+t.test("a clone inherits the labels of an instance, but is not one", async (t) => {
+  const { cloud, cluster, root } = await startOtherCluster(t);
+  const { state } = cluster.store;
+  const { id } = await open(t, cloud).launch({ ...SPEC, tunnelPort: null });
+  const [original] = [...state.vms.values()] as [Vm];
+  const { labels } = original.definition;
+  const clone = { name: "kept", cpus: 1, memoryMib: 512, disks: [{ image: "debian-13" }], labels };
+  await root.call("VmService", "CreateVm", { definitions: [clone] }, LIMITS);
+  const listIds = async (driver: CloudDriver): Promise<string[]> => (await driver.list()).map((instance) => instance.id);
+  t.same(await listIds(open(t, cloud)), [id]);
+
+  state.write({ table: "vms", key: original.id, row: { ...original, definition: { ...original.definition, name: "renamed" } } });
+  const listVms = (): CloudVm[] => [{ id: SPEC.vmId, instance: { id, generation: SPEC.generation } } as CloudVm];
+  const driver = new RoostDriver({ cloud, clusterId: "home", ...IDLE_CONTEXT, listVms });
+  t.teardown(() => driver.close());
+  t.same(await listIds(driver), [id], "an instance that is in use may be renamed");
+});
+
 t.test("with a tenant's token, the tunnel goes to a routed network that is shared with the vdc", async (t) => {
   const { cloud, cluster, root, tenantToken } = await startOtherCluster(t);
   const driver = open(t, { ...cloud, secret: tenantToken });
@@ -149,7 +168,8 @@ t.test("a cluster that keeps inventing instances does not fill the leader's memo
   let invented = 0;
   let asked = 0;
   const labels = { [LABELS.cluster]: "home", [LABELS.generation]: "1" };
-  const invent = () => ({ id: String(++invented).padStart(36, "0"), state: "running", definition: { labels } });
+  const name = getRemoteName("home", { vmId: "", generation: 1 });
+  const invent = () => ({ id: String(++invented).padStart(36, "0"), state: "running", definition: { name, labels } });
   const call = async (_service: string, method: string): Promise<object> => {
     if (method === "ListVms") return { vms: Array.from({ length: 3_000 }, invent), nextPageToken: "" };
     asked++;
@@ -161,7 +181,7 @@ t.test("a cluster that keeps inventing instances does not fill the leader's memo
     asked = 0;
     await driver.list();
   }
-  t.ok(asked <= 2_000, `it still asks about ${asked} earlier ones`);
+  t.ok(asked > 0 && asked <= 2_000, `it still asks about ${asked} earlier ones`);
 });
 
 t.test("an instance that is in the other cluster's trash, or that its state has lost, is not terminated", async (t) => {

@@ -5,7 +5,7 @@ import type { DeviceKind } from "../../model/task/device-jobs.ts";
 import type { DeviceOptions, DeviceReport } from "../driver.ts";
 import { type Account, readTag } from "./account.ts";
 import { type Element, ignore, type Parameters } from "./client.ts";
-import { listImages, listSnapshots } from "./images.ts";
+import { EXPORTED, listImages, listSnapshots } from "./images.ts";
 import { describeInstances, readState } from "./instances.ts";
 import { ensureSecurityGroup, setIngress, VPC_CIDR } from "./vpc.ts";
 
@@ -34,8 +34,9 @@ export async function syncDevices(account: Account, wanted: readonly VmDevices[]
   await syncAddresses(pass);
   await syncBalancers(pass);
   const describe = (what: string, resource: Element): string => `${what} (image ${readTag(resource, "Name")})`;
-  for (const image of await listImages(account)) pass.resources.push(describe(`machine image ${image.id("imageId")}`, image));
-  for (const snapshot of await listSnapshots(account)) pass.resources.push(describe(`snapshot ${snapshot.id("snapshotId")}`, snapshot));
+  for (const image of await listImages(account, EXPORTED)) pass.resources.push(describe(`machine image ${image.id("imageId")}`, image));
+  for (const snapshot of await listSnapshots(account, EXPORTED))
+    pass.resources.push(describe(`snapshot ${snapshot.id("snapshotId")}`, snapshot));
   return { resources: pass.resources, failures: pass.failures, isSettled: pass.isSettled };
 }
 

@@ -15,7 +15,7 @@ import type {
 import { Account } from "./account.ts";
 import { ignore, type Parameters } from "./client.ts";
 import { syncDevices } from "./devices.ts";
-import { deleteImages, uploadImage } from "./images.ts";
+import { deleteImages, EXPORTED, uploadImage } from "./images.ts";
 import { describeInstances, readState, requireInstance, toInstance } from "./instances.ts";
 import { deleteVpcs, ensureSecurityGroup, ensureVpc } from "./vpc.ts";
 import { gzipSync } from "node:zlib";
@@ -109,7 +109,7 @@ export class Ec2Driver implements CloudDriver {
     if (failures[0] !== undefined) throw failures[0].error;
     if (!isSettled) throw unavailable("cloud-not-ready", "the cloud is still deleting devices");
     await deleteVpcs(this.#account);
-    await deleteImages(this.#account);
+    await deleteImages(this.#account, EXPORTED);
   }
 
   async close(): Promise<void> {

@@ -68,16 +68,19 @@ export async function uploadImage(account: Account, upload: ImageUpload): Promis
   return (await retry(upload, register)).id("imageId");
 }
 
-export function listImages(account: Account, filters: Record<string, string> = {}): Promise<Element[]> {
+/** Matches all that roost has uploaded. An operator's own snapshot may have copied the cluster's other tags from its volume. */
+export const EXPORTED = { "tag-key": "roost:export" };
+
+export function listImages(account: Account, filters: Record<string, string>): Promise<Element[]> {
   return account.find("DescribeImages", "imagesSet", filters, { Owner: ["self"] });
 }
 
-export function listSnapshots(account: Account, filters: Record<string, string> = {}): Promise<Element[]> {
+export function listSnapshots(account: Account, filters: Record<string, string>): Promise<Element[]> {
   return account.find("DescribeSnapshots", "snapshotSet", filters, { Owner: ["self"] });
 }
 
 /** Deregistering an image leaves its snapshot, which is what costs money. */
-export async function deleteImages(account: Account, filters: Record<string, string> = {}): Promise<void> {
+export async function deleteImages(account: Account, filters: Record<string, string>): Promise<void> {
   for (const image of await listImages(account, filters))
     await account.call("DeregisterImage", { ImageId: image.id("imageId") }).catch(ignore(/^InvalidAMIID/));
   for (const snapshot of await listSnapshots(account, filters))

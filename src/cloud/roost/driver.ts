@@ -54,15 +54,17 @@ export class RoostDriver implements CloudDriver {
   async list(): Promise<Instance[]> {
     const labels = [`${LABELS.cluster}=${this.#context.clusterId}`];
     const pages = await fetchPages((page) => this.#remote.call("VmService", "ListVms", { ...LINEARIZABLE, ...page, labels }));
-    const instances = await this.#toInstances(pages.flatMap(({ vms }) => vms));
-    const listed = new Set(instances.map(({ id }) => id));
-    const nowMs = this.#context.clock.monotonicMs();
     const inUse = new Set<string>();
     for (const { id: vmId, instance } of this.#context.listVms()) {
       if (instance.id === undefined) continue;
       inUse.add(instance.id);
       if (!this.#seen.has(instance.id)) this.#seen.set(instance.id, { vmId, generation: instance.generation });
     }
+    // A clone inherits the labels, but not the name.
+    const isInstance = (vm: RemoteVm): boolean => inUse.has(formatId(vm)) || this.#hasLaunchName(vm);
+    const instances = await this.#toInstances(pages.flatMap(({ vms }) => vms).filter(isInstance));
+    const listed = new Set(instances.map(({ id }) => id));
+    const nowMs = this.#context.clock.monotonicMs();
     const unlisted = [...this.#seen].filter(([id]) => !listed.has(id));
     for (const [id] of unlisted.splice(0, unlisted.length - MAX_UNLISTED)) this.#seen.delete(id);
     for (const [id, seen] of unlisted) {
@@ -242,12 +244,17 @@ export class RoostDriver implements CloudDriver {
     return { vmId: cleanText(labels[LABELS.vm] ?? ""), generation };
   }
 
+  #hasLaunchName(vm: RemoteVm): boolean {
+    const ref = this.#parseRef(vm);
+    return ref !== null && vm.definition?.name === getRemoteName(this.#context.clusterId, ref);
+  }
+
   async #toInstances(vms: readonly RemoteVm[]): Promise<Instance[]> {
     const endpoints = await findTunnelEndpoints(this.#remote, vms);
     return vms.flatMap((vm) => {
       const ref = this.#parseRef(vm);
       if (ref === null) return [];
-      const id = cleanText(`${vm.definition?.vdc || DEFAULT_VDC}/${vm.id}`);
+      const id = formatId(vm);
       // The one that was seen last is forgotten last.
       this.#seen.delete(id);
       this.#seen.set(id, { ...ref });
@@ -265,8 +272,12 @@ export class RoostDriver implements CloudDriver {
   }
 }
 
-function getRemoteName(clusterId: string, { vmId, generation }: InstanceRef): string {
+export function getRemoteName(clusterId: string, { vmId, generation }: InstanceRef): string {
   return `burst-${createHash("sha256").update(`${clusterId}/${vmId}/${generation}`).digest("hex").slice(0, 16)}`;
+}
+
+function formatId({ id, definition }: RemoteVm): string {
+  return cleanText(`${definition?.vdc || DEFAULT_VDC}/${id}`);
 }
 
 function parseId(id: string): { vdc: string; vmId: string } {

@@ -3,6 +3,7 @@ import { backoffMs } from "../../base/backoff.ts";
 import { precondition } from "../../base/errors.ts";
 import { formatLaunchKey, isMovingHome, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
 import { CLOUD_BACKOFF, type CloudChoice } from "../../model/cloud/bursting.ts";
+import { toClusterGeneration } from "../../model/cluster/cluster.ts";
 import { grantClaim, type UnclaimedVm } from "../../model/ha/claim.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -51,10 +52,15 @@ export function addUnwanted(tx: Transaction, cloudId: string, keys: readonly str
   tx.put("clouds", cloudId, { ...cloud, unwanted: [...new Set([...(cloud.unwanted ?? []), ...keys])].slice(-MAX_UNWANTED) });
 }
 
-/** A request that timed out earlier may still reach the cloud after it has refused a later one. */
+/**
+ * A request that timed out earlier may still reach the cloud after it has refused a later one. One from before a recovery may have succeeded, and
+ * its instance may have served since. That instance is reclaimed at the next start, or reported as a stray.
+ */
 export function onLaunchRefused(tx: Transaction, vm: Vm, launched: VmInstance): Vm {
   const { isLaunched: _, ...instance } = launched;
-  addUnwanted(tx, instance.cloudId, [formatLaunchKey({ vmId: vm.id, generation: instance.generation })]);
+  const { cloudId, generation } = instance;
+  if (toClusterGeneration(generation) === tx.requireCluster().generation)
+    addUnwanted(tx, cloudId, [formatLaunchKey({ vmId: vm.id, generation })]);
   return { ...vm, instance };
 }
 

@@ -30,7 +30,8 @@ export type TaskEvent =
   | { kind: "sent"; path: string; attempt: number; undo: boolean; nodeId: string | null; generation: number; slot: string | null }
   | { kind: "begun"; path: string; attempt: number; run: string }
   | { kind: "progress"; path: string; attempt: number; steps: readonly Step<Text>[]; progress: JobProgress<Text> | null }
-  | { kind: "answered"; path: string; attempt: number; outcome: JobOutcome; steps: readonly Step<Text>[] }
+  /** `mayHaveStarted`: the job has failed, but its guest may be running anyway. */
+  | { kind: "answered"; path: string; attempt: number; outcome: JobOutcome; steps: readonly Step<Text>[]; mayHaveStarted?: boolean }
   | { kind: "cancel"; by: Text }
   /** Reassigns the job, because its node may never respond. */
   | { kind: "recalled"; path: string }
@@ -155,7 +156,8 @@ function onProgress(task: Task, { path, attempt, steps, progress }: TaskEvent & 
   return { ok: true, task: replaceJob(task, { ...job, steps: mergeSteps(job, steps), progress }) };
 }
 
-function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { kind: "answered" }, at: EventTime): ReduceResult {
+function onResult(task: Task, event: TaskEvent & { kind: "answered" }, at: EventTime): ReduceResult {
+  const { path, attempt, outcome, steps, mayHaveStarted = false } = event;
   const job = findDispatchedJob(task, path, attempt);
   if (typeof job === "string") return reject(job);
   const rule = JOBS[job.name];
@@ -190,10 +192,11 @@ function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
     return finishIfDone(replaceJob(failed, { ...ended, state: "waiting", error, retryAtMs }), at);
   // A failed job may be half done, so its own undo comes first.
   const row: Job = { ...ended, state: rule.undo === null ? "failed" : "undo-waiting", error };
-  return finishIfDone(startRollback(replaceJob(failed, row), at), at);
+  const rollingBack = startRollback(replaceJob(failed, row), at);
+  return finishIfDone(mayHaveStarted ? keepDisks(rollingBack) : rollingBack, at);
 }
 
-/** The guest ran while its agent was down, so its disks are kept, as for any VM that shuts down. */
+/** The guest has run while its agent was down or its cloud was out of reach, so its disks are kept, as for any VM that shuts down. */
 function keepDisks(task: Task): Task {
   const jobs = task.jobs.map((job): Job => (job.name === "configure" && job.state === "undo-waiting" ? { ...job, state: "done" } : job));
   return { ...task, jobs };

@@ -74,6 +74,20 @@ t.test("an endless listing is refused before it fills the leader's memory", asyn
   await t.rejects(driver.list(), /too large/);
 });
 
+t.test("releasing a cloud spares a snapshot that has only copied the tags of a volume", async (t) => {
+  const { driver, requests } = await setUp(t, (response, parameters) => {
+    const action = parameters.get("Action");
+    const snapshots = [...parameters.values()].includes("roost:export") ? ["snap-export"] : ["snap-export", "snap-operator"];
+    const items = action === "DescribeSnapshots" ? snapshots.map((id) => `<item><snapshotId>${id}</snapshotId></item>`) : [];
+    response.end(`<${action}Response><snapshotSet>${items.join("")}</snapshotSet></${action}Response>`);
+  });
+  await driver.release();
+  t.same(
+    requests.flatMap(({ body }) => new URLSearchParams(body).get("SnapshotId") ?? []),
+    ["snap-export"],
+  );
+});
+
 t.test("errors tell the leader whether to retry", async (t) => {
   const cases: [status: number, body: string, kind: string][] = [
     [503, toError("RequestLimitExceeded"), "unavailable"],

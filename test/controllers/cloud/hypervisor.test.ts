@@ -159,6 +159,22 @@ await t.test("a start that outlasts an outage of vCenter does not cut the guest'
   t.same([methods.includes("stop"), original.state, vm("erp").state], [false, "running", "running"]);
 });
 
+for (const fault of ["throttled", "denied"] as const)
+  await t.test(`a new VM keeps its disks if vCenter cannot say how its first start ended (${fault})`, async (t) => {
+    const { addHypervisor, createVm, pass, vm } = await cloudCluster(t);
+    const vc = await addHypervisor("vc");
+    await createVm("web", "--target vc");
+    let hasBegun = false;
+    vc.fault = () => {
+      hasBegun ||= vm("web").state === "boot";
+      return hasBegun ? fault : null;
+    };
+    await pass(200);
+    vc.fault = () => null;
+    await pass(200);
+    t.same([hasBegun, vc.instances.map(({ state }) => state), vm("web").state], [true, ["running"], "running"]);
+  });
+
 await t.test("a snapshot stays listed if its deletion fails, and a rollback keeps a size that vSphere's admins chose", async (t) => {
   const { addHypervisor, pass, roost, store } = await cloudCluster(t);
   const vc = await addHypervisor("vc");

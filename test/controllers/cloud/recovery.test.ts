@@ -89,3 +89,16 @@ await t.test("a snapshot whose task fails after a restore stays in the cloud, be
     ["snapshot-instance failed"],
   );
 });
+
+await t.test("a launch that is refused after a restore does not cost the instance that it once created", async (t) => {
+  const { addCloud, changeLeader, createVm, pass, recover } = await cloudCluster(t);
+  const aws = await addCloud("aws");
+  aws.fault = (method) => (method === "launch" ? "lost" : "throttled");
+  await createVm("web");
+  await pass(2);
+  const [instance] = aws.instances;
+  await recover().then(changeLeader);
+  aws.fault = (method) => (method === "launch" ? "misconfigured" : null);
+  await pass(180);
+  t.equal(instance?.state, "running");
+});

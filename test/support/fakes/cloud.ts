@@ -6,8 +6,11 @@ import type { VmDevices } from "../../../src/model/cloud/devices.ts";
 
 type Method = "devices" | "list" | "launch" | "start" | "stop" | "reboot" | "terminate";
 
-/** `lost`: the request takes effect, but its response is lost. `late`: it times out, and takes effect a minute later. */
-export type CloudFault = "throttled" | "lost" | "late" | "no-capacity" | "denied" | "invalid";
+/**
+ * `lost`: the request takes effect, but its response is lost. `late`: it times out, and takes effect a minute later. `misconfigured`: it is invalid
+ * even if it repeats one that has succeeded.
+ */
+export type CloudFault = "throttled" | "lost" | "late" | "no-capacity" | "denied" | "invalid" | "misconfigured";
 
 export interface FakeInstance extends Instance {
   spec: InstanceSpec;
@@ -75,6 +78,7 @@ export class FakeCloud {
       if (fault === "denied") throw denied("injected", "the credentials are wrong");
       if (fault === "throttled") throw unavailable("injected", "the request was throttled");
       if (fault === "no-capacity" && !isRepeat()) throw exhausted("injected", "the cloud has no capacity");
+      if (fault === "misconfigured") throw invalid("network", "not found");
       if (fault === "invalid" && !isRepeat()) throw invalid("image", "not found");
       if (fault === "late") this.#clock.after(60_000, act);
       const result = fault === "late" ? undefined : act();
