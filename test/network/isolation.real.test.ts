@@ -10,6 +10,7 @@ const GATEWAY = "10.200.255.254";
 const OUTSIDE = NetnsHosts.outside;
 const NAS = "10.99.0.20";
 const BMC = "10.99.0.30";
+const METADATA_SERVICE = "169.254.169.254";
 const SECOND_ADDRESS = "10.99.0.42";
 
 t.setTimeout(300_000);
@@ -43,6 +44,15 @@ t.test("guest isolation", async (t) => {
       t.match(await site.ask("a", to, 7_711), "refused", to);
     t.equal(await site.ask("a", OUTSIDE, 7_711), "lan");
     t.equal(await site.ask("h2", b, 7_711), "b", "nodes still reach guests");
+  });
+
+  t.test("so does the metadata service of a node that is a cloud instance, which has the node's credentials", async (t) => {
+    await hosts.ip("lan", `address add ${METADATA_SERVICE}/32 dev br0`);
+    await hosts.ip("h1", `route add ${METADATA_SERVICE} dev eth0`);
+    t.equal(await site.ask("h1", METADATA_SERVICE, 7_711), "lan");
+    await set("network.allowToNodes", "tcp");
+    t.match(await site.ask("a", METADATA_SERVICE, 7_711), "refused");
+    await set("network.allowToNodes", "");
   });
 
   t.test("a port that another program forwards, as Docker does, is no way around it", async (t) => {

@@ -66,6 +66,9 @@ function tunnelChains(ids: string): string {
   return chain("input", "iifname") + chain("output", "oifname");
 }
 
+/** On a node that is a cloud instance, these hand out the node's credentials. roost's own link-local addresses are lower. */
+const METADATA_SERVICES = "169.254.169.0-169.254.255.255";
+
 const RESTRICTED_GROUPS = ["nodes", "poolServers", "powerDevices"] as const;
 
 /** Docker and others forward the node's own ports, so these packets never pass its input hook. */
@@ -110,6 +113,7 @@ function restrictionChains(restricted: readonly RestrictedHosts[]): string {
     # In routed mode, a connection to a VM may have come in through another node, so this one has not tracked it.
     ip saddr @routed tcp flags & (syn | ack) != syn accept
     ip saddr @routed icmp type { echo-reply, destination-unreachable, time-exceeded } accept
+    ip daddr ${METADATA_SERVICES} reject
     ${RESTRICT_FOREIGN_DNAT}
 ${RESTRICTED_GROUPS.map((group) => `    ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
 `;
