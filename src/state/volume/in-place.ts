@@ -29,8 +29,9 @@ export function requireSourcesFree(tx: Transaction, vmId: string, disks: readonl
 }
 
 function requireUsableInPlace(tx: Transaction, volume: Volume, disk: DiskDefinition): void {
-  // The guest could write a header that refers to any file on the host.
-  if (!disk.readonly && disk.format === "raw" && volume.format === "qcow2" && isGeneratedFileName(volume.file))
+  // The guest could write a header that refers to any file on the host. A row that a reader has added has the format that the reader declared.
+  const isQcow2 = volume.format === "qcow2" || volume.file.endsWith(".qcow2");
+  if (!disk.readonly && disk.format === "raw" && isQcow2 && isGeneratedFileName(volume.file))
     throw inPlaceError(volume, "its format is qcow2", "give the disk `format: qcow2`");
   const owner = tx.get("vms", volume.vmId ?? "") ?? tx.get("trash", volume.vmId ?? "")?.vm;
   if (owner === undefined) return;

@@ -251,6 +251,9 @@ t.test("no guest can write the header of a qcow2 volume, which a move would then
   const log = cluster("shared", { disks: [{ ...diskIn("shared"), format: "qcow2" }] });
   const disks = [{ ...diskIn("shared"), source: volumeReference(log.volume("v")), clone: false }];
   t.throws(() => log.create("guest", { disks }, "off"), /its format is qcow2/);
+  // A reader can register the name of a file that is only planned, with any format.
+  log.state.write({ table: "volumes", key: log.volume("v").id, row: { ...log.volume("v"), format: "raw" } });
+  t.throws(() => log.create("guest", { disks }, "off"), /its format is qcow2/, "whatever a row says");
 });
 
 t.test("a disk does not move while a VM in the trash uses it, which would come back to the old file", async (t) => {
