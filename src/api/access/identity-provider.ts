@@ -14,6 +14,8 @@ import { type Grants, formatGrants, type Role, ROLES } from "../../model/access/
 import { isActive, isUserName, type User, findUserByName } from "../../model/access/user.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { PROVIDER_SECRET } from "../../model/cluster/keyring.ts";
+import { requireSameProvider } from "../../state/access/identity-provider.ts";
+import type { Command } from "../../state/commands.ts";
 import type { View } from "../../model/view.ts";
 import { requireLongLived } from "../auth/user-admin.ts";
 import { rejectApiToken } from "../auth/authorize.ts";
@@ -30,7 +32,7 @@ import { requireCluster } from "../lookup.ts";
 const TICKET_TTL_MS = 10 * 60_000;
 const MAX_RULES = 500;
 
-function requireProvider(context: CallContext, view: View): { provider: Provider; secret: string | undefined } {
+function requireProvider(context: CallContext, view: View): { provider: Provider & { revision: number }; secret: string | undefined } {
   const provider = view.provider.get("self");
   if (provider === undefined)
     throw precondition("no-identity-provider", "no identity provider is configured", "configure one with `roost user provider set`");
@@ -102,12 +104,17 @@ function mapClaims(
   return { name, subject: `${issuer} ${claims.sub}`, grants: grantsFromClaims(claims, rules) };
 }
 
+type Login = Omit<Command<"provider.enter">, "type" | "id">;
+
 /** Returns the user who is logging in. Writes only on the first login, or when the claims yield different roles. */
-async function upsertLoginUser(context: CallContext, view: View, { name, subject, grants }: ReturnType<typeof mapClaims>): Promise<User> {
+async function upsertLoginUser(context: CallContext, login: Login): Promise<User> {
+  const { name, subject, grants, providerRevision } = login;
+  const view = context.store.view();
+  requireSameProvider(view.provider.get("self"), providerRevision);
   const known = [...view.users.values()].find((user) => isActive(user) && user.subject === subject);
   if (formatGrants(grants) === formatGrants({})) {
     // Their sessions and tokens must not keep the roles that they have lost.
-    if (known !== undefined && formatGrants(known.grants) !== formatGrants(grants)) await recordLogin(context, { name, subject, grants });
+    if (known !== undefined && formatGrants(known.grants) !== formatGrants(grants)) await recordLogin(context, login);
     const hint = "ask an admin to check the role mappings with `roost user provider show`";
     throw denied("no-role-mapping", `no role mapping grants ${name} a role in this cluster`, hint);
   }
@@ -116,13 +123,14 @@ async function upsertLoginUser(context: CallContext, view: View, { name, subject
     throw precondition("no-admin", "the cluster has no admin yet", "create one with `roost user create NAME --role admin`");
   if (known === undefined && findUserByName(view, name) !== undefined)
     throw denied("username-taken", `a different user named ${name} already exists and is not linked to this identity`);
-  return await recordLogin(context, { name, subject, grants });
+  return await recordLogin(context, login);
 }
 
-async function recordLogin(context: CallContext, { name, subject, grants }: ReturnType<typeof mapClaims>): Promise<User> {
+async function recordLogin(context: CallContext, login: Login): Promise<User> {
+  const { name, grants } = login;
   // The provider has authenticated the caller, although they have no certificate.
   const proven: CallContext = { ...context, identity: { kind: "user", name, grants, endsMs: context.nowMs() } };
-  const { ids } = await propose(proven, { type: "provider.enter", id: context.newId(), name, subject, grants }, "");
+  const { ids } = await propose(proven, { type: "provider.enter", id: context.newId(), ...login }, "");
   const user = context.store.view().users.get(ids?.[0] ?? "");
   if (user === undefined) throw conflict("user-deleted", `user ${name} was deleted during the login`);
   return user;
@@ -162,7 +170,8 @@ export const providerMethods: ApiHandlers<
     if (checks === null) throw denied("login-expired", "the login timed out or was started elsewhere", "start the login again");
     if (url.origin + url.pathname !== checks.redirectUri) throw denied("sso-failed", "the login was started for another address");
     const { provider, secret } = requireProvider(context, view);
-    const user = await upsertLoginUser(context, view, mapClaims(provider, await exchangeCode(provider, secret, url, checks)));
+    const claims = await exchangeCode(provider, secret, url, checks);
+    const user = await upsertLoginUser(context, { ...mapClaims(provider, claims), providerRevision: provider.revision });
     return newSession(context, context.store.view(), { name: user.name, of: { userId: user.id } });
   },
 

@@ -7,6 +7,7 @@ import type { Vault } from "../../cluster/secrets/vault.ts";
 import { type Grants, limitToVdcs } from "../../model/access/rbac.ts";
 import { isActive, isRoot, rootUserName, tokenGrants, type User, findUserByName } from "../../model/access/user.ts";
 import { findDeletedVdc } from "../../model/cluster/cluster.ts";
+import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import type { View } from "../../model/view.ts";
 import { sessionStartMs, identifySession, isSessionToken, decodeSession, type Session, sessionKey } from "./session.ts";
 
@@ -86,11 +87,14 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   const made = parseCertificateUnit(unit);
   if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
   const user = findUserByName(view, subject.name);
-  // Whoever had this name in the lost history may have had another role, or have been somebody else.
-  const lost = findLostHistory(view, made.revision);
-  if (lost !== undefined && (user === undefined || user.createdRevision > lost.after)) {
+  // Whoever had this name in that history may have had another role, or have been somebody else.
+  if (isFromOtherHistory(view, made.revision)) {
     const hint = `ask an admin to run \`roost context create --user ${subject.name}\``;
-    throw denied("certificate-revoked", `the certificate for ${subject.name} is newer than the state that was restored`, hint);
+    throw denied(
+      "certificate-revoked",
+      `the certificate for ${subject.name} is newer than the state that was restored, or from a copy of this cluster`,
+      hint,
+    );
   }
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
   if (user === undefined) {
@@ -104,8 +108,11 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   return { ...toIdentity(user, dropDeletedVdcs(view, made)), endsMs };
 }
 
-function findLostHistory({ cluster }: View, revision: number): { after: number } | undefined {
-  return cluster?.lostRevisions?.find(({ after, before }) => revision > after && revision < before);
+/** True for a revision that a restore has lost, or that only a restored copy of this cluster has reached. No revocation here would cover the latter. */
+function isFromOtherHistory({ cluster, index }: View, revision: number): boolean {
+  return (
+    isRecoveredSince(index, revision) || (cluster?.lostRevisions ?? []).some(({ after, before }) => revision > after && revision < before)
+  );
 }
 
 /** What the admin of a deleted vdc issued must not work in a new vdc with the same name. */
@@ -189,7 +196,7 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;
   if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
   // The password that started it may have been lost in a restore, together with its limit to some vdcs.
-  if (findLostHistory(view, session.revision) !== undefined) throw over();
+  if (isFromOtherHistory(view, session.revision)) throw over();
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
   const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
   if (user === undefined || session.revision < user.credentialsSince) throw over();

@@ -460,7 +460,7 @@ export async function confirmJoinWithRetry(identity: Identity, endpoints: string
       if (error.fault.kind === "not-found") {
         throw precondition(
           "join-rolled-back",
-          "the cluster rolled back this node's join because it was not confirmed within five minutes",
+          "the cluster rolled back this node's join because its token was revoked, or it was not confirmed within five minutes",
           "join again with a new token from `roost token create`",
         );
       }

@@ -27,6 +27,7 @@ export const NODE_MESSAGES = {
     `agent ${v.version} started; the guardian reset the host because these VMs or their pending writes could not be stopped in time: ${v.vms}`,
   joining: () => "joining",
   "join-confirmed": () => "join confirmed",
+  "join-revoked": () => "the join was rolled back, because its token was revoked",
   "join-rolled-back": () => "the join was not confirmed in time and was rolled back",
   "address-changed": (v: { from: string; to: string; by: string }) => `address changed from ${v.from} to ${v.to}${v.by && ` by ${v.by}`}`,
   "node-ready-again": () => "VMs can be started again",

@@ -39,5 +39,5 @@ export const PROVIDER_COMMANDS = {
   "provider.set": command({ provider: providerSchema }),
   "provider.delete": command({}),
   /** A user logged in through the provider for the first time, or their claims now map to different roles. */
-  "provider.enter": command({ id: text, name: text, subject: text, grants: grantsSchema }),
+  "provider.enter": command({ id: text, name: text, subject: text, grants: grantsSchema, providerRevision: wholeNumber }),
 };

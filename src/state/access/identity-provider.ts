@@ -1,5 +1,5 @@
 /** Appliers for the identity provider and its users. */
-import { precondition } from "../../base/errors.ts";
+import { denied, precondition } from "../../base/errors.ts";
 import { hasSameGrants } from "../../model/access/rbac.ts";
 import { isActive } from "../../model/access/user.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -27,7 +27,14 @@ export function unset(tx: Transaction): CommandResult {
   return {};
 }
 
-export function recordLogin(tx: Transaction, { id, name, subject, grants }: Command<"provider.enter">): CommandResult {
+/** A provider can delay its response until an admin has removed it, or has changed its role mappings. */
+export function requireSameProvider(provider: { revision: number } | undefined, revision: number): void {
+  if (provider?.revision !== revision)
+    throw denied("provider-changed", "the identity provider was changed during the login", "log in again");
+}
+
+export function recordLogin(tx: Transaction, { id, name, subject, grants, providerRevision }: Command<"provider.enter">): CommandResult {
+  requireSameProvider(tx.get("provider", "self"), providerRevision);
   const [known] = tx.rows("users", (user) => isActive(user) && user.subject === subject);
   if (known === undefined) {
     const made = create(tx, { type: "user.create", id, name, description: "", grants });

@@ -2,7 +2,9 @@
 import { denied, exhausted, notFound } from "../../base/errors.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { lacksVoters } from "../../model/cluster/membership.ts";
-import { msg } from "../../model/messages/message.ts";
+import { type Message, msg } from "../../model/messages/message.ts";
+import type { Node } from "../../model/node/node.ts";
+import { forgetNode } from "../placement/policies.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
@@ -17,8 +19,9 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
   // Expired tokens are pruned when a new one is created, so no timer is needed.
   let alive = 0;
   for (const token of tx.rows("tokens")) {
-    if (token.expiresAtMs < tx.atMs || token.usesLeft <= 0) tx.put("tokens", token.id, null);
-    else alive += 1;
+    if (token.expiresAtMs >= tx.atMs && token.usesLeft > 0) alive += 1;
+    // Revoking it is how an admin stops a join.
+    else if (listUnconfirmedJoins(tx, token.id).length === 0) tx.put("tokens", token.id, null);
   }
   if (alive >= MAX_TOKENS) {
     throw exhausted("too-many-join-tokens", `join token limit reached (${MAX_TOKENS})`, "revoke some with `roost token delete ID`");
@@ -43,7 +46,27 @@ export function revoke(tx: Transaction, command: Command<"token.delete">): Comma
   if (tx.token(command.id) === undefined) throw notFound("token", command.id);
   tx.put("tokens", command.id, null);
   tx.emit("token.revoked", command.id, command.id, msg("revoked"));
+  for (const node of listUnconfirmedJoins(tx, command.id)) rollBackJoin(tx, node, msg("join-revoked"));
   return { ids: [command.id] };
+}
+
+function listUnconfirmedJoins(tx: Transaction, tokenId: string): Node[] {
+  return tx.rows("nodes", (node) => node.tokenId === tokenId && isJoinUnconfirmed(node));
+}
+
+/** A node that was left out of a recovery has no role either, but has already joined. */
+export function isJoinUnconfirmed({ state, role }: Node): boolean {
+  return state === "joining" && role === "none";
+}
+
+/** Deletes the node, and gives the use back to its token. */
+export function rollBackJoin(tx: Transaction, node: Node, why: Message): void {
+  tx.put("nodes", node.id, null);
+  if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);
+  forgetNode(tx, node.id);
+  const token = node.tokenId === null ? undefined : tx.token(node.tokenId);
+  if (token !== undefined) tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft + 1 });
+  tx.emit("node.state", node.id, node.name, why);
 }
 
 /** A join token gives access to the whole state, so it must not outlast the access of the admin who created it. */

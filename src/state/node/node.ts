@@ -18,7 +18,6 @@ import { joinMessages, listNames, type Message, msg, quote } from "../../model/m
 import { formatText } from "../../model/messages/format.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelFenceAttempt } from "../ha/fencing.ts";
-import { forgetNode } from "../placement/policies.ts";
 import { confirmShared, recordLunIds } from "../pool/pools.ts";
 import { markReachable, recordRenewal, markIfLapsed } from "./certificates.ts";
 import {
@@ -30,7 +29,7 @@ import {
   reachableState,
   getSilenceTimes,
 } from "./transitions.ts";
-import { grantsVote, requireToken, consumeToken } from "../cluster/join-tokens.ts";
+import { consumeToken, grantsVote, isJoinUnconfirmed, requireToken, rollBackJoin } from "../cluster/join-tokens.ts";
 import { queueAfterNodeBoot } from "../vm/start-order.ts";
 import { markVmUnknown, reassignCleanup } from "../vm/transitions.ts";
 import { type Command } from "../commands.ts";
@@ -146,13 +145,8 @@ export function confirmJoin(tx: Transaction, command: Command<"node.join-confirm
 export function abortJoin(tx: Transaction, command: Command<"node.join-abort">): CommandResult {
   const node = tx.get("nodes", command.nodeId);
   if (node === undefined) return { ids: [] };
-  if (node.state !== "joining" || node.role !== "none") throw precondition("already-joined", `node ${node.name} has already joined`);
-  tx.put("nodes", node.id, null);
-  if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);
-  forgetNode(tx, node.id);
-  const token = node.tokenId === null ? undefined : tx.token(node.tokenId);
-  if (token !== undefined) tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft + 1 });
-  tx.emit("node.state", node.id, node.name, msg("join-rolled-back"));
+  if (!isJoinUnconfirmed(node)) throw precondition("already-joined", `node ${node.name} has already joined`);
+  rollBackJoin(tx, node, msg("join-rolled-back"));
   return { ids: [node.id] };
 }
 

@@ -12,6 +12,7 @@ import { msg } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { endClaims, getSilenceTimes } from "./transitions.ts";
+import { isJoinUnconfirmed } from "../cluster/join-tokens.ts";
 import { forgetNode } from "../placement/policies.ts";
 import { removeVm as deleteVm } from "../task/effects.ts";
 import { hasOnlySharedStorage, reassignCleanup } from "../vm/transitions.ts";
@@ -25,9 +26,8 @@ const MAX_LISTED = 10;
 export function remove(tx: Transaction, command: Command<"node.delete">): CommandResult {
   const node = tx.requireNode(command.nodeId);
   if (node.state === "removed" || (node.removing !== undefined && !command.dead)) return { ids: [node.id] };
-  // A node left out of a recovery has no role either, but has already joined.
-  if (node.role === "none" && node.state === "joining") {
-    const hint = "an unconfirmed join is rolled back automatically within five minutes; revoke its token with `roost token delete`";
+  if (isJoinUnconfirmed(node)) {
+    const hint = `an unconfirmed join is rolled back within five minutes; to do that now, run \`roost token delete ${node.tokenId ?? "ID"}\``;
     throw precondition("node-joining", `node ${node.name} has not joined yet`, hint);
   }
   const rest = tx.rows("nodes", (other) => other.id !== node.id && other.role !== "none" && other.removing === undefined);

@@ -126,6 +126,24 @@ t.test("a login at the identity provider", async (t) => {
   t.match(await faultOf(login("olga")), { code: "no-role-mapping" });
   t.match(await faultOf(olga.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied" }, "her earlier session has lost its role");
 
+  const propose = store.propose.bind(store);
+  store.propose = async (command, options) => {
+    if (command.type === "provider.enter") await alice.call("UserService", "SetProvider", { provider: set, clientSecret: SECRET }, LIMITS);
+    return await propose(command, options);
+  };
+  provider.people.set("late", { preferred_username: "late", groups: ["staff"] });
+  t.match(await faultOf(login("late")), { code: "provider-changed" }, "a provider that was replaced meanwhile creates no user");
+  store.propose = propose;
+  provider.people.set("olga", { preferred_username: "olga", groups: ["staff"] });
+  await login("olga");
+  const getPerson = provider.people.get.bind(provider.people);
+  provider.people.get = (name) => {
+    const row = store.state.provider.get("self")!;
+    store.state.write({ table: "provider", key: "self", row: { ...row, revision: row.revision + 1 } });
+    return getPerson(name);
+  };
+  t.match(await faultOf(login("olga")), { code: "provider-changed" }, "nor does it log in a known one");
+
   await alice.call("ResourceService", "DeleteVdc", { name: "web" }, LIMITS);
   t.match(
     (await alice.call("UserService", "GetProvider", {}, LIMITS)).provider?.rules,

@@ -9,6 +9,8 @@ import { createKeyAndRequest } from "../../../src/base/crypto/certificate-reques
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
 import { issueCertificate } from "../../../src/cluster/certificates/ca.ts";
 import { parseToken, deriveNodeId } from "../../../src/cluster/joining/tokens.ts";
+import { formatCertificateUnit } from "../../../src/api/auth/authenticate.ts";
+import { REVISIONS_PER_GENERATION } from "../../../src/model/ha/heartbeat.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import { nodeInfo, type TestCluster } from "../../support/api/cluster.ts";
 import { create, catchError, HOUR_MS, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
@@ -254,6 +256,28 @@ tap.test("a certificate from a history that a restore has lost does not make its
   for (const key of state.users.keys()) state.write({ table: "users", key, row: null });
   state.write({ table: "cluster", key: "self", row: { ...state.cluster!, lostRevisions: [{ after, before: state.index + 1 }] } });
   t.match(await catchError(olga.call("ClusterService", "ListTokens", {}, LIMITS)), DENIED);
+});
+
+tap.test("a certificate from a lost history does not pass to an earlier user with the same name", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  const { state } = cluster.store;
+  for (const name of ["ann", "alex"]) await create(root, name, "admin");
+  const after = state.index;
+  const admin = state.users.get(state.userIdByName.get("alex")!)!;
+  await root.call("UserService", "DeleteUser", { user: "alex" }, LIMITS);
+  await create(root, "alex", "", { web: "viewer" });
+  const tenant = await certified("alex");
+  state.write({ table: "users", key: state.userIdByName.get("alex")!, row: null });
+  state.write({ table: "users", key: admin.id, row: admin });
+  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, lostRevisions: [{ after, before: state.index + 1 }] } });
+  t.match(await list(tenant), { code: "certificate-revoked" });
+});
+
+tap.test("a certificate from a restored copy of the cluster, which no revocation here would reach, is refused", async (t) => {
+  const { root, client, cluster } = await openTestApi(t);
+  await create(root, "ann", "admin");
+  const unit = formatCertificateUnit({ revision: 5 * REVISIONS_PER_GENERATION, limitedTo: undefined });
+  t.match(await list(client(await cluster.identity({ kind: "user", name: "ann", unit }, HOUR_MS))), { code: "certificate-revoked" });
 });
 
 tap.test("a node cannot join with an ID that ends like a voter's", async (t) => {

@@ -62,3 +62,15 @@ t.test("a joining node gets the token's zone", async (t) => {
   t.equal(log.state.nodes.get("x")?.zone, "east");
   t.same(nonVoters(log), []);
 });
+
+t.test("revoking a token ends the joins that it has begun, even if it is used up", async (t) => {
+  const log = CommandLog.withNodes(1);
+  const create = { type: "token.create", secretHash: "h", ttlMs: 60_000, uses: 2, scope: { zone: "", voter: "auto" } } as const;
+  log.ok({ ...create, id: "t" });
+  for (const id of ["honest", "thief"]) log.ok(join(id));
+  log.ok({ type: "node.join-confirm", nodeId: "honest" });
+  log.ok({ ...create, id: "another" });
+  log.ok({ type: "token.delete", id: "t" });
+  t.same([...log.state.nodes.keys()], ["n1", "honest"]);
+  t.match(log.refused({ type: "node.join-confirm", nodeId: "thief" }), { kind: "not-found" });
+});
