@@ -6,7 +6,8 @@ import { BlockLab } from "../support/real/block-lab.ts";
 t.setTimeout(3_600_000);
 t.test("thin LVM and ZFS under KVM", async (t) => {
   const cluster = await BlockLab.up(t, 1);
-  const h1 = await cluster.createHost(1);
+  // On a slow machine, the timers of the agent and the keeper, and the checks of two pools, use up most of one emulated CPU.
+  const h1 = await cluster.createHost(1, 2);
   await cluster.powerOn(h1);
   await cluster.join(h1);
 

@@ -104,8 +104,11 @@ export class BlockLab {
     }
   }
 
-  createHost(number: number): Promise<KvmHost> {
+  /** @param cpus each busy one takes a core of this machine */
+  createHost(number: number, cpus = 1): Promise<KvmHost> {
     return KvmHost.create(this.lab, this.#disk, number, "EPYC", [
+      "-smp",
+      String(cpus),
       "-virtfs",
       `local,path=${this.share},mount_tag=share,security_model=none`,
     ]);
