@@ -12,7 +12,7 @@ import { hash32 } from "../placement/hash.ts";
 import { listRetainedSnapshots, type ScheduleSpec } from "../schedule/schedule.ts";
 import type { View } from "../view.ts";
 import type { Loss } from "../volume/data-loss.ts";
-import { isMemberInDoubt } from "../volume/newer-data.ts";
+import { isMemberOnHold } from "../volume/newer-data.ts";
 import { describeTrashItem, hasExpired, listTrash, TRASH_KINDS, type TrashItem } from "./trash.ts";
 
 /** A backup schedule before and after a command. `before` is absent if no rule was in force. */
@@ -134,7 +134,8 @@ function listHeldMemberLosses({ cluster, services, vms }: View): Loss[] {
     .toSorted((a, b) => a.number - b.number)
     .flatMap((vm): Loss | [] => {
       const isLeaving = vm.member?.leaving !== undefined || services.get(vm.member?.serviceId ?? "")?.power === "deleted";
-      if (!isLeaving || vm.instance === undefined || vm.desired.deleted || !isMemberInDoubt(cluster, vm)) return [];
+      const isDeletable = !vm.desired.deleted && vm.definition.protected !== true;
+      if (!isLeaving || !isDeletable || vm.instance === undefined || !isMemberOnHold(cluster, vm)) return [];
       const action = `let its service permanently delete VM ${vm.definition.name}, which is in a cloud`;
       return { id: `${vm.id}/instance`, kind: "only-copy", action, rescue: `to keep it, run \`roost vm protect ${vm.definition.name}\`` };
     });

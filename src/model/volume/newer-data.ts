@@ -36,7 +36,7 @@ export function requireTaskSinceRecovery({ cluster }: Pick<View, "cluster">, tas
 }
 
 /** True for a service's member from before a recovery, while that has put deletion on hold. The service may have been told to keep it since. */
-export function isMemberInDoubt(cluster: Cluster | null, { member, createdAtMs }: Vm): boolean {
+export function isMemberOnHold(cluster: Cluster | null, { member, createdAtMs }: Vm): boolean {
   const isHeld = ["recovery", "storage-rollback"].includes(cluster?.deletionHold?.cause.kind ?? "");
   return member !== undefined && isHeld && predatesRecovery(cluster, createdAtMs);
 }

@@ -5,8 +5,7 @@
 import type { Message } from "../../model/messages/message.ts";
 import { isStopTask } from "../../model/task/flow.ts";
 import type { TaskAction } from "../../model/task/task.ts";
-import type { Vm } from "../../model/vm/vm.ts";
-import { revertToRunning } from "../task/effects.ts";
+import { withdrawStop } from "../task/effects.ts";
 import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -26,10 +25,4 @@ export function interruptCloudTasks(tx: Transaction, why: Message): void {
     abandonTask(tx, task, why);
     if (isStopTask(task)) withdrawStop(tx, vm, why);
   }
-}
-
-export function withdrawStop(tx: Transaction, vm: Vm, why: Message): void {
-  const { keepDisks: _, ...desired } = vm.desired;
-  if (vm.claim !== null) revertToRunning(tx, vm, why);
-  else if (vm.state === "epilog") tx.putVm(tx.transitionVm({ ...vm, desired: { ...desired, deleted: false } }, "stopped", why, why));
 }

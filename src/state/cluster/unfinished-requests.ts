@@ -9,12 +9,12 @@ import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import { hasDataToKeep } from "../../model/vm/trash.ts";
 import { isInternalVolume } from "../../model/volume/volume.ts";
 import { putDisk } from "../ceph/tasks.ts";
-import { withdrawStop } from "../cloud/recovery.ts";
+import { withdrawStop } from "../task/effects.ts";
 import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { findUnsavedJob } from "../volume/save.ts";
 
-/** Either why the task may go on, or a function that returns true if it must not. */
+/** Either why the task may continue, or a function that returns true if it must not. */
 type Verdict = string | ((task: Task, tx: Transaction) => boolean);
 
 const CHANGES_NO_DATA = "It changes no data.";
@@ -44,7 +44,7 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   // A copy that an earlier attempt has finished may be out of date.
   "move-disks": () => true,
   "cold-migrate": () => true,
-  "live-move-disks": "Its job refuses to go on, and ends the mirrors (agent/volume/disk-transfer.ts).",
+  "live-move-disks": "Its job refuses to continue, and ends the mirrors (agent/volume/disk-transfer.ts).",
   "create-volume": CREATES_FILES,
   "import-volume": CREATES_FILES,
   "copy-image": CREATES_FILES,

@@ -9,6 +9,7 @@ import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { successorFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, type Volume, volumeReference } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { canRunAgain } from "../../model/vm/trash.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
@@ -145,7 +146,10 @@ export function updateReplica(tx: Transaction, vmId: string): void {
   }
 }
 
-/** Deletes a file of the replica, unless it may have the only copy of some data. Without its row, `roost doctor` reports it as an orphan. */
+/**
+ * Deletes a file of the replica, unless it may have the only copy of some data. Such a file goes to the trash if its VM has lost the disk. Otherwise
+ * only its row is deleted, and `roost doctor` reports it as an orphan.
+ */
 function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void {
   const { vmId, point } = replica;
   const vm = tx.state.vms.get(vmId) ?? tx.state.trash.get(vmId)?.vm;
@@ -215,7 +219,7 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   const sources = listReplicatedDisks(tx, vm);
   // While the VM's own disks are out of reach, the replica may be the only copy that is left.
   const isWanted = vm.definition.ha.maxLoss !== undefined || (isCutOffFromDisks(tx, vm, before) && (before?.point ?? null) !== null);
-  if (sources.length === 0 || !isWanted || (vm.desired.deleted && vm.desired.keepDisks !== true)) return null;
+  if (sources.length === 0 || !isWanted || !canRunAgain(vm)) return null;
   const row: DiskReplica = { vmId: vm.id, nodeId: null, disks: [], point: null, revision: tx.index, ...before };
   const canHold = (nodeId: string | null): boolean => nodeId !== vm.homeNodeId && tx.get("nodes", nodeId ?? "")?.state !== "removed";
   if (!canHold(row.nodeId)) row.nodeId = null;

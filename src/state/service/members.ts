@@ -5,7 +5,7 @@ import { type Peers, withServiceEnv } from "../../model/service/context.ts";
 import { findRole, isReady, isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
 import { countsTowardMax, findMemberWithCloudData } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
-import { isMemberInDoubt } from "../../model/volume/newer-data.ts";
+import { isMemberOnHold } from "../../model/volume/newer-data.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Membership } from "../../model/vm/records.ts";
@@ -57,7 +57,7 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
     case "trash":
     case "purge": {
       const keepsDisks = step.kind === "trash" || !mayDelete(tx.cluster(), "disks of replaced service members");
-      if (step.kind === "trash") forEachVm((vm) => requireNoDoubtInCloud(tx, vm));
+      if (step.kind === "trash") forEachVm((vm) => requireNoHoldInCloud(tx, vm));
       forEachVm((vm) => request(tx, vm, "delete", keepsDisks));
       break;
     }
@@ -91,8 +91,8 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
   return {};
 }
 
-function requireNoDoubtInCloud(tx: Transaction, vm: Vm): void {
-  if (vm.instance === undefined || !isMemberInDoubt(tx.requireCluster(), vm)) return;
+function requireNoHoldInCloud(tx: Transaction, vm: Vm): void {
+  if (vm.instance === undefined || !isMemberOnHold(tx.requireCluster(), vm)) return;
   throw precondition(
     "deletion-on-hold",
     `VM ${vm.definition.name} is not deleted while automatic deletion is on hold, because its cloud has no trash`,

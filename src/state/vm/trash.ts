@@ -24,7 +24,7 @@ import { checkDisksDeletable } from "../volume/volumes.ts";
 import { deleteSnapshot } from "../snapshot/snapshots.ts";
 import { isSaving } from "../volume/save.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
-import { isMemberInDoubt, predatesRecovery } from "../../model/volume/newer-data.ts";
+import { isMemberOnHold, predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -66,7 +66,7 @@ function getDeletionTime(tx: Transaction, vm: Vm, task: Task | undefined): numbe
   const cluster = tx.requireCluster();
   if (task !== undefined && predatesRecovery(cluster, task.createdAtMs)) return task.createdAtMs;
   const isByService = task?.actor.startsWith("service:") === true;
-  return isByService && isMemberInDoubt(cluster, vm) ? (cluster.recoveredAtMs ?? tx.atMs) : tx.atMs;
+  return isByService && isMemberOnHold(cluster, vm) ? (cluster.recoveredAtMs ?? tx.atMs) : tx.atMs;
 }
 
 /** Removes the VM from the trash and returns it, stopped. */

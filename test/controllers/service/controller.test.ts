@@ -557,6 +557,8 @@ tap.test("a member that a restored state removes may be needed again, so its dat
   t.same([store.state.trash.size, listTrash(store.state)], [2, []], "those in the trash do not expire");
   t.match(vm("shop-db-1"), { desired: { deleted: false } }, "a cloud has no trash");
   t.match(listHeldLosses(store.state), [{ action: /shop-db-1/ }], "ending the hold needs consent");
+  await roost("vm protect shop-db-1");
+  t.same(listHeldLosses(store.state), [], "unless its rescue was followed");
 });
 
 tap.test("a deployment is not rolled back once a member has data in a cloud", async (t) => {
