@@ -7,7 +7,7 @@ import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
-import { runProgram } from "../../base/process/run.ts";
+import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { type Pool, POOL_DATA, POOL_DATA_HINT } from "../../model/pool/pool.ts";
 import type { ByteRange } from "../pool.ts";
 import { openWithRetries } from "./raw-device.ts";
@@ -15,6 +15,7 @@ import { hasPoolData } from "./recognize.ts";
 
 /** Generous, because killing a volume manager's tool can leave its metadata in need of repair. */
 export const TOOL_TIMEOUT_MS = 120_000;
+const MAX_LISTING_ATTEMPTS = 10;
 const SECTOR_BYTES = 512;
 const DISCARD_STEP_BYTES = 2 ** 28;
 /** Positions in a device's `stat` (Linux's Documentation/block/stat.rst). */
@@ -136,8 +137,16 @@ export function toMappingPath(name: string): string {
 
 /** Says for each whether something has it open. */
 export async function listMappings(): Promise<Map<string, boolean>> {
-  const table = await dmsetup("info", "--columns", "--noheadings", "--separator= ", "--options=name,open");
-  return new Map([...table.matchAll(/^(\S+) (\d+)$/gm)].map(([, name = "", count]) => [name, count !== "0"]));
+  for (let attempt = 1; ; attempt++) {
+    try {
+      const table = await dmsetup("info", "--columns", "--noheadings", "--separator= ", "--options=name,open");
+      return new Map([...table.matchAll(/^(\S+) (\d+)$/gm)].map(([, name = "", count]) => [name, count !== "0"]));
+    } catch (error) {
+      // dmsetup lists the names, and then asks about each. In between, another pool or program may remove one.
+      const isRace = error instanceof ProgramError && error.stderr.includes("Device does not exist");
+      if (!isRace || attempt === MAX_LISTING_ATTEMPTS) throw error;
+    }
+  }
 }
 
 /** Maps the start of a device. Whoever has an existing mapping open keeps it. */

@@ -1,6 +1,7 @@
 /** The thin driver with a stand-in for `lvm`, whose reports are as LVM 2.03 prints them. store.emulated.test.ts has the real one. */
 import { writeFile } from "node:fs/promises";
 import t, { type Test } from "tap";
+import { listMappings } from "../../../src/storage/block/host.ts";
 import type { BlockStore } from "../../../src/storage/block/store.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import { VolumeGroup } from "../../../src/storage/lvm/volume-group.ts";
@@ -77,4 +78,12 @@ await t.test("an activation is not killed after the two minutes that a report ge
   t.same(readLimitsMs(), [24 * 3_600_000]);
   await new VolumeGroup("pve", { changeTimeoutMs: 1 }).run("lvs");
   t.same(readLimitsMs(), [120_000]);
+});
+
+await t.test("a mapping of another pool that is removed during a listing does not fail it", async (t) => {
+  const fail = (why: string): string => `{ echo "${why}" >&2; echo "Command failed." >&2; exit 1; }`;
+  await install("dmsetup", `mkdir ${dir}/listed 2>/dev/null && ${fail("Device does not exist.")}; echo kept 1`);
+  t.same(await listMappings(), new Map([["kept", true]]));
+  await install("dmsetup", fail("Failure to communicate with kernel device-mapper driver."));
+  await t.rejects(listMappings(), /Failure to communicate/, "another failure is reported with its cause");
 });
