@@ -460,7 +460,8 @@ function planJob(context: VmContext, job: DispatchedJob, domain: LiveState, stop
       if (job.undo) return unless(false, [...TEARDOWN]);
       // An earlier attempt is still loading the guest's memory, and may yet fail.
       if (stoppedBy === "start" && vm.memoryImage !== undefined && failed === null) return null;
-      return unless(domain !== "paused", resume);
+      // Only a guest that has run is paused by an I/O error.
+      return unless(domain !== "paused" || typeof stoppedBy === "object", resume);
     case "save":
       if (job.undo && vm.desired.power === "off") return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: FORCED_OFF }]);
       if (job.undo) return unless(false, [{ op: "abort-save" }, ...resume]);

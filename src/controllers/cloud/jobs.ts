@@ -11,7 +11,7 @@ import type { InstanceSize } from "../../model/vm/records.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { JOBS, STEPS } from "../../model/task/definitions.ts";
 import { mapDeviceJobs } from "../../model/task/device-jobs.ts";
-import { findJob } from "../../model/task/flow.ts";
+import { findJob, isStartTask } from "../../model/task/flow.ts";
 import { isDispatched, type Job, type JobName, type Step, type Task, TASK_LIMITS, toTaskError } from "../../model/task/task.ts";
 import type { Command } from "../../state/commands.ts";
 import type { DeviceReconciler } from "./devices.ts";
@@ -40,7 +40,8 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
     run: powerOn,
     async undo(run) {
       // If only the cloud was unreachable, the guest may have been serving for hours. The next start, or the monitor, gives it a claim.
-      if (CLOUD_TRAITS[run.session.cloud.driver].hypervisor && run.task.cancel === null) return;
+      const isKept = run.task.jobs.some(({ name, state }) => name === "configure" && state === "done");
+      if (run.task.cancel === null && (isKept || CLOUD_TRAITS[run.session.cloud.driver].hypervisor)) return;
       // So may one whose start a restored state shows as unfinished.
       if (run.vm.desired.power === "on" && predatesRecovery(run.session.effects.store.view().cluster, run.task.createdAtMs)) return;
       await powerOff(run);
@@ -238,6 +239,8 @@ export class CloudJob {
   readonly key: { taskId: string; path: string; attempt: number; nodeId: string };
   readonly #steps: Step[] = [];
   readonly #startedAtMs: number;
+  /** The cloud has not responded to the latest request, or has refused the credentials. */
+  #isCutOff = false;
 
   constructor(session: CloudSession, devices: DeviceReconciler, task: Task, job: Job) {
     this.session = session;
@@ -272,7 +275,8 @@ export class CloudJob {
     }
     if (!session.isOpen) return;
     try {
-      await session.propose({ type: "task.answer", ...this.key, generation: job.generation, outcome, steps: this.#steps });
+      const answer = { ...this.key, generation: job.generation, outcome, steps: this.#steps };
+      await session.propose({ type: "task.answer", ...answer, ...(!outcome.ok && this.#mayHaveStarted() && { mayHaveStarted: true }) });
     } catch (thrown) {
       session.effects.log.debug("job result arrived too late", { task: this.task.id, reason: asRoostError(thrown).message });
       // If the job is still dispatched, this keeps it from being rerun in a tight loop.
@@ -291,9 +295,12 @@ export class CloudJob {
     for (let tries = 0, problem = ""; ; tries++) {
       this.#requireWanted(problem);
       try {
-        return await request(await session.getDriver());
+        const response = await request(await session.getDriver());
+        this.#isCutOff = false;
+        return response;
       } catch (thrown) {
         const { fault, message } = asRoostError(thrown);
+        this.#isCutOff = isRetryable(fault) || fault.kind === "denied";
         if (!isRetryable(fault) || !session.isOpen) throw thrown;
         problem = message;
       }
@@ -312,6 +319,12 @@ export class CloudJob {
       await this.session.record(this.vm, instance);
       if (await isDone(instance)) return;
     }
+  }
+
+  /** The guest may serve for hours before the cloud responds again. Without an id, its tunnel was never connected. */
+  #mayHaveStarted(): boolean {
+    const vm = this.session.effects.store.view().vms.get(this.task.object.id);
+    return this.#isCutOff && isStartTask(this.task) && vm?.instance?.id !== undefined;
   }
 
   /** @param problem the last error, for the message of a timeout */

@@ -40,6 +40,8 @@ export const TASK_COMMANDS = {
     steps: list(stepSchema),
     /** Validated against the job's declaration when it is applied. */
     result: optional(object({})),
+    /** For a failed job of a start in a cloud: the guest may be running anyway, so the rollback keeps its instance. */
+    mayHaveStarted: optional(flag),
     /** For `reconfigure`: the disk targets and NIC MAC addresses whose change is pending a restart. */
     left: optional(list(text)),
     /** For the jobs that prepare disks. */

@@ -317,7 +317,9 @@ function startRollback(task: Task, at: EventTime): Task {
     const { undo, background } = JOBS[job.name];
     // A background job that is waiting for its VM's next node may be half done.
     const isInterrupted = background === true && job.state === "waiting" && job.attempt > 0;
-    if (undo !== null && (job.state === "done" || isInterrupted)) return { ...job, state: "undo-waiting" };
+    // One that is still done during a rollback was left so by `keepDisks`.
+    const isDone = job.state === "done" && task.state !== "rolling-back";
+    if (undo !== null && (isDone || isInterrupted)) return { ...job, state: "undo-waiting" };
     return job.state === "waiting" ? { ...job, state: "skipped", endedAtMs: at.atMs } : job;
   });
   return { ...task, jobs, state: "rolling-back" };

@@ -164,15 +164,10 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
     const error = { code: "precondition", message: failure, hint: msg("other-changes-kept") };
     return { taskIds: [updateTask(tx, reported, { kind: "abandoned", error }).id] };
   }
-  const mayHaveStarted = !outcome.ok && isCloudStartUnknown(tx, job, outcome.error.code);
+  const { mayHaveStarted = false } = command;
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps, mayHaveStarted });
   onJobResult(tx, after, path);
   return { taskIds: [task.id] };
-}
-
-/** The guest may serve for hours before the cloud responds again, so the rollback must not terminate it. */
-function isCloudStartUnknown(tx: Transaction, { name, nodeId }: Job, errorCode: string): boolean {
-  return name === "power-on" && tx.get("clouds", nodeId ?? "") !== undefined && ["timeout", "denied"].includes(errorCode);
 }
 
 function isCurrentAttempt({ state }: Task, job: Job, attempt: number): boolean {

@@ -457,6 +457,11 @@ t.test("a migration's source sends a running VM, and resumes it only after an ab
   t.equal(plan({ vm: gone, domain: domain("paused"), kept: kept() }), `leftover: ${UNDO}`, "handed over");
 });
 
+t.test("a guest that an I/O error has paused has started, even if that could not be reported in time", async (t) => {
+  const stalled: DomainStatus = { ...domain("paused"), stoppedBy: { cause: "no-space", disks: ["vda"] } };
+  t.equal(plan({ vm: claimed("boot"), job: job("power-on"), domain: stalled, kept: kept(), memory: OVERDUE }), "job: answer ok");
+});
+
 t.test("after a recovery, a copy that an earlier migration has left paused is never resumed", async (t) => {
   const recovered = { clusterGeneration: 1, kept: kept() };
   const end = `end: ${UNDO}, report gone:fenced`;

@@ -97,6 +97,46 @@ await t.test("a start that is cancelled after a lost response leaves no instance
   t.match([aws.alive.length, aws.instances.length, vm("web")], [0, 1, { state: "stopped", instance: undefined }]);
 });
 
+await t.test("an instance that may have served during an outage of its cloud is kept", async (t) => {
+  const { addCloud, createVm, pass } = await cloudCluster(t);
+  const aws = await addCloud("aws");
+  aws.fault = (method) => (method === "launch" ? null : "throttled");
+  await createVm("web");
+  await pass(700);
+  aws.fault = () => null;
+  await pass(200);
+  t.same(
+    aws.instances.map(({ state }) => state),
+    ["running"],
+  );
+});
+
+await t.test("an instance that the cloud never starts is terminated, so that its VM can go elsewhere", async (t) => {
+  const { addCloud, createVm, pass } = await cloudCluster(t);
+  const aws = await addCloud("aws");
+  const setState = aws.setState.bind(aws);
+  aws.setState = (instance, state) => (state === "pending" ? undefined : setState(instance, state));
+  await createVm("web");
+  await pass(700);
+  t.equal(aws.instances[0]?.state, "terminated");
+});
+
+await t.test("calling off a start that is stuck in such an outage does not cost the instance", async (t) => {
+  const { addCloud, createVm, pass, roost, vm } = await cloudCluster(t);
+  const aws = await addCloud("aws");
+  await createVm("web");
+  let hasBegun = false;
+  aws.fault = () => {
+    hasBegun ||= vm("web").state === "boot";
+    return hasBegun ? "throttled" : null;
+  };
+  await pass(200);
+  await roost("vm stop web --force --yes");
+  aws.fault = () => null;
+  await pass(200);
+  t.equal(aws.alive.length, 1);
+});
+
 await t.test("changes from outside are noticed", async (t) => {
   const { addCloud, createVm, pass, roost, vm } = await cloudCluster(t);
   const aws = await addCloud("aws");

@@ -32,24 +32,25 @@ for (const [state, command] of [
     t.equal(erp.state, "terminated", "a new task works");
   });
 
-await t.test("a start that fails is not undone by cutting the power", async (t) => {
-  const { addCloud, changeLeader, createVm, pass, recover, roost, vm } = await cloudCluster(t);
-  const aws = await addCloud("aws");
-  await createVm("web");
-  await pass(6);
-  await roost("vm stop web");
-  await pass(8);
-  await roost("vm start web");
-  for (let step = 0; step < 240 && aws.instances[0]?.state === "stopped"; step++) await pass(0.25);
-  t.not(aws.instances[0]?.state, "stopped");
-  aws.fault = () => "denied";
-  await recover().then(changeLeader);
-  await pass(3);
-  const requests = new Set<string>();
-  aws.fault = (method) => (requests.add(method), null);
-  await pass(90);
-  t.same([requests.has("stop"), vm("web").state], [false, "running"]);
-});
+for (const isRestored of [true, false])
+  await t.test(`a start with an unknown outcome is not undone by cutting the power (restored: ${isRestored})`, async (t) => {
+    const { addCloud, changeLeader, createVm, pass, recover, roost, vm } = await cloudCluster(t);
+    const aws = await addCloud("aws");
+    await createVm("web");
+    await pass(6);
+    await roost("vm stop web");
+    await pass(8);
+    await roost("vm start web");
+    for (let step = 0; step < 240 && aws.instances[0]?.state === "stopped"; step++) await pass(0.25);
+    t.not(aws.instances[0]?.state, "stopped");
+    aws.fault = () => "denied";
+    if (isRestored) await recover().then(changeLeader);
+    await pass(3);
+    const requests = new Set<string>();
+    aws.fault = (method) => (requests.add(method), null);
+    await pass(90);
+    t.same([requests.has("stop"), vm("web").state], [false, "running"]);
+  });
 
 await t.test("the stop of a service is not repeated", async (t) => {
   const { addCloud, changeLeader, host, pass, recover, roost, store } = await cloudCluster(t);
