@@ -149,6 +149,41 @@ export function validateSchema(form: SchemaNode, value: unknown): string | null 
   }
 }
 
+/** Returns a copy of a valid value without the fields that its schema does not declare, so that it can be spread into a row. */
+export function dropUnknownFields(form: SchemaNode, value: unknown): unknown {
+  if (value === null || value === undefined) return value;
+  const fields = value as Record<string, unknown>;
+  switch (form.kind) {
+    case "text":
+    case "number":
+    case "whole":
+    case "flag":
+    case "bytes":
+    case "value":
+      return value;
+    case "nullable":
+    case "optional":
+      return dropUnknownFields(form.of, value);
+    case "list":
+      return (value as unknown[]).map((entry) => dropUnknownFields(form.of, entry));
+    case "tuple":
+      return form.of.map((one, i) => dropUnknownFields(one, (value as unknown[])[i]));
+    case "record":
+      return Object.fromEntries(Object.entries(fields).map(([name, entry]) => [name, dropUnknownFields(form.of, entry)]));
+    case "object": {
+      const present = form.fields.filter(([name]) => Object.hasOwn(fields, name));
+      return Object.fromEntries(present.map(([name, one]) => [name, dropUnknownFields(one, fields[name])]));
+    }
+    case "tagged":
+      return { [form.tag]: fields[form.tag], ...(dropUnknownFields(form.members.get(fields[form.tag])!, value) as object) };
+    case "either":
+      return dropUnknownFields(
+        form.of.find((one) => validateSchema(one, value) === null)!,
+        value,
+      );
+  }
+}
+
 const NOT_AN_OBJECT = ": expected an object";
 const TOO_MANY_ENTRIES = `: expected at most ${MAX_ENTRIES} entries`;
 

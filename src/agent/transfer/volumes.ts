@@ -151,12 +151,19 @@ export class VolumeTransfers {
   }
 }
 
-/** Returns the first copy of the volume's image that can be opened. */
-export async function tryImageCopies<T>(view: View, { image = "" }: Volume, open: (copy: Volume, node: Node) => Promise<T>): Promise<T> {
-  let failure: unknown = unavailable("image-unreachable", `cannot reach any node that has image ${image}`);
-  for (const copy of groupImageCopies(view).get(image) ?? []) {
+/**
+ * Returns the first copy of the volume's image that can be opened. Without a checksum, a non-voter could pass off anything as its copy, so that
+ * is used only if no voter and no node with the original is responding.
+ */
+export async function tryImageCopies<T>(view: View, wanted: Volume, open: (copy: Volume, node: Node) => Promise<T>): Promise<T> {
+  const { image = "", checksum } = wanted;
+  const reachable = (groupImageCopies(view).get(image) ?? []).flatMap((copy) => {
     const node = view.nodes.get(copy.nodeId ?? "");
-    if (copy.state !== "ready" || node === undefined || !isResponsive(node)) continue;
+    return copy.state === "ready" && node !== undefined && isResponsive(node) ? { copy, node } : [];
+  });
+  const trusted = reachable.filter(({ copy, node }) => checksum !== undefined || copy.copy !== true || node.role === "voter");
+  let failure: unknown = unavailable("image-unreachable", `cannot reach any node that has image ${image}`);
+  for (const { copy, node } of trusted.length > 0 ? trusted : reachable) {
     try {
       return await open(copy, node);
     } catch (error) {

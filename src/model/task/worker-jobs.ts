@@ -3,6 +3,7 @@
  * The first page of the web UI loads this file, so it imports only types from other features.
  */
 import {
+  dropUnknownFields,
   validateSchema,
   type SchemaNode,
   list,
@@ -275,7 +276,7 @@ export function validateJobData(name: WorkerJob, part: "params" | "result", valu
   return JSON.stringify(value).length > MAX_JSON_LENGTH ? `${part}: expected at most ${MAX_JSON_LENGTH} characters of JSON` : null;
 }
 
-/** What the task's job of this name has reported. Empty until it is done. */
+/** What the task's job of this name has reported. Empty until it is done. A compromised node may have added any field, so those are left out. */
 export function getJobResult<Name extends WorkerJob>({ jobs }: Task, name: Name): Partial<JobResult<Name>> {
-  return jobs.find((job) => job.name === name)?.result ?? {};
+  return dropUnknownFields(WORKER_JOBS[name].result, jobs.find((job) => job.name === name)?.result ?? {}) as Partial<JobResult<Name>>;
 }

@@ -14,9 +14,10 @@ export function onVolumeCreationEnded(tx: Transaction, task: Task): void {
   const volume = tx.get("volumes", task.object.id);
   if (volume === undefined) return;
   if (task.state !== "done") return tx.put("volumes", volume.id, null);
-  // Later copies are verified against any row's checksum, so a node that only fetched the image must not replace it.
-  const pinned = volume.copy === true && volume.checksum !== undefined ? { checksum: volume.checksum } : {};
-  tx.put("volumes", volume.id, { ...volume, ...getJobResult(task, "copy-image").volume, ...pinned, state: "ready", revision: tx.index });
+  const { checksum, ...file } = getJobResult(task, "copy-image").volume ?? {};
+  // Later copies are verified against any row's checksum, so a node that only fetched the image must not set it.
+  const definesImage = volume.copy !== true && checksum !== undefined;
+  tx.put("volumes", volume.id, { ...volume, ...file, ...(definesImage && { checksum }), state: "ready", revision: tx.index });
   const message = volume.source === "" ? msg("created") : msg("copied-from", { source: describeSource(volume.source) });
   tx.emit("volume.created", volume.id, volumeName(volume), message);
 }

@@ -1,6 +1,8 @@
 /** Images: volumes with a name that the whole cluster knows. */
 import t from "tap";
 import { imageSources, groupImageCopies, listMissingCopies } from "../../../src/model/image/image.ts";
+import { tryImageCopies } from "../../../src/agent/transfer/volumes.ts";
+import type { Node } from "../../../src/model/node/node.ts";
 import { mentions } from "../../support/messages.ts";
 import { orchestrate, RoundRobin } from "../../../src/controllers/task/orchestrate.ts";
 import { CommandLog, diskIn, pool } from "../log.ts";
@@ -173,6 +175,43 @@ t.test("the first node with an image reports its checksum, against which copies 
   log.ok({ type: "task.answer", ...answer, steps: [], result: forged }, { origin: "n2" });
   t.match(log.state.volumes.get("i2"), { state: "ready", checksum: facts.checksum }, "a node cannot redefine the image through its copy");
   t.end();
+});
+
+/** Completes the job that creates the volume, as the node that it was sent to. */
+function answerCopy(log: CommandLog, id: string, volume: object): void {
+  log.sent(id);
+  const { id: taskId, jobs } = log.head(id);
+  const { path, attempt, generation, nodeId } = jobs[0]!;
+  const job = { taskId, path, attempt, nodeId: nodeId!, generation };
+  const result = { volume: { format: "raw", sizeBytes: 5, ...volume } };
+  log.ok({ type: "task.answer", ...job, outcome: { ok: true }, steps: [], result }, { origin: nodeId! });
+}
+
+t.test("a node cannot point the row of its copy at another file", async (t) => {
+  const log = withPools();
+  log.ok({ type: "volume.import", volume: { ...IMAGE, pool: "local" }, nodeId: "n1" });
+  answerCopy(log, "i1", {});
+  log.ok({ type: "image.copy", volumeId: "i2", name: "debian", nodeId: "n2" });
+  answerCopy(log, "i2", { file: "vol-victim.raw", nodeId: "n1" });
+  t.match(log.state.volumes.get("i2"), { state: "ready", file: IMAGE.file, nodeId: "n2" });
+});
+
+t.test("a non-voter's copy of an image without a checksum is the last resort", async (t) => {
+  const log = withPools(3);
+  const editNode = (id: string, changes: Partial<Node>): void =>
+    log.state.write({ table: "nodes", key: id, row: { ...log.state.nodes.get(id)!, ...changes } });
+  editNode("n2", { role: "non-voter" });
+  log.ok({ type: "volume.import", volume: { ...IMAGE, pool: "local" }, nodeId: "n1" });
+  answerCopy(log, "i1", {});
+  log.ok({ type: "image.copy", volumeId: "a-first", name: "debian", nodeId: "n2" });
+  answerCopy(log, "a-first", { checksum: "cd".repeat(32) });
+  log.ok({ type: "image.copy", volumeId: "i3", name: "debian", nodeId: "n3" });
+  const wanted = log.state.volumes.get("i3")!;
+  t.equal(wanted.checksum, undefined);
+  const findSource = (): Promise<string> => tryImageCopies(log.state, wanted, async (_copy, node) => node.id);
+  t.equal(await findSource(), "n1");
+  editNode("n1", { state: "unreachable" });
+  t.equal(await findSource(), "n2");
 });
 
 t.test("a pool converts one image at a time, but does not wait for a failed node", async (t) => {
