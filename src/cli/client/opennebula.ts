@@ -77,10 +77,13 @@ export async function terminateVm(call: Call, vm: Vm__Output, { mode, newId, wai
     const disks = definition.disks.map((disk) => ({ ...disk, save: "" }));
     await call("VmService", "SetVm", { vm: id, definition: { ...definition, disks }, revision, requestId: newId() });
   }
-  if (mode === "graceful" && state !== "stopped" && state !== "failed") {
+  const isOff = state === "stopped" || state === "failed";
+  if (mode === "graceful" && !isOff) {
     if (hasLastingFiles(vm)) requireGuestAwake(vm);
     const task = state === "shutdown" ? vm.tasks[0] : (await call("VmService", "StopVm", { vm: id, requestId: newId() })).task;
     if (task) await waitForTask(task);
   }
-  return (await call("VmService", "DeleteVm", { vm: id, requestId: newId() })).task;
+  // If it has started since it was read, the deletion would cut its power.
+  const unchanged = mode === "graceful" && isOff ? { revision } : {};
+  return (await call("VmService", "DeleteVm", { vm: id, ...unchanged, requestId: newId() })).task;
 }

@@ -54,6 +54,7 @@ export function defineImage(): ResourceType {
       });
       return { remote: toValues(image), finish: () => waitForTasks(session, String(config["name"]), [taskId]) };
     },
+    warnDelete: async (_session, image) => [`image ${image} will be deleted permanently, because images have no trash`],
     async delete(session, image) {
       const { taskIds } = await session.call("ImageService", "DeleteImage", { image, requestId: session.io.newId() });
       await waitForTasks(session, image, taskIds);
@@ -74,6 +75,9 @@ export function defineTemplate(): ResourceType {
       const { template, taskId, warnings } = await session.call("TemplateService", "CreateTemplate", request);
       return { remote: toValues(template), warnings, finish: () => waitForTasks(session, String(config["name"]), [taskId]) };
     },
+    warnDelete: async (_session, template) => [
+      `template ${template} will be deleted permanently, because templates have no trash. A replacement is a copy of its VM as that is now, and fails unless the VM exists and is stopped`,
+    ],
     async delete(session, template) {
       const { taskIds } = await session.call("TemplateService", "DeleteTemplate", { template, requestId: session.io.newId() });
       await waitForTasks(session, template, taskIds);

@@ -3,6 +3,7 @@ import t from "tap";
 import { withSession } from "../../../src/cli/client/session.ts";
 import { DryRuns } from "../../../src/compat/terraform/dry-run.ts";
 import { plan } from "../../../src/compat/terraform/lifecycle.ts";
+import { defineImage, defineTemplate } from "../../../src/compat/terraform/storage.ts";
 import { VM } from "../../../src/compat/terraform/vm.ts";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 
@@ -26,5 +27,18 @@ await t.test("a plan that destroys or replaces a VM in a cloud warns that it has
     t.match(await warn("far", null), "deleted permanently");
     t.match(await warn("far", { vdc: "shop" }), "deleted permanently");
     t.equal(await warn("near", null), "[]");
+  });
+});
+
+await t.test("so does a plan that destroys an image or a template", async (t) => {
+  const { host } = await cloudCluster(t);
+  await withSession(host.io, new Command().setOptionValue("output", "table"), async (session) => {
+    for (const type of [defineImage(), defineTemplate()]) {
+      const change = { type, prior: { id: "gold", name: "gold" }, config: null, memo: null };
+      t.match(
+        JSON.stringify((await plan(session, new DryRuns(), change, undefined)).diagnostics ?? []),
+        "gold will be deleted permanently",
+      );
+    }
   });
 });

@@ -120,7 +120,9 @@ async function terminateVms(session: Session, texts: string[], { yes = false, wa
     (definition?.disks ?? []).flatMap(({ target, save }) =>
       save === "" || mode === "discard" ? [] : `disk ${target} will be saved to ${save}`,
     );
-  const losses = vms.map((vm) => [describeVm(vm), ...saves(vm), "it will be deleted"].join("; "));
+  const describeFate = ({ instance }: Vm__Output): string =>
+    `it will be deleted${instance === null ? "" : `, and its disk in cloud ${instance.cloud} does not go to the trash`}`;
+  const losses = vms.map((vm) => [describeVm(vm), ...saves(vm), describeFate(vm)].join("; "));
   await confirm(io, losses, `Delete ${formatCount(vms.length, "VM")}?`, yes);
   await forEachRow(io, vms, async (vm) => {
     const waitForTask = (id: string): Promise<void> => followTask(session, { id, name: vm.name });
