@@ -87,14 +87,11 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   const made = parseCertificateUnit(unit);
   if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
   const user = findUserByName(view, subject.name);
-  // Whoever had this name in that history may have had another role, or have been somebody else.
-  if (isFromOtherHistory(view, made.revision)) {
+  requireKnownGeneration(view, made.revision);
+  // Whoever had this name in the lost history may have had another role, or have been somebody else.
+  if (isFromLostHistory(view, made.revision)) {
     const hint = `ask an admin to run \`roost context create --user ${subject.name}\``;
-    throw denied(
-      "certificate-revoked",
-      `the certificate for ${subject.name} is newer than the state that was restored, or from a copy of this cluster`,
-      hint,
-    );
+    throw denied("certificate-revoked", `the certificate for ${subject.name} is newer than the state that was restored`, hint);
   }
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
   if (user === undefined) {
@@ -108,11 +105,16 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   return { ...toIdentity(user, dropDeletedVdcs(view, made)), endsMs };
 }
 
-/** True for a revision that a restore has lost, or that only a restored copy of this cluster has reached. No revocation here would cover the latter. */
-function isFromOtherHistory({ cluster, index }: View, revision: number): boolean {
-  return (
-    isRecoveredSince(index, revision) || (cluster?.lostRevisions ?? []).some(({ after, before }) => revision > after && revision < before)
-  );
+function isFromLostHistory({ cluster }: View, revision: number): boolean {
+  return (cluster?.lostRevisions ?? []).some(({ after, before }) => revision > after && revision < before);
+}
+
+/** No revocation here would cover a later generation. If this node was only left out of a recovery, the client tries another. */
+function requireKnownGeneration({ index }: View, revision: number): void {
+  if (!isRecoveredSince(index, revision)) return;
+  const hint =
+    "if they are from a restored copy of this cluster, log in again or run `roost context create`; otherwise, see `roost node list`";
+  throw wrongNode("unknown-generation", "your credentials were issued after a recovery or restore that this node was not part of", hint);
 }
 
 /** What the admin of a deleted vdc issued must not work in a new vdc with the same name. */
@@ -195,8 +197,9 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   if (view.endedSessions.has(sessionId)) throw over();
   const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;
   if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
+  requireKnownGeneration(view, session.revision);
   // The password that started it may have been lost in a restore, together with its limit to some vdcs.
-  if (isFromOtherHistory(view, session.revision)) throw over();
+  if (isFromLostHistory(view, session.revision)) throw over();
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
   const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
   if (user === undefined || session.revision < user.credentialsSince) throw over();

@@ -277,7 +277,7 @@ tap.test("a certificate from a restored copy of the cluster, which no revocation
   const { root, client, cluster } = await openTestApi(t);
   await create(root, "ann", "admin");
   const unit = formatCertificateUnit({ revision: 5 * REVISIONS_PER_GENERATION, limitedTo: undefined });
-  t.match(await list(client(await cluster.identity({ kind: "user", name: "ann", unit }, HOUR_MS))), { code: "certificate-revoked" });
+  t.match(await list(client(await cluster.identity({ kind: "user", name: "ann", unit }, HOUR_MS))), { code: "unknown-generation" });
 });
 
 tap.test("a node cannot join with an ID that ends like a voter's", async (t) => {
