@@ -20,7 +20,7 @@ import type { CapturedDisk } from "../capture/contract.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
+import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
 
 export const performBackupJob: JobHandler<"perform-backup"> = {
@@ -58,6 +58,8 @@ export function summarizeManifest(manifest: BackupManifest): BackupSummary {
 async function writeBackup(context: JobContext, store: BackupStore, params: JobParams<"perform-backup">): Promise<BackupManifest> {
   const { view, signal, step, progress, clock } = context;
   const { backupId: id, storeId, schedule = null, description = "" } = params;
+  // The task's backup may have been purged since. Its copies in other stores would then pass for copies of this one, and become the base of later ones.
+  requireTaskSinceRecovery(view(), context.task, "back the VM up again");
   const vm = requireVm(context);
   const incomplete = checkRestored(view(), vm);
   if (incomplete !== null) throw incomplete;

@@ -58,7 +58,7 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   rollback: replacesData,
   restore: replacesData,
 
-  backup: "Its rollback leaves the backup alone (agent/backup/backup-job.ts).",
+  backup: "Its job only takes over a backup that exists, and its rollback leaves that alone (agent/backup/backup-job.ts).",
   "copy-backups": CREATES_FILES,
   "test-backup": CREATES_FILES,
   "verify-backups": CHANGES_NO_DATA,
