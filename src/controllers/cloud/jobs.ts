@@ -68,11 +68,14 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
 
 /** The job's progress is part of the state that the pass applies, so an undo is the same call. */
 async function confirmDevice(run: CloudJob): Promise<void> {
-  await run.call(async () => {
+  const refusal = await run.call(async () => {
     const { failures } = await run.devices.sync();
     const failure = failures.find(({ device, vmIds }) => device === JOBS[run.job.name].device && vmIds.includes(run.task.object.id));
-    if (failure !== undefined) throw failure.error;
+    if (failure !== undefined && isRetryable(failure.error.fault)) throw failure.error;
+    return failure?.error;
   });
+  // Outside the call, which would take a missing permission for a cloud that is out of reach.
+  if (refusal !== undefined) throw refusal;
   run.step("cloud updated");
 }
 

@@ -176,7 +176,7 @@ function onResult(task: Task, event: TaskEvent & { kind: "answered" }, at: Event
     // Measured from begin to answer by the same node's clock. The leader's clock, which says when the job was sent, may differ by hours.
     const tookMs = at.atMs - (job.begunAtMs ?? job.sentAtMs ?? at.atMs);
     const ranUnreported = isStartTask(task) && job.name === "power-on" && outcome.ok && tookMs > UNREPORTED_RUN_MS;
-    return finishIfDone(ranUnreported ? keepDisks(after) : after, at);
+    return finishIfDone(ranUnreported || mayHaveStarted ? keepDisks(after) : after, at);
   }
   if (outcome.ok) {
     const { result } = outcome;

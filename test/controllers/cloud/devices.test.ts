@@ -1,6 +1,6 @@
 /** A cloud's own devices, its image exports, and its cleanup. */
 import t, { type Test } from "tap";
-import { exhausted } from "../../../src/base/errors.ts";
+import { denied } from "../../../src/base/errors.ts";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 
 const TYPE = "--instance-type small:2:2GiB:0.1";
@@ -62,7 +62,7 @@ t.test("without `--device`, nothing is opened", async (t) => {
 t.test("rules that the cloud refuses roll the launch back, and lasting failures and resources are shown", async (t) => {
   const { roost, run, createVm, pass, cloud, findTask, vm } = await setUp(t);
   await createVm("web1");
-  const error = exhausted("injected", "too many rules");
+  const error = denied("injected", "too many rules");
   const failures = [{ device: "firewall" as const, vmIds: [vm("web1").id], error }];
   cloud.deviceReport = { resources: ["elastic IP 192.0.2.9 (unused)"], failures, isSettled: true };
   await pass(13);

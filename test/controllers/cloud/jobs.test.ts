@@ -121,21 +121,23 @@ await t.test("an instance that the cloud never starts is terminated, so that its
   t.equal(aws.instances[0]?.state, "terminated");
 });
 
-await t.test("calling off a start that is stuck in such an outage does not cost the instance", async (t) => {
-  const { addCloud, createVm, pass, roost, vm } = await cloudCluster(t);
-  const aws = await addCloud("aws");
-  await createVm("web");
-  let hasBegun = false;
-  aws.fault = () => {
-    hasBegun ||= vm("web").state === "boot";
-    return hasBegun ? "throttled" : null;
-  };
-  await pass(200);
-  await roost("vm stop web --force --yes");
-  aws.fault = () => null;
-  await pass(200);
-  t.equal(aws.alive.length, 1);
-});
+for (const seconds of [30, 200])
+  await t.test(`calling off a start after ${seconds} s of an outage does not cost the instance`, async (t) => {
+    const { addCloud, createVm, pass, roost, vm } = await cloudCluster(t);
+    const aws = await addCloud("aws");
+    await createVm("web");
+    let hasBegun = false;
+    aws.fault = () => {
+      hasBegun ||= vm("web").state === "boot";
+      return hasBegun ? "throttled" : null;
+    };
+    await pass(seconds);
+    await roost("vm stop web --force --yes");
+    await pass(40);
+    aws.fault = () => null;
+    await pass(200);
+    t.equal(aws.alive.length, 1);
+  });
 
 await t.test("changes from outside are noticed", async (t) => {
   const { addCloud, createVm, pass, roost, vm } = await cloudCluster(t);
