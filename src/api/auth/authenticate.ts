@@ -112,9 +112,8 @@ function isFromLostHistory({ cluster }: View, revision: number): boolean {
 /** No revocation here would cover a later generation. If this node was only left out of a recovery, the client tries another. */
 function requireKnownGeneration({ index }: View, revision: number): void {
   if (!isRecoveredSince(index, revision)) return;
-  const hint =
-    "if they are from a restored copy of this cluster, log in again or run `roost context create`; otherwise, see `roost node list`";
-  throw wrongNode("unknown-generation", "your credentials were issued after a recovery or restore that this node was not part of", hint);
+  const hint = "if it is from a restored copy of this cluster, run `roost context create`; otherwise, see `roost node list`";
+  throw wrongNode("unknown-generation", "your certificate was issued after a recovery or restore that this node was not part of", hint);
 }
 
 /** What the admin of a deleted vdc issued must not work in a new vdc with the same name. */
@@ -197,7 +196,8 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   if (view.endedSessions.has(sessionId)) throw over();
   const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;
   if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
-  requireKnownGeneration(view, session.revision);
+  // No revocation here would cover a session from a restored copy of this cluster.
+  if (isRecoveredSince(view.index, session.revision)) throw over();
   // The password that started it may have been lost in a restore, together with its limit to some vdcs.
   if (isFromLostHistory(view, session.revision)) throw over();
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };

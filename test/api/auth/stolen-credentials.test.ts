@@ -9,7 +9,8 @@ import { createKeyAndRequest } from "../../../src/base/crypto/certificate-reques
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
 import { issueCertificate } from "../../../src/cluster/certificates/ca.ts";
 import { parseToken, deriveNodeId } from "../../../src/cluster/joining/tokens.ts";
-import { formatCertificateUnit } from "../../../src/api/auth/authenticate.ts";
+import { formatCertificateUnit, resumeSession } from "../../../src/api/auth/authenticate.ts";
+import type { Session } from "../../../src/api/auth/session.ts";
 import { REVISIONS_PER_GENERATION } from "../../../src/model/ha/heartbeat.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import { nodeInfo, type TestCluster } from "../../support/api/cluster.ts";
@@ -278,6 +279,9 @@ tap.test("a certificate from a restored copy of the cluster, which no revocation
   await create(root, "ann", "admin");
   const unit = formatCertificateUnit({ revision: 5 * REVISIONS_PER_GENERATION, limitedTo: undefined });
   t.match(await list(client(await cluster.identity({ kind: "user", name: "ann", unit }, HOUR_MS))), { code: "unknown-generation" });
+  const session = { of: { name: "ann" }, revision: 5 * REVISIONS_PER_GENERATION, endsMs: Infinity } as Session;
+  t.throws(() => resumeSession(session, cluster.store.state, 0), /expired/, "so is a session");
+  t.match(resumeSession({ ...session, revision: cluster.store.state.index }, cluster.store.state, 0), { name: "ann" });
 });
 
 tap.test("a node cannot join with an ID that ends like a voter's", async (t) => {
