@@ -5,6 +5,7 @@ import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { groupImageCopies } from "../../model/image/image.ts";
 import type { View } from "../../model/view.ts";
+import { isExpected } from "../../base/failures.ts";
 import { mayReadVolume } from "../../model/volume/access.ts";
 import { type Volume, volumeName, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
 import type { OpenDisk, ReadableDisk } from "../../storage/copy/disk-reader.ts";
@@ -65,7 +66,7 @@ export class VolumeTransfers {
   /** Opens the file of the volume's image on the first other node that serves it. Throws `unavailable` if none is reachable. */
   openImage(volume: Volume, signal: AbortSignal): Promise<RemoteFile> {
     const open = async ({ id }: Volume, node: Node) => (await this.#request(node, { volumeId: id, asFile: true }, signal)).tunnel;
-    return tryImageCopies(this.#deps.store.view(), volume, open);
+    return tryImageCopies(this.#deps.store.view(), volume, open, { isVerified: volume.checksum !== undefined });
   }
 
   /**
@@ -152,25 +153,34 @@ export class VolumeTransfers {
 }
 
 /**
- * Returns the first copy of the volume's image that can be opened. Without a checksum, a non-voter could pass off anything as its copy, so that
- * is used only if no voter and no node with the original is responding.
+ * Returns the first copy of the volume's image that can be opened. A non-voter could pass off anything as its copy, so that is the last resort,
+ * unless the caller verifies what it reads.
  */
-export async function tryImageCopies<T>(view: View, wanted: Volume, open: (copy: Volume, node: Node) => Promise<T>): Promise<T> {
-  const { image = "", checksum } = wanted;
+export async function tryImageCopies<T>(
+  view: View,
+  { image = "" }: Volume,
+  open: (copy: Volume, node: Node) => Promise<T>,
+  { isVerified = false } = {},
+): Promise<T> {
   const reachable = (groupImageCopies(view).get(image) ?? []).flatMap((copy) => {
     const node = view.nodes.get(copy.nodeId ?? "");
     return copy.state === "ready" && node !== undefined && isResponsive(node) ? { copy, node } : [];
   });
-  const trusted = reachable.filter(({ copy, node }) => checksum !== undefined || copy.copy !== true || node.role === "voter");
-  let failure: unknown = unavailable("image-unreachable", `cannot reach any node that has image ${image}`);
-  for (const { copy, node } of trusted.length > 0 ? trusted : reachable) {
-    try {
-      return await open(copy, node);
-    } catch (error) {
-      failure = error;
+  const { trusted = [], others = [] } = Object.groupBy(reachable, ({ copy, node }) =>
+    isVerified || copy.copy !== true || node.role === "voter" ? "trusted" : "others",
+  );
+  const failures: unknown[] = [];
+  for (const sources of [trusted, others]) {
+    if (!failures.every((failure) => isExpected(failure, ["not-found", "pool-unavailable"]))) break;
+    for (const { copy, node } of sources) {
+      try {
+        return await open(copy, node);
+      } catch (error) {
+        failures.push(error);
+      }
     }
   }
-  throw failure;
+  throw failures.at(-1) ?? unavailable("image-unreachable", `cannot reach any node that has image ${image}`);
 }
 
 function onClosed({ closed }: Offer, cleanup: () => void): void {

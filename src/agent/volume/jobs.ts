@@ -113,7 +113,7 @@ function toWriter(call: Call, volume: Volume, pool: StoragePool): FileWriter {
 /** Throws `exists` if a file with that name exists that this volume's task did not create. */
 async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeMetadata> {
   const there = await findCreatedFile(volume, pool);
-  if (there !== null) return await readMetadata(volume, pool, there, call, volume.copy === true);
+  if (there !== null) return await readMetadata(volume, pool, there, call, false);
   // A pool without files has converted the image, so there is no file to download.
   const remote =
     volume.copy === true && !hasFiles(pool.pool)
@@ -250,7 +250,7 @@ async function readMetadata(
   call: Call,
   isVerbatim: boolean,
 ): Promise<VolumeMetadata> {
-  if (volume.image === undefined || (isVerbatim && volume.checksum !== undefined)) return { format, sizeBytes };
+  if (volume.image === undefined || volume.copy === true || (isVerbatim && volume.checksum !== undefined)) return { format, sizeBytes };
   const at = await pool.attach(volume.file, { format, exclusive: false }, call);
   if (at.kind !== "file") return { format, sizeBytes };
   const checksum = await computeChecksum(at.path, "sha256", `computing the checksum of ${volumeReference(volume)}`, call);

@@ -4,6 +4,7 @@ import type { UnmanagedDefinition } from "../../hypervisor/driver.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
 import { isValidName, NAME_RULE, splitReference } from "../../model/vm/validator.ts";
 import { createViewValidator } from "../../model/vm/validate-in-cluster.ts";
+import { UUID } from "../../hypervisor/validate-spec.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { type DiskDefinition, VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
@@ -94,6 +95,9 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
   const violations: Violation[] = found.faults.map((message) => ({ field: found.name, message }));
   if (!isValidName(name))
     violations.push({ field: "name", message: `expected ${NAME_RULE}, not ${JSON.stringify(name)}; choose a name with \`--name\`` });
+  // libvirt would take another spelling of a VM's UUID for that VM.
+  if (!UUID.test(found.id) || cpus < 1 || memoryMib < 1)
+    violations.push({ field: found.name, message: `node ${node.name} has reported an invalid UUID or size` });
   if (cpus > VM_LIMITS.cpus || memoryMib > VM_LIMITS.memoryMib || hardware.length > MAX_HARDWARE_BYTES)
     violations.push({ field: found.name, message: "exceeds the maximum VM size" });
   const disks = found.disks.flatMap(({ path, ...disk }): DiskDefinition[] => {

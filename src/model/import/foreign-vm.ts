@@ -8,6 +8,23 @@ import type { Firmware } from "../vm/vm.ts";
 export type DiskInput = NonNullable<DefinitionInput["disks"]>[number];
 export type NicInput = NonNullable<DefinitionInput["nics"]>[number];
 
+/** The only fields that pass from a description into a definition as they are. A compromised node that describes a VM may add others. */
+export const VM_SETTINGS = [
+  "protected",
+  "labels",
+  "startOrder",
+  "startDelay",
+  "cpu",
+  "cpuShare",
+  "maxCpus",
+  "clock",
+  "watchdog",
+  "machineType",
+  "threads",
+  "hugePages",
+] as const;
+export const DISK_SETTINGS = ["readonly", "cache", "serial", "limits"] as const;
+
 export interface ForeignVm {
   /** The hypervisor whose virtual hardware the guest has seen so far. `kvm`: under libvirt. */
   origin: "vmware" | "proxmox" | "virtualbox" | "kvm" | "other";
@@ -34,21 +51,7 @@ export interface ForeignVm {
   /** The deployment options of an OVF that has several. */
   configurations?: { chosen: string; all: string[] };
   /** Further settings that roost has a field for. */
-  settings?: Pick<
-    DefinitionInput,
-    | "protected"
-    | "labels"
-    | "startOrder"
-    | "startDelay"
-    | "cpu"
-    | "cpuShare"
-    | "maxCpus"
-    | "clock"
-    | "watchdog"
-    | "machineType"
-    | "threads"
-    | "hugePages"
-  >;
+  settings?: Pick<DefinitionInput, (typeof VM_SETTINGS)[number]>;
   /** What the reader has replaced with something similar. */
   changed?: ImportNote[];
   /** Everything else that is not harmless (leftovers.ts). */
@@ -79,7 +82,7 @@ export interface ForeignDisk {
   isDelta?: true;
   /** `file` is a device or path of the old host that was passed through. It must never be opened. */
   isHostPath?: true;
-  settings?: Pick<DiskInput, "readonly" | "cache" | "serial" | "limits">;
+  settings?: Pick<DiskInput, (typeof DISK_SETTINGS)[number]>;
 }
 
 export type ForeignController = "ide" | "sata" | "nvme" | "pvscsi" | "lsilogic" | "lsisas" | "buslogic" | "virtio" | "virtio-scsi";

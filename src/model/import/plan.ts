@@ -1,4 +1,5 @@
 /** Turns a VM from another system into a definition with which its guest boots unchanged, and explains the differences. */
+import { pick } from "../../base/pick.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { sanitize, sanitizeLines } from "../../base/text/sanitize.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
@@ -7,7 +8,17 @@ import { isUnicastMac } from "../network/mac.ts";
 import type { DefinitionInput } from "../vm/definition-format.ts";
 import { isValidName } from "../vm/validator.ts";
 import { VM_LIMITS } from "../vm/vm.ts";
-import type { DiskInput, ForeignController, ForeignDisk, ForeignNic, ForeignVm, ImportNote, NicInput } from "./foreign-vm.ts";
+import {
+  DISK_SETTINGS,
+  type DiskInput,
+  type ForeignController,
+  type ForeignDisk,
+  type ForeignNic,
+  type ForeignVm,
+  type ImportNote,
+  type NicInput,
+  VM_SETTINGS,
+} from "./foreign-vm.ts";
 import { getLinuxNicName } from "./vmware.ts";
 
 export interface ImportOptions {
@@ -182,7 +193,7 @@ function planMachine(vm: ForeignVm, note: AddNote): DefinitionInput {
     ...(tpm && { tpm }),
     ...(vm.os === "windows" && { os: "windows", clock: "local" }),
     ...(smbiosUuid !== null && { smbiosUuid }),
-    ...vm.settings,
+    ...pick(vm.settings ?? {}, VM_SETTINGS),
   };
 }
 
@@ -206,7 +217,7 @@ function planDisk(vm: ForeignVm, disk: ForeignDisk, index: number, isQ35: boolea
   if (file === null && !sizeBytes) note("blockers", subject, "The description has neither a file nor a size for it.");
   if (disk.isDelta)
     note("lost", `Snapshots of disk ${disk.address}`, `Only the current state is imported. It needs ${file} and all of its parents.`);
-  const { readonly, limits, ...settings } = disk.settings ?? {};
+  const { readonly, limits, ...settings } = pick(disk.settings ?? {}, DISK_SETTINGS);
   const keep = (kept: DiskInput, isPossible: boolean): void => {
     if (isPossible) Object.assign(settings, kept);
     else note("lost", subject, `Its new controller does not support ${formatSettings(kept).join(", ")}.`);

@@ -118,7 +118,10 @@ function addBackup(
   { backupId: id, ...options }: JobParams<"perform-backup">,
   result: JobResult<"perform-backup">,
 ): void {
-  const { atMs: capturedAtMs, consistency, sizeBytes, addedBytes, lockedUntilMs } = result;
+  const { atMs: capturedAtMs, consistency, lockedUntilMs } = result;
+  // A negative size would cancel the vdc's quota.
+  const sizeBytes = Math.max(0, result.sizeBytes);
+  const addedBytes = Math.max(0, result.addedBytes);
   const atMs = Math.round(Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs)));
   const backup: VmBackup = { id, vmId: object.id, vmName: object.name, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   // It is the VM's newest backup, whatever any clock has said. Otherwise one with a date in the future would make it expire at once.

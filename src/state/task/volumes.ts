@@ -17,7 +17,9 @@ export function onVolumeCreationEnded(tx: Transaction, task: Task): void {
   const { checksum, ...file } = getJobResult(task, "copy-image").volume ?? {};
   // Later copies are verified against any row's checksum, so a node that only fetched the image must not set it.
   const definesImage = volume.copy !== true && checksum !== undefined;
-  tx.put("volumes", volume.id, { ...volume, ...file, ...(definesImage && { checksum }), state: "ready", revision: tx.index });
+  const row: Volume = { ...volume, ...file, ...(definesImage && { checksum }), state: "ready", revision: tx.index };
+  // A negative size would cancel the vdc's quota.
+  tx.put("volumes", volume.id, { ...row, sizeBytes: row.sizeBytes === null ? null : Math.max(0, row.sizeBytes) });
   const message = volume.source === "" ? msg("created") : msg("copied-from", { source: describeSource(volume.source) });
   tx.emit("volume.created", volume.id, volumeName(volume), message);
 }

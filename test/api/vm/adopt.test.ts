@@ -59,6 +59,11 @@ t.test("an adopted VM keeps its disks in place, and is stopped on its node", asy
   t.match(await messageOf(adopt({ name: "" })), /name: expected .* not "Old"; choose a name with `--name`/);
   server.subsystems.vms.describeUnmanaged = () => Promise.resolve({ ...FOUND, faults: ["disk vdb is no file"] });
   t.match(await messageOf(adopt()), /Old: disk vdb is no file/);
+  // Another spelling of a VM's UUID would pass for a new VM here, and for that VM in libvirt.
+  for (const forged of [{ id: ID.toUpperCase() }, { cpus: -1 }, { memoryMib: 0 }]) {
+    server.subsystems.vms.describeUnmanaged = () => Promise.resolve({ ...FOUND, ...forged });
+    t.match(await messageOf(adopt({ dryRun: true })), /n1 has reported an invalid UUID or size/);
+  }
   server.subsystems.vms.describeUnmanaged = () => Promise.resolve(FOUND);
   server.subsystems.vms.checkDisks = () => Promise.resolve([[{ field: "disks[0].source", message: "has a backing file" }]]);
   t.match(await messageOf(adopt()), /has a backing file/);

@@ -15,6 +15,14 @@ const read = (text: string | Uint8Array, configuration?: string) =>
 const plan = (text: string, options: Partial<ImportOptions> = {}) => planImport(read(text), { available, ...options });
 const subjects = (notes: readonly { subject: string }[]): string[] => notes.map(({ subject }) => subject);
 
+t.test("a node that describes a VM cannot add fields to its definition", async (t) => {
+  const vm = read(PROXMOX);
+  Object.assign(vm, { settings: { ...vm.settings, vdc: "victim" } });
+  Object.assign(vm.disks[0]!, { settings: { source: "p/image-debian", save: "p/image-debian" } });
+  const planned = planImport(vm, { available, vdc: "shop" }).definition;
+  t.same([planned.vdc, planned.disks?.[0]?.source, planned.disks?.[0]?.save], ["shop", undefined, undefined]);
+});
+
 t.test("a Proxmox VE NIC without a bridge does not keep its isolation", async (t) => {
   const { changed } = plan(PROXMOX.replace(",bridge=vmbr1", ""), { networks: { "*": "lan" } });
   t.match(changed.find(({ subject }) => subject === "NIC 2 network")?.detail, "User-mode networking becomes lan");

@@ -2,6 +2,7 @@
 import t from "tap";
 import { imageSources, groupImageCopies, listMissingCopies } from "../../../src/model/image/image.ts";
 import { tryImageCopies } from "../../../src/agent/transfer/volumes.ts";
+import { notFound, unavailable } from "../../../src/base/errors.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import { mentions } from "../../support/messages.ts";
 import { orchestrate, RoundRobin } from "../../../src/controllers/task/orchestrate.ts";
@@ -196,6 +197,13 @@ t.test("a node cannot point the row of its copy at another file", async (t) => {
   t.match(log.state.volumes.get("i2"), { state: "ready", file: IMAGE.file, nodeId: "n2" });
 });
 
+t.test("a node cannot cancel a quota with a negative size", async (t) => {
+  const log = withPools();
+  log.ok({ type: "volume.import", volume: { ...IMAGE, pool: "local" }, nodeId: "n1" });
+  answerCopy(log, "i1", { sizeBytes: -(2 ** 52) });
+  t.equal(log.state.volumes.get("i1")?.sizeBytes, 0);
+});
+
 t.test("a non-voter's copy of an image without a checksum is the last resort", async (t) => {
   const log = withPools(3);
   const editNode = (id: string, changes: Partial<Node>): void =>
@@ -210,6 +218,10 @@ t.test("a non-voter's copy of an image without a checksum is the last resort", a
   t.equal(wanted.checksum, undefined);
   const findSource = (): Promise<string> => tryImageCopies(log.state, wanted, async (_copy, node) => node.id);
   t.equal(await findSource(), "n1");
+  const failOnN1 = (error: Error): Promise<string> =>
+    tryImageCopies(log.state, wanted, (_copy, { id }) => (id === "n1" ? Promise.reject(error) : Promise.resolve(id)));
+  await t.rejects(failOnN1(unavailable("unreachable", "a hiccup")), /a hiccup/);
+  t.equal(await failOnN1(notFound("volume", "i1")), "n2", "the original is gone");
   editNode("n1", { state: "unreachable" });
   t.equal(await findSource(), "n2");
 });
