@@ -50,6 +50,8 @@ class ZfsDataset implements BlockStore, ThinDevices {
   readonly #copyMs: number;
   /** By clone: the holes that the last comparison has found in it. */
   readonly #holes = new Map<string, ByteRange[]>();
+  /** The zvols that this process has created, and has not activated yet. */
+  readonly #new = new Set<string>();
   #hostWarnings: PoolWarning[] = [];
   #heldCatalog: AsyncDisposable | undefined;
 
@@ -118,6 +120,7 @@ class ZfsDataset implements BlockStore, ThinDevices {
   async create(device: string, sizeBytes: number, ...options: string[]): Promise<void> {
     const blockBytes = chooseBlockSize(await zpool("status", this.#name.split("/")[0]!));
     await zfs("create", "-s", `-V${roundUp(sizeBytes, MIB)}`, `-b${blockBytes}`, ...ZVOL_OPTIONS, ...options, this.#toDataset(device));
+    this.#new.add(device);
   }
 
   async grow(device: string, sizeBytes: number): Promise<void> {
@@ -129,6 +132,7 @@ class ZfsDataset implements BlockStore, ThinDevices {
     const origin = `${this.#toDataset(source)}@${device}`;
     await zfs("snapshot", origin);
     await zfs("clone", ...ZVOL_OPTIONS, origin, this.#toDataset(device));
+    this.#new.add(device);
   }
 
   async listChanges(since: string | null, device: string): Promise<ByteRange[] | null> {
@@ -144,6 +148,7 @@ class ZfsDataset implements BlockStore, ThinDevices {
 
   async remove(device: string): Promise<void> {
     this.#holes.delete(device);
+    this.#new.delete(device);
     for (const zvol of await this.#listZvols())
       if (zvol.isRemoved) await settled(this.#destroy(zvol.device));
       else if (zvol.device === device && !(await this.#destroy(device))) await zfs("set", `${REMOVED}=${device}`, this.#toDataset(device));
@@ -153,6 +158,8 @@ class ZfsDataset implements BlockStore, ThinDevices {
   /** udev creates the link some time after the zvol, and an old link can lead to another one. */
   async activate(device: string): Promise<string> {
     const path = `/dev/zvol/${this.#toDataset(device)}`;
+    // ZFS applies `volmode` by removing a new zvol's device and adding it again. So its first link is about to disappear.
+    if (this.#new.delete(device)) await settled(runHostTool("udev", "udevadm", "settle", `--timeout=${UDEV_WAIT_MS / 1000}`));
     for (const deadlineMs = performance.now() + UDEV_WAIT_MS; performance.now() < deadlineMs; await sleep(20)) {
       const name = await settled(realpath(path).then((node) => runHostTool("zfsutils-linux", ZVOL_ID, node)));
       if (name?.trim() === this.#toDataset(device)) return path;

@@ -34,7 +34,7 @@ const STORES = [
 ];
 
 t.setTimeout(1_500_000);
-await using host = await StorageHost.boot({ disks: [2 ** 30, 2 ** 30], hasZfs: true });
+await using host = await StorageHost.boot({ cpus: 2, disks: [2 ** 30, 2 ** 30], hasZfs: true });
 const run = (line: string): Promise<string> => host.machine.must(`udevadm settle; ${line}`);
 for (const { kind, source, path, list, create, refusal, setUp } of STORES)
   await t.test(kind, { timeout: 700_000 }, async (t) => {

@@ -6,7 +6,7 @@ import { createVolume, expectWarnings, locate, openLocalPool, thinPoolContract }
 import { StorageHost } from "../../support/real/storage-host.ts";
 
 t.setTimeout(3_600_000);
-const host = await StorageHost.boot({ disks: [128 * MIB, 256 * MIB, 128 * MIB, 128 * MIB], progress: (line) => t.comment(line) });
+const host = await StorageHost.boot({ cpus: 2, disks: [128 * MIB, 256 * MIB, 128 * MIB, 128 * MIB], progress: (line) => t.comment(line) });
 t.teardown(() => host[Symbol.asyncDispose]());
 
 await t.test("in an existing volume group", async (t) => {

@@ -8,7 +8,12 @@ import { StorageHost } from "../../support/real/storage-host.ts";
 const LIST = "zfs list -Hr -t all -o name";
 
 t.setTimeout(3_600_000);
-const host = await StorageHost.boot({ hasZfs: true, disks: [420 * MIB, 420 * MIB, 420 * MIB], progress: (line) => t.comment(line) });
+const host = await StorageHost.boot({
+  cpus: 2,
+  hasZfs: true,
+  disks: [420 * MIB, 420 * MIB, 420 * MIB],
+  progress: (line) => t.comment(line),
+});
 t.teardown(() => host[Symbol.asyncDispose]());
 
 await t.test("in an existing pool", async (t) => {

@@ -56,6 +56,8 @@ const LIMITS = { fileMs: 120_000, statusMs: 300_000, toolMs: 300_000 };
 export interface StorageHostOptions extends Partial<Pick<MachineOptions, "name" | "network" | "memoryMib" | "hardware">> {
   /** The sizes of empty disks, which are /dev/vdb, /dev/vdc and so on. */
   disks?: readonly number[];
+  /** Default: 1. Races with udev show only with more, but each busy one takes a core of this machine. */
+  cpus?: number;
   hasZfs?: boolean;
   /** Another kernel: its directory of modules, which has its `vmlinuz` too, and the drivers to load. */
   kernel?: { modules: string; drivers: readonly string[] };
@@ -83,6 +85,7 @@ export class StorageHost implements AsyncDisposable {
 
   static async boot({
     disks = [],
+    cpus = 1,
     hasZfs = false,
     kernel,
     progress = () => {},
@@ -93,7 +96,7 @@ export class StorageHost implements AsyncDisposable {
     const diskPath = join(work, "root.qcow2");
     await run(["qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", join(image, "disk"), diskPath]);
     const hardware = [
-      `-vga none -virtfs local,path=${work},mount_tag=share,security_model=none`,
+      `-smp ${cpus} -vga none -virtfs local,path=${work},mount_tag=share,security_model=none`,
       `-chardev socket,id=server,path=${work}/server.sock,server=on,wait=off`,
       "-device virtio-serial-pci,max_ports=2 -device virtserialport,chardev=server,name=server",
     ];
