@@ -86,6 +86,9 @@ export function encodeMessage(m: Message, reserve = 0): Uint8Array {
   return out.finish();
 }
 
+/** An empty entry takes two bytes in a message, and a hundred times that in memory. No frame has space for this many commands. */
+const MAX_MESSAGE_ENTRIES = 2 ** 17;
+
 /**
  * Decodes a message. Entry data are views of `bytes`, so these must not be changed afterwards.
  * @throws RoostError `damaged` for anything that encodeMessage does not write.
@@ -105,7 +108,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
   if ((fields & REJECT_HINT) !== 0) m.rejectHint = readNonZero(input);
   if ((fields & CONTEXT) !== 0) m.context = readNonZero(input);
   if ((fields & ENTRIES) !== 0) {
-    m.entries = readEntries(input, m.logTerm, m.index);
+    m.entries = readEntries(input, m.logTerm, m.index, MAX_MESSAGE_ENTRIES);
     if (m.entries.length === 0) throw input.corruptionError("empty entry list");
   }
   if ((fields & CHECKPOINT) !== 0) m.checkpoint = readCheckpoint(input);
@@ -147,8 +150,9 @@ export function writeEntries(out: ByteWriter, entries: readonly Entry[], term: n
 }
 
 /** Reads what writeEntries wrote with the same `term` and `index`. */
-export function readEntries(input: ByteReader, term: number, index: number): Entry[] {
+export function readEntries(input: ByteReader, term: number, index: number, maxCount = Infinity): Entry[] {
   const count = input.count();
+  if (count > maxCount) throw input.corruptionError("too many entries");
   const entries: Entry[] = [];
   let lastTerm = term;
   let lastIndex = index;

@@ -26,8 +26,19 @@ export function isLeaderQuery({ type }: Message): boolean {
 
 /** A node may propose valid commands in its own name, except those that only the leader decides. */
 function canPropose(from: Peer, entry: Entry): boolean {
-  if (entry.kind !== "normal" || entry.data.length > MAX_COMMAND_BYTES) return false;
+  if (entry.kind !== "normal" || entry.data.length > MAX_COMMAND_BYTES || hasTooManyContainers(entry.data)) return false;
   const { origin, requestId, command } = decodeEnvelope(entry.data);
   if (origin !== from.nodeId || isOtherNodesRequest(requestId, origin)) return false;
   return isKnownCommand(command.type) && !COMMANDS[command.type].byLeader && validateCommand(command) === null;
+}
+
+/** Parsing more lists and objects could fill this thread's heap. A command of the greatest size has far fewer. */
+const MAX_CONTAINERS = 2 ** 19;
+const [OPEN_BRACKET, OPEN_BRACE] = Buffer.from("[{");
+
+function hasTooManyContainers(json: Uint8Array): boolean {
+  if (json.length <= MAX_CONTAINERS) return false;
+  let count = 0;
+  for (const byte of json) if (byte === OPEN_BRACKET || byte === OPEN_BRACE) count++;
+  return count > MAX_CONTAINERS;
 }

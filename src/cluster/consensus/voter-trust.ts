@@ -18,6 +18,11 @@ export function voterStatement(generation: number, { index, voters }: Omit<Voter
   return `roost-voters ${JSON.stringify([generation, index, nodes])}`;
 }
 
+/** A relay may have added anything else, and this node would send that on. */
+function pickSigned({ index, voters, signature }: VoterProof): VoterProof {
+  return { index, voters: voters.map(({ peerId, nodeId, address }) => ({ peerId, nodeId, address })), signature };
+}
+
 export interface VoterTrustEffects {
   log: Logger;
   clock: Clock;
@@ -62,7 +67,7 @@ export class VoterTrust {
 
   /** Learns from the hint's proof, whoever sent it, and from the rest of the hint if a voter sent it. */
   onHint(from: Peer, { proof, committed, membership, leader, voters }: LeaderHint): void {
-    if (proof !== undefined && proof.index > (this.#proof?.index ?? 0) && this.#verify(from, proof)) this.addProof(proof);
+    if (proof !== undefined && proof.index > (this.#proof?.index ?? 0) && this.#verify(from, proof)) this.addProof(pickSigned(proof));
     if (!this.isVoter(from.peerId)) return;
     const leaders = leader === null ? [] : [leader];
     const peerIds = [...membership.voters, ...membership.outgoing, ...leaders.map(({ peerId }) => peerId)];

@@ -26,7 +26,7 @@ import { asRoostError } from "../../base/errors.ts";
 const HEARTBEAT_TICKS = 1;
 
 /** Consensus needs little; a small heap keeps its garbage collections short. */
-const HEAP_MIB = { maxOldGenerationSizeMb: 128, maxYoungGenerationSizeMb: 12 };
+export const HEAP_MIB = { maxOldGenerationSizeMb: 128, maxYoungGenerationSizeMb: 12 };
 
 export interface Consensus {
   store: RaftStore;

@@ -50,6 +50,10 @@ class AbsentPeer {
     this.nowMs += 3_600_000;
   }
 
+  get proof(): VoterProof | undefined {
+    return this.#trust.proof;
+  }
+
   accepts(from: number, type: Message["type"] = "append"): boolean {
     return this.#discovery.accepts(peerOf(from), newMessage(type, 3, from));
   }
@@ -107,6 +111,15 @@ t.test("any node can relay a proof, which does not make the relay trusted", (t) 
   t.same([peer.met, peer.outAt, peer.accepts(5), peer.accepts(NON_VOTER)], [[5, 6], [], true, false]);
   peer.hint(5, 376);
   t.same(peer.outAt, [376]);
+  t.end();
+});
+
+t.test("only the signed fields of a proof are kept, because this node sends it on", (t) => {
+  const peer = new AbsentPeer();
+  const proof = sign(370, [5, 6]);
+  const padded = { ...proof, padding: "x", voters: proof.voters.map((voter) => ({ ...voter, zone: "x" })) };
+  peer.hint(NON_VOTER, 376, padded);
+  t.strictSame(peer.proof, proof);
   t.end();
 });
 

@@ -1,6 +1,7 @@
 /** The messages between non-voters and voters. src/cluster/consensus/frames.ts puts them into frames. */
 import { damaged } from "../../../base/errors.ts";
 import { ignoring } from "../../../base/failures.ts";
+import { exceedsDepth } from "../../../base/value-codec.ts";
 import type { Membership } from "../../../model/cluster/membership.ts";
 import { decodeMessage, encodeMessage } from "../../../raft/codec.ts";
 import type { EntryId, Message } from "../../../raft/core/types.ts";
@@ -111,9 +112,12 @@ function isVoterList(value: unknown): boolean {
   return Array.isArray(value) && value.length <= MAX_VOTERS && value.every(isNode);
 }
 
+/** The decoder of base64 skips other characters, so a relay could pad a valid signature. */
+const MAX_SIGNATURE_LENGTH = 2_048;
+
 function isVoterProof(value: unknown): boolean {
   const { index, voters, signature } = (value ?? {}) as Partial<VoterProof>;
-  return Number.isSafeInteger(index) && isVoterList(voters) && typeof signature === "string";
+  return Number.isSafeInteger(index) && isVoterList(voters) && typeof signature === "string" && signature.length <= MAX_SIGNATURE_LENGTH;
 }
 
 function isMembership(value: unknown): boolean {
@@ -138,9 +142,14 @@ function isEntryId(value: unknown): value is EntryId {
   return Number.isSafeInteger(index) && Number.isSafeInteger(term);
 }
 
-/** @throws RoostError `damaged` on anything but an object's JSON. */
+/** Parsed JSON can take thirty times its size, and this thread has a small heap. The longest honest frame has the claims of 4,096 VMs. */
+const MAX_JSON_BYTES = 2 ** 20;
+const MAX_JSON_DEPTH = 20;
+
+/** @throws RoostError `damaged` on anything but an object's JSON, within those limits. */
 export function parseFrame(bytes: Uint8Array): object {
+  if (bytes.length > MAX_JSON_BYTES) throw damaged("a frame from a peer");
   const value = ignoring(["SyntaxError", "TypeError"], (): unknown => JSON.parse(decoder.decode(bytes)));
-  if (typeof value === "object" && value !== null) return value;
+  if (typeof value === "object" && value !== null && !exceedsDepth(value, MAX_JSON_DEPTH)) return value;
   throw damaged("a frame from a peer");
 }

@@ -36,7 +36,7 @@ const DISK_ELEMENTS = ["source", "auth", "backingStore", "readonly", "shareable"
 const NIC_ELEMENTS = ["source", "target", "virtualport"];
 
 /**
- * Throws `invalid` if source and spec describe different VMs: other disks, or other memory.
+ * Throws `invalid` if source and spec describe different VMs, such as with other disks. The size of the memory is not compared.
  * @param copied the targets of the disks that get a new file here
  */
 export function buildMigratedXml(source: string, spec: DomainSpec, options: DomainXmlOptions, copied: readonly string[] = []): string {
