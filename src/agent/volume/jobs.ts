@@ -10,6 +10,7 @@ import { findClaim } from "../../model/ha/claim.ts";
 import { parsePoolName } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { listDefinitions } from "../../model/vm/vm.ts";
+import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import {
   describeSource,
@@ -207,8 +208,9 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
 async function undoCreate(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
   const owner = volumeMarkOwner(volume);
   const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
-  if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))
-    call.step(STEPS.diskDeleted, volumeReference(volume));
+  // A restored state does not know that the task succeeded later. An image is only read, so its stamp does not show that either.
+  const isOwn = stamp !== undefined && !predatesRecovery(call.view().cluster, call.task.createdAtMs);
+  if (isOwn && (await pool.delete(volume.file, { signal: call.signal, stamp }))) call.step(STEPS.diskDeleted, volumeReference(volume));
   await deleteStagedSource(volume, pool);
   await pool.marks.remove(owner, GENERATION);
 }

@@ -19,6 +19,8 @@ type Verdict = string | ((task: Task, tx: Transaction) => boolean);
 
 const CHANGES_NO_DATA = "It changes no data.";
 const CREATES_FILES = "It only creates files, and its rollback deletes none that has been written since.";
+const KEEPS_ITS_FILE = "It only creates a file, which its rollback leaves alone (agent/volume/jobs.ts).";
+const NOT_COPIED_AGAIN = "Its job refuses to copy again, and the files of an earlier attempt stay (agent/volume/copy-volumes.ts).";
 const NEEDS_CONSENT = "Its disks need a new consent before anything is lost or wiped.";
 const MOVES_TO_TRASH = "A member with data stays in the trash, or in its cloud until the hold ends (state/service/members.ts).";
 const INTERRUPTED_ROLLOUT = "`interruptRollouts` has dealt with it.";
@@ -45,16 +47,16 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   "move-disks": () => true,
   "cold-migrate": () => true,
   "live-move-disks": "Its job refuses to continue, and ends the mirrors (agent/volume/disk-transfer.ts).",
-  "create-volume": CREATES_FILES,
-  "import-volume": CREATES_FILES,
-  "copy-image": CREATES_FILES,
+  "create-volume": KEEPS_ITS_FILE,
+  "import-volume": KEEPS_ITS_FILE,
+  "copy-image": KEEPS_ITS_FILE,
   "export-image": "Its rollback leaves the machine image alone (agent/cloud/export-image.ts).",
   "resize-volume": "It never shrinks a volume.",
   "delete-volume": deletesUserVolume,
   "check-disks": CHANGES_NO_DATA,
   snapshot: CREATES_FILES,
-  clone: CREATES_FILES,
-  import: "It only creates files, and refuses to touch the original of a VM that moves home.",
+  clone: NOT_COPIED_AGAIN,
+  import: NOT_COPIED_AGAIN,
   rollback: replacesData,
   restore: replacesData,
 

@@ -26,7 +26,7 @@ for (const name of ["copy-volumes", "copy-image", "resize-volume"])
     const toRow = (id: string) => ({ id, pool: "p", file: `${id}.raw`, nodeId: null, sizeBytes: 4_096, source: "volume:p/old.raw old" });
     const copy = { origin: { kind: "volumes" }, destination: { kind: "volume" }, disks: [{ volumeId: name, from: "old" }] };
     const context = {
-      task: { object: { id: name === "resize-volume" ? "old" : name }, copy },
+      task: { number: 1, object: { id: name === "resize-volume" ? "old" : name }, copy },
       job: { name, state: "sent", nodeId: "a" },
       view: () => ({ volumes: new Map(["old", name].map((id) => [id, toRow(id)])) }),
       pools,

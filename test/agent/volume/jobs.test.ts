@@ -8,6 +8,7 @@ import { join } from "node:path";
 import t, { type Test } from "tap";
 import type { JobContext } from "../../../src/agent/jobs/handler.ts";
 import { runHandler } from "../../../src/agent/jobs/handlers.ts";
+import type { Cluster } from "../../../src/model/cluster/cluster.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import type { JobResult } from "../../../src/model/task/worker-jobs.ts";
 import { unavailable } from "../../../src/base/errors.ts";
@@ -30,15 +31,23 @@ async function setUp(t: Test) {
       over = {},
       read,
       name = "copy-image",
-    }: { name?: string; kill?: AbortController; over?: { [Field in keyof Volume]?: Volume[Field] | undefined }; read?: ReadFile } = {},
+      isRestored = false,
+    }: {
+      name?: string;
+      isRestored?: boolean;
+      kill?: AbortController;
+      over?: { [Field in keyof Volume]?: Volume[Field] | undefined };
+      read?: ReadFile;
+    } = {},
   ) => {
     const pool = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
     const steps: string[] = [];
     const row = { ...volume, ...over } as Volume;
     const view = new State();
     view.write({ table: "volumes", key: row.id, row });
+    if (isRestored) view.write({ table: "cluster", key: "self", row: { recoveredAtMs: 2 } as Cluster });
     const result = await runHandler({
-      ...({ task: { object: { id: row.id } }, job: { name, state } } as JobContext),
+      ...({ task: { object: { id: row.id }, createdAtMs: 1 }, job: { name, state } } as JobContext),
       signal: (kill ?? new AbortController()).signal,
       progress: () => kill?.abort(),
       step: (step) => void steps.push(step),
@@ -92,6 +101,13 @@ t.test("the next agent resumes a killed agent's partial download, and a cancel d
   t.match(site.asked[1], /^bytes=/);
   await work("undo-sent");
   t.same(await files(), []);
+});
+
+t.test("the rollback of an import from before a state restore keeps the file, which may be the only copy by now", async (t) => {
+  const { work, files } = await setUp(t);
+  await work("sent");
+  await work("undo-sent", { isRestored: true });
+  t.same(await files(), ["debian.raw"]);
 });
 
 t.test("an upload appears in the pool only when it is complete, and is then deleted", async (t) => {

@@ -2,6 +2,7 @@
 import t from "tap";
 import { exportImageJob } from "../../../src/agent/cloud/export-image.ts";
 import type { JobContext } from "../../../src/agent/jobs/handler.ts";
+import { copyVolumesJob } from "../../../src/agent/volume/copy-volumes.ts";
 import { mirrorDisksJob } from "../../../src/agent/volume/disk-transfer.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import type { TrashedBackup } from "../../../src/model/backup/backup.ts";
@@ -10,7 +11,7 @@ import { getGuest, updateGuest } from "../../../src/model/vm/guest.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { type CommandLog, diskIn } from "../log.ts";
 import { Cluster } from "../replica/cluster.ts";
-import { change, cluster, desire, dispatch, request, rollback, run, snapshot, stop, task } from "../volume/copy-steps.ts";
+import { change, clone, cluster, desire, dispatch, request, rollback, run, snapshot, stop, task } from "../volume/copy-steps.ts";
 
 /** By default, the VM's own node survives, so its tasks could go on. */
 function recover(log: CommandLog, keepNodeId = "n2", off = ["n1", "n3"]): void {
@@ -112,4 +113,11 @@ t.test("a live move does not mirror a disk again, because its guest may be runni
   const context = { task: { number: 1 }, view: () => log.state } as unknown as JobContext;
   recover(log);
   await t.rejects(mirrorDisksJob.run(context, { pool: "local" }), /is not repeated/);
+});
+
+t.test("a clone is not made again, because its VM may have written to the first one for days", async (t) => {
+  const log = cluster("shared");
+  const context = { task: task(log, request(log, clone(log, "copy"))), view: () => log.state } as unknown as JobContext;
+  recover(log);
+  await t.rejects(copyVolumesJob.run(context, {}), /is not repeated/);
 });
