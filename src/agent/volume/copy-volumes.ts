@@ -29,7 +29,7 @@ export const copyVolumesJob: JobHandler<"copy-volumes"> = {
   async run(context) {
     const { copy } = context.task;
     if (copy === undefined) throw new RoostError({ kind: "internal", reason: `task ${context.task.id} has nothing to copy` });
-    if (!mayRepeatAfterRecovery(copy))
+    if (!mayRepeatAfterRecovery(context.view(), copy))
       requireTaskSinceRecovery(context.view(), context.task, "see `roost doctor` for the disks that it may have created");
     const targets = copy.disks.map((disk): Target => {
       const volume = requireVolume(context, disk.volumeId);
@@ -54,8 +54,9 @@ export const copyVolumesJob: JobHandler<"copy-volumes"> = {
 };
 
 /** Any other copy may have been finished and written to since, and a second one would silently take its place. */
-function mayRepeatAfterRecovery({ origin, destination }: VolumeCopy): boolean {
-  return destination.kind === "snapshot" || (origin.kind === "import" && origin.source.kind === "in-place");
+function mayRepeatAfterRecovery({ vms }: View, { origin, destination }: VolumeCopy): boolean {
+  const isRestoreTest = destination.kind === "vm" && vms.get(destination.vmId)?.restoreTest !== undefined;
+  return isRestoreTest || destination.kind === "snapshot" || (origin.kind === "import" && origin.source.kind === "in-place");
 }
 
 /** An undo cannot bring these back. A file that this node cannot check is assumed to exist, so that its row is kept. */

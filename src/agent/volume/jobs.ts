@@ -209,8 +209,9 @@ async function undoCreate(volume: Volume, pool: StoragePool, call: Call): Promis
   const owner = volumeMarkOwner(volume);
   const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
   // A restored state does not know that the task succeeded later. An image is only read, so its stamp does not show that either.
-  const isOwn = stamp !== undefined && !predatesRecovery(call.view().cluster, call.task.createdAtMs);
-  if (isOwn && (await pool.delete(volume.file, { signal: call.signal, stamp }))) call.step(STEPS.diskDeleted, volumeReference(volume));
+  const mayBeOnlyCopy = volume.copy !== true && predatesRecovery(call.view().cluster, call.task.createdAtMs);
+  if (stamp !== undefined && !mayBeOnlyCopy && (await pool.delete(volume.file, { signal: call.signal, stamp })))
+    call.step(STEPS.diskDeleted, volumeReference(volume));
   await deleteStagedSource(volume, pool);
   await pool.marks.remove(owner, GENERATION);
 }

@@ -49,7 +49,7 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   "live-move-disks": "Its job refuses to continue, and ends the mirrors (agent/volume/disk-transfer.ts).",
   "create-volume": KEEPS_ITS_FILE,
   "import-volume": KEEPS_ITS_FILE,
-  "copy-image": KEEPS_ITS_FILE,
+  "copy-image": CREATES_FILES,
   "export-image": "Its rollback leaves the machine image alone (agent/cloud/export-image.ts).",
   "resize-volume": "It never shrinks a volume.",
   "delete-volume": deletesUserVolume,

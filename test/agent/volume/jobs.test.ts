@@ -108,6 +108,11 @@ t.test("the rollback of an import from before a state restore keeps the file, wh
   await work("sent");
   await work("undo-sent", { isRestored: true });
   t.same(await files(), ["debian.raw"]);
+
+  const second = { file: "second.raw" };
+  await work("sent", { over: second });
+  await work("undo-sent", { over: { ...second, copy: true }, isRestored: true });
+  t.same(await files(), ["debian.raw"], "a copy from another node would be in the way of the next attempt");
 });
 
 t.test("an upload appears in the pool only when it is complete, and is then deleted", async (t) => {

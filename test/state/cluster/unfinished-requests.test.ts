@@ -8,6 +8,7 @@ import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import type { TrashedBackup } from "../../../src/model/backup/backup.ts";
 import { listTrash } from "../../../src/model/retention/trash.ts";
 import { getGuest, updateGuest } from "../../../src/model/vm/guest.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { type CommandLog, diskIn } from "../log.ts";
 import { Cluster } from "../replica/cluster.ts";
@@ -120,4 +121,7 @@ t.test("a clone is not made again, because its VM may have written to the first 
   const context = { task: task(log, request(log, clone(log, "copy"))), view: () => log.state } as unknown as JobContext;
   recover(log);
   await t.rejects(copyVolumesJob.run(context, {}), /is not repeated/);
+  log.state.write({ table: "vms", key: "copy", row: { ...log.vm("copy"), restoreTest: {} } as Vm });
+  const withoutPools = { ...context, pools: new Map() };
+  await t.rejects(copyVolumesJob.run(withoutPools, {}), /pool/, "a restore test continues, or it would discredit its backup");
 });
