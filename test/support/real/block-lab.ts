@@ -100,6 +100,8 @@ export class BlockLab {
       await this.roost(line);
     } finally {
       say(`That took ${Math.round((performance.now() - startMs) / 1000)} s.`);
+      // A kernel that has locked up says so only there.
+      if (machine.output.includes("soft lockup")) say(machine.output.slice(machine.output.indexOf("soft lockup")).slice(0, 6_000));
       say(await machine.run("touch /run/profile.stop; wait $!; cat /run/profile"));
     }
   }
