@@ -38,6 +38,7 @@ import { waitForNodes } from "../wait-for-nodes.ts";
 import { validateAll } from "./candidates.ts";
 import { resolveOrigin } from "./origin.ts";
 import { findDetachedDisks } from "../data-loss.ts";
+import { findSourceBlocker } from "../../model/placement/migration-blockers.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
@@ -159,10 +160,16 @@ function planLiveMigration(request: MigrateVmRequest__Output, vm: Vm, view: View
     throw precondition(
       "migration-blocked",
       `cannot migrate VM ${vm.definition.name}: ${reason === "" ? "no other node can run it" : reason}`,
-      findCopyBlocker(view, vm) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
+      adviseOnLocalDisks(view, vm),
     );
   const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
   return { type: "vm.migrate", vmId: vm.id, ...chosen, why: "" };
+}
+
+/** While another operation is in the way, it would make the commands of this hint fail too. */
+function adviseOnLocalDisks(view: View, vm: Vm): string | undefined {
+  if (findCopyBlocker(view, vm) === null || findSourceBlocker(view, vm)?.code === "under-way") return undefined;
+  return localPoolHint(view, vm.definition, vm.desired.power === "on");
 }
 
 /** Proposes a command about the VM that the request names, and returns the VM as it is afterwards. */
