@@ -15,7 +15,7 @@ t.test("a VM that is being suspended is not advised to move its disks, which wou
   const memoryImage = { volumeId: "memory", generation: 1, isComplete: false } as MemoryImage;
   cluster.store.state.write({ table: "vms", key: running.id, row: { ...running, memoryImage } });
   const request = { vm: "web", node: "", mode: "live", force: false, requestId: "" } as MigrateVmRequest__Output;
-  const { message, hint } = await errorOf(Promise.try(() => vmService.MigrateVm(request, cluster.as())));
+  const { message, hint } = await errorOf(Promise.resolve(vmService.MigrateVm(request, cluster.as())));
   t.match(message, "is being suspended");
   t.notOk(hint);
 });
