@@ -10,7 +10,7 @@ export function mayReadVolume(view: Pick<View, "tasks" | "tasksByNode" | "vms" |
     uses.some(({ kind, id, access }) => kind === "volume" && id === volume.id && access === "shared") ||
     (action === "copy-image" && volume.image !== undefined && view.volumes.get(object.id)?.image === volume.image);
   const savesVolume = ({ object }: Task, { name, params }: Job): boolean => {
-    if (name !== "save-disk") return false;
+    if (name !== "save-disk" || volume.vmId !== object.id) return false;
     const disk = view.vms.get(object.id)?.definition.disks.find(({ target }) => target === (params as JobParams<"save-disk">).target);
     return disk !== undefined && volume.id === diskVolumeId(object.id, disk);
   };

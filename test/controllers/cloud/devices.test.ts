@@ -1,6 +1,6 @@
 /** A cloud's own devices, its image exports, and its cleanup. */
 import t, { type Test } from "tap";
-import { denied } from "../../../src/base/errors.ts";
+import { denied, exhausted } from "../../../src/base/errors.ts";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 
 const TYPE = "--instance-type small:2:2GiB:0.1";
@@ -59,18 +59,19 @@ t.test("without `--device`, nothing is opened", async (t) => {
   t.equal(cloud.devices[0]?.ingress.length, 1);
 });
 
-t.test("rules that the cloud refuses roll the launch back, and lasting failures and resources are shown", async (t) => {
-  const { roost, run, createVm, pass, cloud, findTask, vm } = await setUp(t);
-  await createVm("web1");
-  const error = denied("injected", "too many rules");
-  const failures = [{ device: "firewall" as const, vmIds: [vm("web1").id], error }];
-  cloud.deviceReport = { resources: ["elastic IP 192.0.2.9 (unused)"], failures, isSettled: true };
-  await pass(13);
-  t.has(findTask("deploy"), { state: "failed", error: { message: "too many rules" } });
-  t.equal(cloud.instances[0]?.state, "terminated");
-  t.match(await roost("cloud show aws"), /Resources:? +elastic IP 192\.0\.2\.9 \(unused\)/);
-  t.match((await run("doctor")).out, /too many rules; its security groups/);
-});
+for (const toError of [exhausted, denied])
+  t.test(`rules that the cloud refuses (${toError.name}) roll the launch back, and lasting failures and resources are shown`, async (t) => {
+    const { roost, run, createVm, pass, cloud, findTask, vm } = await setUp(t);
+    await createVm("web1");
+    const error = toError("injected", "too many rules");
+    const failures = [{ device: "firewall" as const, vmIds: [vm("web1").id], error }];
+    cloud.deviceReport = { resources: ["elastic IP 192.0.2.9 (unused)"], failures, isSettled: true };
+    await pass(13);
+    t.has(findTask("deploy"), { state: "failed", error: { message: "too many rules" } });
+    t.equal(cloud.instances[0]?.state, "terminated");
+    t.match(await roost("cloud show aws"), /Resources:? +elastic IP 192\.0\.2\.9 \(unused\)/);
+    t.match((await run("doctor")).out, /too many rules; its security groups/);
+  });
 
 t.test("a cloud is cleaned up only when it is really deleted", async (t) => {
   const { roost, run, createVm, pass, cloud } = await setUp(t);

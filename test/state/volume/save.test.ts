@@ -148,6 +148,7 @@ t.test("after a migration, the node that has the source saves the disk, and may 
   const taskId = deleteUntilSave(log, false);
   t.match(log.head("v").jobs.find(isDispatched), { name: "save-disk", nodeId: "n1" });
   t.same(listReaders(), ["n1"]);
+  t.notOk(mayReadVolume(log.state, "n1", { ...log.volume("v"), vmId: "other" }));
   t.notOk(mayReadVolume(log.state, "n1", { ...log.volume("v"), id: "another disk of that VM" }));
   finishSave(log);
   t.same(listReaders(), []);
