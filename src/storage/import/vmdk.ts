@@ -143,8 +143,8 @@ async function inspectExtent(name: string, listed: Pick<Extent, "type" | "sector
   }
   if (type !== "SPARSE" || magic !== "KDMV") throw corruptError(name, `it is not a ${type} extent`);
   const stream = header.readBigInt64LE(56) === -1n ? await findFooter(name, file) : undefined;
-  // QEMU uses the footer instead of the header.
-  if (stream !== undefined) stream.footer.copy(header, 0, SECTOR, 2 * SECTOR);
+  // QEMU uses the footer instead of the header, unless that has a capacity of 0, which is refused below.
+  if (stream !== undefined && read(12) !== 0) stream.footer.copy(header, 0, SECTOR, 2 * SECTOR);
   // A missing compressed grain fails to inflate.
   const isCompressed = (header.readUInt32LE(8) & COMPRESSED_FLAG) !== 0 && header.readUInt16LE(77) === 1;
   // VirtualBox rounds the header's capacity up to whole grains.

@@ -34,6 +34,9 @@ await t.test("vmdk streams with a footer", async (t) => {
   // With a capacity of 0, QEMU would follow the descriptor.
   const hostile = Buffer.from(stream).fill(0, stream.length - 1_012, stream.length - 1_004);
   await refuses(write("hostile.vmdk", hostile), /its header does not match its descriptor/);
+  const hostileHeader = Buffer.from(stream).fill(0, 12, 20).fill(0, 512, 1_536);
+  hostileHeader.write(describeExtent(`RW ${DISK.length / 512} FLAT "/usr/bin/perl" 0`), 512);
+  await refuses(write("hostile-header.vmdk", hostileHeader), /its header does not match its descriptor/);
 });
 
 await t.test("vmdk descriptors from Windows", async (t) => {
