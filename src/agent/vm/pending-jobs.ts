@@ -1,5 +1,5 @@
 /** The jobs that are waiting for this node's result, in the form that the reconciler needs. */
-import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { isGrantedBeforeRecovery } from "../../model/cluster/cluster.ts";
 import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
 import { WORKERLESS_JOBS } from "../../model/task/flow.ts";
 import { type HypervisorJob, isDispatched, type Job, type Task } from "../../model/task/task.ts";
@@ -45,6 +45,5 @@ function toDispatchedJob(view: View, task: Task, job: Job & { name: HypervisorJo
 
 /** A claim whose start was pending in an earlier cluster generation. The start may have finished, so the guest may have written. */
 function mayHaveBegun(view: View, { name, generation }: Job): boolean {
-  const isOfBefore = generation < (view.cluster?.generation ?? 1) * GENERATIONS_PER_CLUSTER_GENERATION;
-  return isOfBefore && (name === "configure" || name === "power-on");
+  return (name === "configure" || name === "power-on") && isGrantedBeforeRecovery(generation, view.cluster?.generation ?? 1);
 }

@@ -4,7 +4,7 @@
  * plan, and considers only the current state. A job is a goal, so steps that are already done are not repeated.
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
-import { toClusterGeneration } from "../../model/cluster/cluster.ts";
+import { isGrantedBeforeRecovery } from "../../model/cluster/cluster.ts";
 import { findClaim, needsDeadline } from "../../model/ha/claim.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
@@ -440,7 +440,7 @@ function mayHaveLeft(vm: Vm, stoppedBy: StopCause): boolean {
 
 /** True unless the VM was placed, or its latest migration began, after the last recovery. */
 function isFromBeforeRecovery({ vm, input }: VmContext): boolean {
-  return toClusterGeneration(vm.generation) < input.clusterGeneration;
+  return isGrantedBeforeRecovery(vm.generation, input.clusterGeneration);
 }
 
 /** The job of a VM whose domain the hypervisor reports. */

@@ -5,7 +5,7 @@ import { formatDuration } from "../../base/units.ts";
 import type { CloudDriver, CloudSnapshots, Instance, InstanceSpec } from "../../cloud/driver.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, getInstanceSize } from "../../model/cloud/cloud.ts";
-import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { isGrantedBeforeRecovery } from "../../model/cluster/cluster.ts";
 import { getSnapshotParams } from "../../model/task/cloud-tasks.ts";
 import type { InstanceSize } from "../../model/vm/records.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -96,7 +96,7 @@ async function reclaimInstance(run: CloudJob): Promise<void> {
   if (cluster === null || !predatesRecovery(cluster, vm.createdAtMs)) return;
   const unwanted = clouds.get(session.cloud.id)?.unwanted ?? [];
   const [newest] = (await run.call(() => session.list()))
-    .filter(({ vmId, generation }) => vmId === vm.id && generation < cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION)
+    .filter(({ vmId, generation }) => vmId === vm.id && isGrantedBeforeRecovery(generation, cluster.generation))
     .filter((one) => isAlive(one) && !unwanted.includes(one.id) && !unwanted.includes(formatLaunchKey(one)))
     .toSorted((a, b) => b.generation - a.generation);
   if (newest === undefined) return;

@@ -194,3 +194,8 @@ export function nextGeneration(last: number, who: string): number {
 export function toClusterGeneration(vmGeneration: number): number {
   return Math.floor(vmGeneration / GENERATIONS_PER_CLUSTER_GENERATION);
 }
+
+/** Whether a VM's generation was granted before the last recovery or restore, so that the state may not know what became of it. */
+export function isGrantedBeforeRecovery(vmGeneration: number, clusterGeneration: number): boolean {
+  return toClusterGeneration(vmGeneration) < clusterGeneration;
+}

@@ -1,6 +1,6 @@
 /** The memory image of a VM that is suspended to disk (docs/design/migration.md). Pure. */
 import { precondition } from "../../base/errors.ts";
-import { GENERATIONS_PER_CLUSTER_GENERATION } from "../cluster/cluster.ts";
+import { isGrantedBeforeRecovery } from "../cluster/cluster.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "./vm.ts";
@@ -42,7 +42,7 @@ export function checkResumeSupport({ memoryImage }: Vm, { info }: Node): string 
 
 /** A recovered or restored state may not know that the VM has run since it was suspended. */
 export function requireCurrentImage({ cluster }: Pick<View, "cluster">, { memoryImage, definition: { name } }: Vm): void {
-  if (memoryImage === undefined || memoryImage.generation >= (cluster?.generation ?? 0) * GENERATIONS_PER_CLUSTER_GENERATION) return;
+  if (memoryImage === undefined || !isGrantedBeforeRecovery(memoryImage.generation, cluster?.generation ?? 0)) return;
   throw precondition(
     "memory-image-stale",
     `VM ${name} was suspended before the cluster was recovered, and its disks may have changed since`,

@@ -3,7 +3,7 @@ import { backoffMs } from "../../base/backoff.ts";
 import { precondition } from "../../base/errors.ts";
 import { formatLaunchKey, isMovingHome, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
 import { CLOUD_BACKOFF, type CloudChoice } from "../../model/cloud/bursting.ts";
-import { toClusterGeneration } from "../../model/cluster/cluster.ts";
+import { isGrantedBeforeRecovery } from "../../model/cluster/cluster.ts";
 import { grantClaim, type UnclaimedVm } from "../../model/ha/claim.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -59,7 +59,7 @@ export function addUnwanted(tx: Transaction, cloudId: string, keys: readonly str
 export function onLaunchRefused(tx: Transaction, vm: Vm, launched: VmInstance): Vm {
   const { isLaunched: _, ...instance } = launched;
   const { cloudId, generation } = instance;
-  if (toClusterGeneration(generation) === tx.requireCluster().generation)
+  if (!isGrantedBeforeRecovery(generation, tx.requireCluster().generation))
     addUnwanted(tx, cloudId, [formatLaunchKey({ vmId: vm.id, generation })]);
   return { ...vm, instance };
 }
