@@ -23,6 +23,18 @@ const MAX_COMMAND_DEPTH = 100;
  */
 export const MAX_COMMAND_BYTES = 6 * 2 ** 20;
 
+/** Parsing more lists and objects could fill the heap of the consensus thread. An ordinary command of the greatest size has far fewer. */
+const MAX_CONTAINERS = 2 ** 19;
+const [OPEN_BRACKET, OPEN_BRACE] = encoder.encode("[{");
+
+/** It does not parse the command, so it also counts the brackets in strings. */
+export function hasTooManyContainers(json: Uint8Array): boolean {
+  if (json.length <= MAX_CONTAINERS) return false;
+  let count = 0;
+  for (const byte of json) if (byte === OPEN_BRACKET || byte === OPEN_BRACE) count++;
+  return count > MAX_CONTAINERS;
+}
+
 /** @throws RoostError `invalid` for a command that does not match its type, or that no node could read or send */
 export function encodeEnvelope(envelope: Envelope): Uint8Array {
   const violation = validateCommand(envelope.command);
@@ -35,6 +47,8 @@ export function encodeEnvelope(envelope: Envelope): Uint8Array {
       `too large (${formatBytes(bytes.length)}; the limit is ${formatBytes(MAX_COMMAND_BYTES)})`,
       "split it into smaller requests",
     );
+  if (hasTooManyContainers(bytes))
+    throw invalid("command", `more than ${MAX_CONTAINERS} lists and objects`, "split it into smaller requests");
   return bytes;
 }
 

@@ -29,3 +29,14 @@ t.test("a command that is too large for the peer transport is not encoded", (t) 
   t.throws(() => encodeEnvelope(long(MAX_COMMAND_BYTES)), /too large \(6\.0 MiB; the limit is 6 MiB\)/);
   t.end();
 });
+
+t.test("nor is one with so many lists that its receiver would drop it", (t) => {
+  const wide = (lists: number): Envelope => {
+    const nested = Array.from({ length: lists }, () => []);
+    const command = { type: "bench.put", key: "k", value: new Uint8Array(), nested } as Envelope["command"];
+    return { ...envelope(1), command };
+  };
+  t.doesNotThrow(() => encodeEnvelope(wide(2 ** 19 - 10)));
+  t.throws(() => encodeEnvelope(wide(2 ** 19)), /more than 524288 lists and objects/);
+  t.end();
+});

@@ -1,7 +1,7 @@
 /** Authorizes peer messages. A node may only act as itself, whatever its messages claim. */
 import type { Entry, Message } from "../../raft/core/types.ts";
 import type { Peer } from "../../raft/transport/links.ts";
-import { MAX_COMMAND_BYTES, decodeEnvelope } from "../../state/codec.ts";
+import { MAX_COMMAND_BYTES, decodeEnvelope, hasTooManyContainers } from "../../state/codec.ts";
 import { validateCommand, COMMANDS } from "../../state/commands.ts";
 import { isKnownCommand } from "../../state/feature-levels.ts";
 import { isOtherNodesRequest } from "../../state/requests/deduplication.ts";
@@ -30,15 +30,4 @@ function canPropose(from: Peer, entry: Entry): boolean {
   const { origin, requestId, command } = decodeEnvelope(entry.data);
   if (origin !== from.nodeId || isOtherNodesRequest(requestId, origin)) return false;
   return isKnownCommand(command.type) && !COMMANDS[command.type].byLeader && validateCommand(command) === null;
-}
-
-/** Parsing more lists and objects could fill this thread's heap. A command of the greatest size has far fewer. */
-const MAX_CONTAINERS = 2 ** 19;
-const [OPEN_BRACKET, OPEN_BRACE] = Buffer.from("[{");
-
-function hasTooManyContainers(json: Uint8Array): boolean {
-  if (json.length <= MAX_CONTAINERS) return false;
-  let count = 0;
-  for (const byte of json) if (byte === OPEN_BRACKET || byte === OPEN_BRACE) count++;
-  return count > MAX_CONTAINERS;
 }
