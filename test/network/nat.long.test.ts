@@ -12,6 +12,7 @@ const SECOND = "10.99.0.101";
 const H1 = "10.99.0.1";
 const H2 = "10.99.0.2";
 const BMC = "10.99.0.66";
+const METADATA_SERVICE = "169.254.169.254";
 const COUNT_PINGS =
   "nft 'add table ip seen; add chain ip seen c { type filter hook input priority 0; }; add rule ip seen c icmp type echo-request counter'";
 
@@ -194,6 +195,13 @@ t.test("a NAT gateway", async (t) => {
   t.equal(await echoUdp(site, "web", DESK, 9_000), 9_000);
   t.same(await Promise.all([db, H1, BMC].map((to) => seenAs(site, "web", to))), [web, "", ""]);
   t.match(await site.sh("web", `echo | busybox nc -w 4 ${H2} 7007`), /^10\.200\./, "port forwards still work from inside");
+  const reachesRouter = (address: string): Promise<boolean> =>
+    arrives(site, { at: "lan", device: "br0", match: `ip daddr ${address}` }, () => seenAs(site, "web", address));
+  t.same(
+    [await reachesRouter("192.0.2.1"), await reachesRouter(METADATA_SERVICE)],
+    [true, false],
+    "a cloud's metadata service is out of reach",
+  );
   await hosts.ip("desk", `route add ${db} via ${WWW}`);
   t.equal(await seenAs(site, "desk", db), "", "it lets nothing in");
   const inner = log.state.edges.get("out")!.ports[1]!;

@@ -1,6 +1,7 @@
 /** The rules inside the namespace of a floating IP or a NAT gateway. `eth0` is on the LAN, and `eth1` in the virtual network. Pure. */
 import { parseIp } from "../../model/network/ipv4.ts";
 import type { NatEdge } from "../fabric.ts";
+import { METADATA_SERVICES } from "./host.ts";
 
 const TABLE = "ip roost_edge";
 
@@ -13,6 +14,7 @@ export function buildNatRules({ kind, address, serves }: NatEdge, subnets: reado
   chain prerouting {
     type filter hook prerouting priority -300; policy drop;
     iifname "eth0" ip daddr ${address} ip saddr != @subnets accept
+    ip daddr ${METADATA_SERVICES} drop
     iifname "eth1" ip saddr ${serves} ip daddr != @subnets accept
   }
   # A reset from the edge itself would end a connection that it has yet to learn about.

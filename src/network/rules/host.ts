@@ -67,7 +67,7 @@ function tunnelChains(ids: string): string {
 }
 
 /** On a node that is a cloud instance, these hand out the node's credentials. roost's own link-local addresses are lower. */
-const METADATA_SERVICES = "169.254.169.0-169.254.255.255";
+export const METADATA_SERVICES = "169.254.169.0-169.254.255.255";
 
 const RESTRICTED_GROUPS = ["nodes", "poolServers", "powerDevices"] as const;
 
