@@ -3,6 +3,7 @@
  * at any other file of this host: with a symbolic link, a qcow2 header that changes after it was checked, or an RBD image that is redirected
  * (`rbd migration prepare --import-only`).
  */
+import { unavailable } from "../base/errors.ts";
 import type { JailFiles } from "../base/process/jail.ts";
 import { type Command, PRIVILEGES } from "../base/process/privileges.ts";
 import { type RunLimit, type RunOptions, type RunResult, runProgram } from "../base/process/run.ts";
@@ -46,5 +47,19 @@ export function runTool(
     ...options,
     ...confineTool(options),
     ...(options.outlivesAgent !== true && { parentDeathSignal: "KILL" }),
-  });
+  }).then(requireFlushed);
+}
+
+/**
+ * QEMU's tools write a qcow2 image's tables as they close it, and exit with 0 even if that fails. A later sync does not notice either, because
+ * the kernel reports a write error only once.
+ */
+export function requireFlushed(result: RunResult): RunResult {
+  const [line] = /Failed to flush the .* cache.*/.exec(result.stderr) ?? [];
+  if (line === undefined) return result;
+  throw unavailable(
+    "disk-io-error",
+    `the volume was not written completely: ${line}`,
+    "check the pool's free space, and `dmesg` on this node",
+  );
 }

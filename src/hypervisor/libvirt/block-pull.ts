@@ -57,10 +57,10 @@ async function readDisk(
 
 /**
  * A pull leaves the qcow2 tables of the new blocks in QEMU's memory until the guest flushes. If QEMU were killed first, those blocks would read as
- * zeros. Neither libvirt nor QMP has a command for this.
+ * zeros. Neither libvirt nor QMP has a command for this. qemu-io's `flush` reports no error, but `reopen` flushes too, and does.
  */
 async function flush(client: Calls["client"], dom: NonnullDomain, node: string): Promise<void> {
-  const args = { "command-line": `qemu-io ${node} flush` };
+  const args = { "command-line": `qemu-io ${node} reopen` };
   const output = await runQmp({ client }, dom, "human-monitor-command", args, { timeoutMs: FLUSH_TIMEOUT_MS });
   if (output !== "") throw unavailable("hypervisor-failed", `failed to flush the restored disk: ${String(output)}`);
 }

@@ -17,7 +17,7 @@ import { type Blockdev, type InspectedImage, inspectDisk } from "./inspect.ts";
 import { corruptError, type DiskSource, type FileSource, readBytes, streamRange } from "./source.ts";
 import { unpack } from "./unpack.ts";
 import { Workspace } from "./workspace.ts";
-import { runTool } from "../confine.ts";
+import { requireFlushed, runTool } from "../confine.ts";
 import { rejectUnusableHyperVDisk } from "./hyper-v.ts";
 import { sandbox } from "./sandbox.ts";
 import { createTempDir } from "../../base/files/runtime-dirs.ts";
@@ -133,7 +133,7 @@ async function runQemuImg(
 ): Promise<string> {
   const confinement = sandbox({ read: paths, write: write === undefined ? [] : [write] });
   try {
-    return (await runProgram("qemu-img", args, { ...confinement, what: `converting ${name}`, signal, ...options })).stdout;
+    return requireFlushed(await runProgram("qemu-img", args, { ...confinement, what: `converting ${name}`, signal, ...options })).stdout;
   } catch (error) {
     if (!(error instanceof ProgramError)) throw error;
     // QEMU quotes the whole JSON description, which would only confuse.

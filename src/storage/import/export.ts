@@ -4,6 +4,7 @@ import { sleep } from "../../base/async/timeout.ts";
 import { settled } from "../../base/failures.ts";
 import type { ExportFormat } from "../../model/image/catalog.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
+import { runTool } from "../confine.ts";
 import { parsePercent, requireSelfContained, runQemuImg } from "../copy/copy-volume.ts";
 import { readVolume } from "../copy/read-volume.ts";
 import { readParts } from "../dir/atomic-files.ts";
@@ -26,16 +27,19 @@ export async function exportDisk(
   const { objects, filename } = toQemuImage(volume);
   const options = FORMAT_OPTIONS[target.format];
   const args = ["convert", ...objects, "-p", "-O", target.format, ...(options === undefined ? [] : ["-o", options]), filename, target.path];
+  const what = `converting a disk to ${target.format}`;
   await runQemuImg(args, {
     read: [volume],
     write: [target.path],
-    what: `converting a disk to ${target.format}`,
+    what,
     signal,
     onOutput(text) {
       const percent = parsePercent(text);
       if (percent !== null) progress?.(percent, 100);
     },
   });
+  // qemu-img leaves this file in the page cache, so it does not notice if writing it back fails.
+  await runTool(["sync", "--data", target.path], { read: [target.path], what, signal });
 }
 
 const PROGRESS_INTERVAL_MS = 1_000;

@@ -1,7 +1,7 @@
 /** A real QEMU on an overlay whose blocks come from an NBD export, as in a live restore. */
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { chownSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chownSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
@@ -104,6 +104,21 @@ t.test("a disk that is read from an export", { timeout: 120_000 }, async (t) => 
   const pulled = await read("running.qcow2");
   t.ok(pulled.subarray(UNTOUCHED).equals(content.subarray(UNTOUCHED)), "QEMU reconnects, and a finished pull survives kill -9");
   t.ok(pulled.readUInt32LE(512) > 0, "the guest's write is kept");
+
+  await boot("failing.qcow2", served);
+  await session.pause(ref);
+  await session.startPull(ref, "vda");
+  // Unlike `getPull`, this does not flush.
+  await until(
+    () => !execFileSync("virsh", ["-c", `qemu+unix:///system?socket=${libvirtd.socketPath}`, "dumpxml", ref.vmId]).includes("nbd"),
+  );
+  for (const pid of libvirtd.emulators(ref.vmId)) {
+    // Its own user needs no capability for this.
+    const { uid, gid } = statSync(`/proc/${pid}`);
+    execFileSync("prlimit", [`--pid=${pid}`, "--fsize=0"], { uid, gid });
+  }
+  await t.rejects(session.getPull(ref, "vda"), /failed to flush/, "a pull is not done if its last blocks cannot be written");
+  await kill();
 
   await boot("stopped.qcow2", served);
   const attached = await serve("vdy");
