@@ -58,7 +58,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/lvm/nvme.ts": "existsSync readFile writeFile",
   "storage/lvm/scsi.ts": "existsSync readdir readFile realpath rm",
   "storage/lvm/volume-group.ts": "existsSync mkdir",
-  "storage/dir/mount.ts": "readdir readFile readlink stat",
+  "storage/dir/mount.ts": "open readdir readFile readlink stat",
   // Directories for sockets, and descriptors that no-follow.ts has opened.
   "storage/copy/export.ts": "mkdtemp rm",
   "storage/import/vm/vma-thread.ts": "writeSync",

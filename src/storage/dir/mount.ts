@@ -1,5 +1,5 @@
 /** The mount of a directory's file system. Reads only /proc, which stays readable while the file system hangs. */
-import { readdir, readFile, readlink, stat } from "node:fs/promises";
+import { open, readdir, readFile, readlink, stat } from "node:fs/promises";
 import { join, relative } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
@@ -17,6 +17,13 @@ interface MountEntry {
   flags: string[];
 }
 
+interface MountNamespace {
+  /** A process in it, whose mounts can be read. */
+  pid: string;
+  /** The file through which it is entered. */
+  namespace: string;
+}
+
 const PROTECTIONS = ["nosymfollow", "nodev", "nosuid"];
 const MOUNT_TIMEOUT_MS = 10_000;
 const mountChanges = new SerialQueue();
@@ -26,54 +33,90 @@ const checkedPaths = new Set<string>();
 /**
  * Makes the kernel refuse links and device files in a directory that others can write to. libvirt, QEMU and swtpm open and chown files by name,
  * so nothing else keeps them from being led to this host's own files. A network file system is protected as a whole, because the directories
- * above the pool can be replaced too. A directory of a local one is mounted onto itself.
+ * above the pool can be replaced too. A directory of a local one is mounted onto itself. The mounts inside the directory are protected as well,
+ * because an NFS server can make the kernel add some. Later ones inherit the options.
  * @param path links resolved
  * @throws RoostError `unavailable`
  */
 export async function protectMount(path: string, isShared: boolean): Promise<void> {
-  const entry = findEntry(await readEntries(), path);
-  if (entry === null || !(isShared || isNetworkMount(entry.mount)) || (isProtected(entry) && checkedPaths.has(path))) return;
-  const run = { privileges: PRIVILEGES.mount, what: `protecting ${path} from symbolic links`, timeoutMs: MOUNT_TIMEOUT_MS };
-  const protect = async (pid: string): Promise<void> => {
-    const found = findEntry(await readEntries(pid), path);
-    if (found === null || isProtected(found)) return;
-    const { at } = found.mount;
-    const mount = (...args: string[]): Promise<unknown> =>
-      runProgram("nsenter", [`--mount=/proc/${pid}/ns/mnt`, "mount", "--no-canonicalize", ...args], run);
-    const isWhole = at !== "/" && (at === path || isNetworkMount(found.mount));
-    if (!isWhole) await mount("--bind", path, path);
-    // Options from /etc/fstab could undo what an administrator has changed since, such as `ro`.
-    await mount("--options-source=mtab", `--options=remount,bind,${PROTECTIONS.join(",")}`, isWhole ? at : path);
-    if (!isProtected(findEntry(await readEntries(pid), path))) {
-      const hint = "upgrade this node to util-linux 2.38 or later";
-      throw unavailable("mount-failed", `${path} cannot be mounted with the option nosymfollow`, hint);
-    }
-  };
+  const entries = await readEntries();
+  const entry = findEntry(entries, path);
+  if (entry === null || !(isShared || isNetworkMount(entry.mount))) return;
+  if (checkedPaths.has(path) && listPlaces(entries, path).every((place) => isProtected(findEntry(entries, place)))) return;
   await mountChanges.run(async () => {
-    await protect("self");
+    await protectIn({ pid: "self", namespace: "/proc/self/ns/mnt" }, path);
     // Each QEMU has its own copy of the mounts, in which it opens a hot-plugged disk. A change of options does not reach those.
     for (const pid of await listQemuPids())
-      await protect(pid).catch(async (error: unknown) => {
-        if (await isQemu(pid)) throw error;
+      await protectInQemu(pid, path).catch(async (error: unknown) => {
+        if (await isQemu(`/proc/${pid}`)) throw error;
       });
     checkedPaths.add(path);
   });
 }
 
+/** The directory, the network mounts above it, and all mounts in it. The outermost is first, so that no link can lead away from the next. */
+function listPlaces(entries: readonly MountEntry[], path: string): string[] {
+  const isRelated = ({ mount }: MountEntry): boolean =>
+    isWithin(mount.at, path) || (mount.at !== "/" && isWithin(path, mount.at) && isNetworkMount(mount));
+  const visible = entries.filter((entry) => isRelated(entry) && findEntry(entries, entry.mount.at) === entry);
+  return [...new Set([path, ...visible.map(({ mount }) => mount.at)])].toSorted((a, b) => a.length - b.length);
+}
+
+/**
+ * Any user can start a process that looks like QEMU, and then move it to namespaces with a `mount` program of their own. So the namespace is opened
+ * before the process is checked. That is enough, because nothing returns from a user namespace.
+ */
+async function protectInQemu(pid: string, path: string): Promise<void> {
+  const descriptors = `/proc/${await readlink("/proc/self")}/fd`;
+  // Unlike the PID, this cannot pass to another process.
+  await using handle = await open(`/proc/${pid}`);
+  const procPath = `${descriptors}/${handle.fd}`;
+  await using namespace = await open(`${procPath}/ns/mnt`);
+  if (await isQemu(procPath)) await protectIn({ pid, namespace: `${descriptors}/${namespace.fd}` }, path);
+}
+
+async function protectIn(mounts: MountNamespace, path: string): Promise<void> {
+  for (const place of listPlaces(await readEntries(mounts.pid), path)) await protectPlace(mounts, place);
+}
+
+async function protectPlace({ pid, namespace }: MountNamespace, path: string): Promise<void> {
+  const found = findEntry(await readEntries(pid), path);
+  if (found === null || isProtected(found)) return;
+  const { at } = found.mount;
+  const run = { privileges: PRIVILEGES.mount, what: `protecting ${path} from symbolic links`, timeoutMs: MOUNT_TIMEOUT_MS };
+  const mount = (...args: string[]): Promise<unknown> =>
+    runProgram("nsenter", [`--mount=${namespace}`, "mount", "--no-canonicalize", ...args], run);
+  const isWhole = at !== "/" && (at === path || isNetworkMount(found.mount));
+  if (!isWhole) await mount("--bind", path, path);
+  // Options from /etc/fstab could undo what an administrator has changed since, such as `ro`.
+  await mount("--options-source=mtab", `--options=remount,bind,${PROTECTIONS.join(",")}`, isWhole ? at : path);
+  if (!isProtected(findEntry(await readEntries(pid), path))) {
+    const hint = "upgrade this node to util-linux 2.38 or later";
+    throw unavailable("mount-failed", `${path} cannot be mounted with the option nosymfollow`, hint);
+  }
+}
+
+/** True if other machines can change the directory: it is on a network file system, or in a pool that this host shares. */
+export async function isWritableByOthers(path: string): Promise<boolean> {
+  const entry = findEntry(await readEntries(), path);
+  return entry !== null && entry.mount.at !== "/" && (isNetworkMount(entry.mount) || isProtected(entry));
+}
+
 async function listQemuPids(): Promise<string[]> {
   const pids: string[] = [];
-  for (const name of await readdir("/proc")) if (/^\d+$/.test(name) && (await isQemu(name))) pids.push(name);
+  for (const name of await readdir("/proc")) if (/^\d+$/.test(name) && (await isQemu(`/proc/${name}`))) pids.push(name);
   return pids;
 }
 
 /** False for one in a container or a user's own namespace, whose `mount` program must not run as root. Also false once it is exiting. */
-async function isQemu(pid: string): Promise<boolean> {
-  const isSame = async (describe: (id: string) => Promise<string>): Promise<boolean> => (await describe(pid)) === (await describe("self"));
+async function isQemu(procPath: string): Promise<boolean> {
+  const isSame = async (describe: (at: string) => Promise<string>): Promise<boolean> =>
+    (await describe(procPath)) === (await describe("/proc/self"));
   try {
-    if (!/\/qemu-(?:system-[^/]+|kvm)(?: \(deleted\))?$/.test(await readlink(`/proc/${pid}/exe`))) return false;
+    if (!/\/qemu-(?:system-[^/]+|kvm)(?: \(deleted\))?$/.test(await readlink(`${procPath}/exe`))) return false;
     // The namespace comes first, because in one of their own, users control what reading the root returns.
-    if (!(await isSame((id) => readlink(`/proc/${id}/ns/user`)))) return false;
-    return await isSame((id) => stat(`/proc/${id}/root`).then(({ dev, ino }) => `${dev} ${ino}`));
+    if (!(await isSame((at) => readlink(`${at}/ns/user`)))) return false;
+    return await isSame((at) => stat(`${at}/root`).then(({ dev, ino }) => `${dev} ${ino}`));
   } catch (error) {
     // Kernel threads have no program. Any other error proves nothing, and would leave a QEMU unprotected.
     if (!isExpected(error, ["ENOENT", "ESRCH", "EACCES", "EPERM", "ENAMETOOLONG"])) throw error;

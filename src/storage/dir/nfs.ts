@@ -1,10 +1,11 @@
 /** Mounts the NFS export of a pool or backup store. It is not added to /etc/fstab: the agent mounts it whenever it finds it missing, also after a reboot. */
+import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { mkdir, readdir, resolveLinks } from "../../base/files/no-follow.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { protectMount, readMount } from "./mount.ts";
+import { isWritableByOthers, isWithin, protectMount, readMount } from "./mount.ts";
 
 /**
  * NFSv4 releases a failed node's locks, and `hard` keeps an outage of the server from becoming I/O errors in guests. The server is not trusted
@@ -34,6 +35,10 @@ export async function ensureNfsMount(source: string, path: string, waitMs = WAIT
     return isSameExport(mounted, source) ? null : `${path} already has ${mounted} mounted on it; run \`umount ${path}\` on this node`;
   let attempt = attempts.get(path);
   if (attempt === undefined || attempt.problem === null || performance.now() - attempt.endedAtMs > RETRY_MS) {
+    // Once that one is mounted, its server would decide where the inner path leads.
+    const [nested] =
+      [...attempts].find(([at, { endedAtMs }]) => endedAtMs === Infinity && (isWithin(path, at) || isWithin(at, path))) ?? [];
+    if (nested !== undefined) return `${source} is waiting for the mount at ${nested}`;
     // Keep reporting the last failure, so that the pool's status does not change with every attempt.
     const next: Attempt = { problem: attempt?.problem ?? `${source} is being mounted`, done: Promise.resolve(), endedAtMs: Infinity };
     next.done = mount(source, path).then((problem) => void Object.assign(next, { problem, endedAtMs: performance.now() }));
@@ -53,6 +58,9 @@ export async function unmountNfs(source: string, path: string): Promise<void> {
 
 async function mount(source: string, path: string): Promise<string | null> {
   try {
+    // mount.nfs4 resolves the path again, and would follow a new link to any directory of this host.
+    if (await isWritableByOthers(dirname(path)))
+      return `cannot mount ${source}: other machines can change ${dirname(path)}; choose a mount point on a local file system`;
     await mkdir(path);
     if ((await readdir(path)).length > 0) return `mounting ${source} would hide the files in ${path}; move them elsewhere`;
     await runProgram("mount.nfs4", [source, path, "-o", MOUNT_OPTIONS], {

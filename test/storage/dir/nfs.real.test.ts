@@ -1,10 +1,12 @@
 /** Pools and backup stores that mount their own NFS export. A tmpfs stands in for the kernel's NFS client; `npm run nfs` uses the real one. */
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { open as openFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import type { Pool } from "../../../src/model/pool/pool.ts";
 import { validateExport } from "../../../src/model/pool/nfs.ts";
+import { ensureNfsMount, MOUNT_TIMEOUT_MS } from "../../../src/storage/dir/nfs.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
 import { StoreMonitor } from "../../../src/agent/backup/monitor.ts";
@@ -18,7 +20,7 @@ const log = join(dir, "calls");
 // A tmpfs can have any source name, which is all that the pool can see of an NFS mount.
 const script = `#!/bin/sh
 echo "$@" >> ${log}
-case $1 in down:*) echo "mount.nfs4: Connection refused" >&2; exit 32;; esac
+case $1 in down:*) echo "mount.nfs4: Connection refused" >&2; exit 32;; slow:*) read _ < ${dir}/gate;; esac
 exec mount -i -t tmpfs -o size=1G "$1" "$2"
 `;
 writeFileSync(join(dir, "bin", "mount.nfs4"), script, { mode: 0o755 });
@@ -61,6 +63,22 @@ await t.test("a mount never hides existing files", options, async (t) => {
   mkdirSync(join(dir, "used", "data"), { recursive: true });
   t.match((await (await open("used", "nas:/used")).status()).problem, /would hide the files/);
   t.ok(existsSync(join(dir, "used", "data")));
+});
+
+await t.test("nothing is mounted where a server could replace the mount point with a link", options, async (t) => {
+  const outer = join(dir, "outer");
+  execFileSync("mkfifo", [join(dir, "gate")]);
+  const mounting = ensureNfsMount("slow:/outer", outer, MOUNT_TIMEOUT_MS);
+  t.teardown(() => void execFileSync("umount", ["--recursive", outer]));
+  await using gate = await openFile(join(dir, "gate"), "w");
+  t.match(await ensureNfsMount("evil:/early", join(outer, "early")), /is waiting for the mount at .*outer/);
+  await gate.write("\n");
+  t.equal(await mounting, null);
+  t.match(
+    await ensureNfsMount("evil:/late", join(outer, "late"), MOUNT_TIMEOUT_MS),
+    /other machines can change .*outer; choose a mount point/,
+  );
+  t.equal(countCalls("evil:"), 0);
 });
 
 await t.test("a backup store is mounted for as long as it exists, and reports its free space", options, async (t) => {

@@ -1,11 +1,11 @@
 /** The kernel refuses links in a shared pool, whichever program opens them. */
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import { readMount } from "../../../src/storage/dir/mount.ts";
+import { protectMount, readMount } from "../../../src/storage/dir/mount.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import { poolRow } from "../support.ts";
 
@@ -59,3 +59,52 @@ for (const place of ["pool", "."])
     await pool.forget?.();
     t.equal(listMounts().length, 1, "only the added mount is removed");
   });
+
+await t.test("a file system that was mounted inside the pool earlier, as an NFS server can make the kernel do", { skip }, async (t) => {
+  const path = mkdtempSync(join(tmpdir(), "roost-disk-"));
+  const inner = join(path, "inner");
+  execFileSync("mount", ["-t", "tmpfs", "disk", path]);
+  t.teardown(() => {
+    execFileSync("umount", ["--recursive", path]);
+    rmSync(path, { recursive: true });
+  });
+  const pool = await openPool(poolRow(path), { nodeId: "a", mayInitialise: true, protectsMounts: true });
+  execFileSync("mount", ["--mkdir", "-t", "tmpfs", "inner", inner]);
+  writeFileSync(join(inner, "disk.raw"), "data");
+  symlinkSync("/etc/passwd", join(inner, "outside.raw"));
+  await pool.file("inner/disk.raw");
+  t.throws(() => readFileSync(join(inner, "outside.raw")), { code: "ELOOP" });
+});
+
+const skipUsers = skip || (spawnSync("unshare", ["--map-root-user", "true"]).status !== 0 && "needs user namespaces");
+
+await t.test("a process that poses as QEMU cannot have its own `mount` run as root", { skip: skipUsers }, async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), "roost-decoy-"));
+  const path = join(dir, "pool");
+  execFileSync("mount", ["--mkdir", "-t", "tmpfs", "disk", path]);
+  const { PATH = "" } = process.env;
+  t.teardown(() => {
+    process.env["PATH"] = PATH;
+    execFileSync("umount", [path]);
+    rmSync(dir, { recursive: true });
+  });
+  const writeScript = (name: string, text: string): void =>
+    writeFileSync(join(dir, name), `#!/bin/sh\ncd ${dir}\n${text}\n`, { mode: 0o755 });
+  execFileSync("mkfifo", ["cue", "moved"], { cwd: dir });
+  writeScript("evil", "touch owned");
+  writeScript("move", "mount --bind evil /usr/bin/mount && echo > moved && exec sleep 600");
+  // The decoy moves to a namespace of its own after it has been checked, and before it is entered.
+  writeScript(
+    "nsenter",
+    'case $1 in */self/ns/*) ;; *) [ -p cue ] && echo > cue && rm cue && cat moved;; esac\nexec /usr/bin/nsenter "$@"',
+  );
+  copyFileSync("/bin/sh", join(dir, "qemu-kvm"));
+  const script = "echo; read _ < cue; exec unshare --map-root-user --mount ./move";
+  const decoy = spawn("unshare", ["--mount", "--propagation=private", "./qemu-kvm", "-c", script], { cwd: dir });
+  t.teardown(() => void decoy.kill("SIGKILL"));
+  await once(decoy.stdout, "data");
+  process.env["PATH"] = `${dir}:${PATH}`;
+
+  await protectMount(path, true);
+  t.same([existsSync(join(dir, "cue")), existsSync(join(dir, "owned"))], [false, false]);
+});
