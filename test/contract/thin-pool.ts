@@ -209,5 +209,11 @@ export async function thinPoolContract(t: Test, host: StorageHost, { kind, sourc
     t.match(await rival.status(), { available: false, problem: /in use by node n1/ });
     t.equal(await host.machine.run("(dmsetup ls; zpool list -Ho name) 2>/dev/null | grep -E '^roost[0-9a-f]{8}'"), "", "nor has another");
     t.equal(await read(await locate(await openLocalPool(host, kind, source), "disk"), 0, 4), "kept");
+    if (kind === "zfs")
+      t.match(
+        await host.machine.must("zpool list -Ho cachefile,altroot"),
+        /^none\s+\/run\//,
+        "a pool that a guest has forged mounts nothing on the host",
+      );
   });
 }

@@ -2,8 +2,14 @@
 import { ProgramError } from "../../base/process/run.ts";
 import { zpool } from "./host.ts";
 
-/** Guests' disks, which could hold a pool with the same name, have no links in these directories. */
-export const SEARCH_DIRS = ["-d/dev/disk/by-id", "-d/dev/disk/by-partuuid"];
+/** Guests' volumes, which could hold a pool with the same name, have no links in these directories. */
+const SEARCH_DIRS = ["-d/dev/disk/by-id", "-d/dev/disk/by-partuuid"];
+
+/**
+ * A guest with one of the host's disks can still forge a pool. With an alternate root, the host neither imports it at boot nor mounts its file
+ * systems over its own directories.
+ */
+export const IMPORT_OPTIONS = ["-N", "-R/run/roost-zfs", ...SEARCH_DIRS];
 
 /** A comment has at most 32 characters, which a UUID has without its dashes. */
 export function toComment(nodeId: string): string {

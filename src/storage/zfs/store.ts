@@ -24,7 +24,7 @@ import { chooseBlockSize } from "./block-size.ts";
 import { compareSnapshots, subtractRanges } from "./changes.ts";
 import { openForeignZvols } from "./foreign.ts";
 import { hideZvolsFromLvm, listRows, loadModule, prepareHost, zfs, zpool, ZVOL_ID } from "./host.ts";
-import { findImportable, SEARCH_DIRS, toComment } from "./importable.ts";
+import { findImportable, IMPORT_OPTIONS, toComment } from "./importable.ts";
 
 const CATALOG = "roost-catalog";
 /** ZFS never overwrites in place, and admits a write only if many times its size is free. */
@@ -197,9 +197,9 @@ class ZfsDataset implements BlockStore, ThinDevices {
   }
 
   async #import(): Promise<void> {
-    await zpool("import", "-N", ...SEARCH_DIRS, this.#name).catch((error: unknown) => {
+    await zpool("import", ...IMPORT_OPTIONS, this.#name).catch((error: unknown) => {
       if (!hasOutput(error, "in use from")) throw error;
-      const hint = `if that host is off, run \`zpool import -f -N ${SEARCH_DIRS.join(" ")} ${this.#name}\``;
+      const hint = `if that host is off, run \`zpool import -f ${IMPORT_OPTIONS.join(" ")} ${this.#name}\``;
       throw unavailable("pool-unavailable", `ZFS pool ${this.#name} was not exported by its previous host`, hint);
     });
   }
