@@ -87,7 +87,7 @@ export async function openFiles(
   const given: GivenFile[] = [];
   for (const file of files) {
     given.push(await openFile(context.hostAccess, pool, file, { signal, progress: reportBytes(context, `downloading ${file.name}`) }));
-    if (isUrlSource(file.source)) context.step(STEPS.downloaded, file.source);
+    if (isUrlSource(file.source)) context.step(STEPS.downloaded, file.name);
   }
   const bundle = await readBundle(given, configuration);
   if (bundle.vma !== undefined) return await openBackup(context, given[0]!, bundle.vma, targets);

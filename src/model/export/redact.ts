@@ -133,7 +133,7 @@ function redactLine(text: string): string {
 }
 
 /** A share link has its secret in the path. */
-function cutUrls(text: string): string {
+export function cutUrls(text: string): string {
   if (!text.includes("://")) return text;
   return text.replaceAll(/:\/\/(\S+)/g, (_url, rest: string) => {
     const [punctuation = ""] = /[)"'`,.:;]{1,4}$/.exec(rest) ?? [];

@@ -12,6 +12,7 @@ import { asRoostError, isRetryable, RoostError, precondition, unavailable } from
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import { ProgramError } from "../../base/process/run.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
+import { cutUrls } from "../../model/export/redact.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { findPluginScheme } from "../../model/volume/volume.ts";
 import { verifyChecksum } from "../images/checksum.ts";
@@ -89,12 +90,14 @@ export class DirDownloads implements Downloads {
     { transfer, ...from }: Parameters<Downloads["get"]>[1],
     options?: ProgressOptions,
   ): Promise<VolumeLocation | ForeignFile> {
-    const work = `downloading ${from.url}`;
+    // Viewers can read errors, but must not get the link to a VM's archive.
+    const name = from.isForeign === true ? cutUrls(from.url) : from.url;
+    const work = `downloading ${name}`;
     const path = this.#path(key);
     if (transfer !== undefined && findPluginScheme(from.url) !== null)
       await this.#transfer(path, work, (signal) => transfer(from.url, path, signal), options);
     else await this.#retryUntilComplete(path, work, options, (soFar) => this.#attempt(path, { ...from, ...soFar }, work, options));
-    if (from.checksum !== null) await verifyChecksum(path, { name: from.url, checksum: from.checksum, hint: CHECKSUM_HINT }, options);
+    if (from.checksum !== null) await verifyChecksum(path, { name, checksum: from.checksum, hint: CHECKSUM_HINT }, options);
     if (from.isForeign === true) return { kind: "foreign", path };
     return await verifyImage(await this.#dir.withPool(work, () => identifyImage(path, from.url)), from.url, {
       ...options,
@@ -203,8 +206,8 @@ export class DirDownloads implements Downloads {
   ): Promise<void> {
     await this.#createOutput(path, work);
     const answer = new ResponseHeaders();
-    const full = new AbortController();
-    const signal = options?.signal === undefined ? full.signal : AbortSignal.any([options.signal, full.signal]);
+    const stop = new AbortController();
+    const signal = options?.signal === undefined ? stop.signal : AbortSignal.any([options.signal, stop.signal]);
     const look = async (): Promise<void> => {
       const { size } = await this.#dir.withPool(work, () => lstat(path));
       const total = answer.totalBytes ?? answer.bytes;
@@ -212,7 +215,7 @@ export class DirDownloads implements Downloads {
       if (total !== null) options?.progress?.(size, total);
     };
     const stopLooking = startPolling(look, (thrown) => {
-      if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") full.abort(thrown);
+      if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") stop.abort(thrown);
     });
     const resume =
       before === 0 ? [] : ["--continue-at", String(before), ...(version === NO_VERSION ? [] : ["--header", `If-Range: ${version}`])];
@@ -235,6 +238,10 @@ export class DirDownloads implements Downloads {
           signal,
           onOutput: (part) => {
             answer.add(part);
+            if (!answer.isComplete) return;
+            // Some servers ignore If-Range, and send the rest of the new file.
+            if (before > 0 && version !== NO_VERSION && (answer.version ?? version) !== version)
+              return stop.abort(new InterruptedError(`${work}: the file has changed on the server`, true, hint));
             const now = answer.version ?? (answer.status === 200 && checksum !== null ? NO_VERSION : null);
             if (now !== null && now !== kept) keep(now);
           },
@@ -300,6 +307,8 @@ class ResponseHeaders {
   version: string | null = null;
   /** The response has neither a length nor chunks, so a broken connection looks like its end. */
   endsOnClose = false;
+  /** No more headers of this response will follow. */
+  isComplete = false;
   #text = "";
 
   add(part: string): void {
@@ -310,6 +319,7 @@ class ResponseHeaders {
   }
 
   #read(line: string): void {
+    this.isComplete = line === "";
     const status = /^HTTP\/\S+ (\d{3})/.exec(line)?.[1];
     if (status !== undefined) {
       this.status = Number(status);

@@ -68,6 +68,8 @@ t.test("if the file on the server has changed, nothing old is mixed in", async (
   site.cuts = [100_000];
   site.sent = () => (site.body = NEW);
   t.ok((await contentOf(pool.get("one", { url, checksum: null }))).equals(NEW));
+  Object.assign(site, { body: OLD, cuts: [100_000], ignoresIfRange: true });
+  t.ok((await contentOf(pool.get("two", { url, checksum: null }))).equals(NEW), "even if the server sends the rest of the new one");
 });
 
 t.test("without a file version from the server, only a download with a checksum resumes", async (t) => {
@@ -79,6 +81,16 @@ t.test("without a file version from the server, only a download with a checksum 
     t.ok((await contentOf(pool.get(String(checksum), { url, checksum }))).equals(OLD));
   }
   t.same(site.asked.map(Boolean), [false, false, false, true]);
+});
+
+t.test("an error does not reveal the link to a VM's archive, which a viewer could download", async (t) => {
+  const { url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  for (const from of [
+    { url: `${url}/SECRET`, checksum: null },
+    { url, checksum: sha("sha256", NEW) },
+  ])
+    t.notMatch((await errorOf(pool.get("one", { ...from, isForeign: true }))).message, "/image");
 });
 
 t.test("a server without ranges sends all of it again", async (t) => {

@@ -16,6 +16,7 @@ export async function serveImage(t: Test) {
     cuts: [] as number[],
     ranges: true,
     tags: true,
+    ignoresIfRange: false,
     stalls: false,
     /** How the end of a response is marked. */
     framing: "length" as "length" | "chunked" | "close",
@@ -25,7 +26,7 @@ export async function serveImage(t: Test) {
   const answer = (request: IncomingMessage): { status: number; body: Buffer; headers: Record<string, string> } => {
     const tag = `"${createHash("sha256").update(site.body).digest("hex")}"`;
     const from = Number(/^bytes=(\d+)-$/.exec(request.headers.range ?? "")?.[1] ?? 0);
-    const isRest = site.ranges && from > 0 && request.headers["if-range"] === (site.tags ? tag : undefined);
+    const isRest = site.ranges && from > 0 && (site.ignoresIfRange || request.headers["if-range"] === (site.tags ? tag : undefined));
     const named: Record<string, string> = site.tags ? { etag: tag } : {};
     const headers = { ...named, "content-range": `bytes ${from}-${site.body.length - 1}/${site.body.length}` };
     if (!isRest) return { status: 200, body: site.body, headers: named };
