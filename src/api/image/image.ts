@@ -260,6 +260,8 @@ export const imageService: ApiHandlers<"ImageService"> = {
           "all vdcs could read an image of a disk in vdc default",
           "to allow that, add `--for-all`; to keep it private, use `roost template create`",
         );
+      if (!allVdcs && owner !== DEFAULT_VDC && KNOWN_IMAGES.has(name))
+        throw invalid("name", `${name} is reserved for the public image of that name`, "choose another name");
       const place = chooseCopyNode(view, from, pool, context.nodeId);
       const made = {
         id: context.newId(),

@@ -64,7 +64,7 @@ export const schedulerService: ApiHandlers<"SchedulerService"> = {
         vmId: context.newId(),
         arch: context.arch,
         network: findDefaultNetwork(view, input.vdc),
-        images: imageSources(view),
+        images: imageSources(view, input.vdc),
         pool: preferredPool(view, input.vdc),
         findPool: (name) => findPoolByName(view, name),
       });

@@ -27,8 +27,7 @@ export function validateAll(
   const candidates: VmCandidate[] = [];
   const firstWithName = new Map<string, number>();
   const localViolations = createViewValidator(view, only);
-  const images = imageSources(view);
-  const defaults = new Map<string, { network: string | null; pool: string | null }>();
+  const defaults = new Map<string, { network: string | null; pool: string | null; images: Map<string, string> }>();
   definitions.forEach((input, i) => {
     const add = (violation: Violation): void => {
       addViolation(violations, {
@@ -41,13 +40,16 @@ export function validateAll(
       add({ field: "name", message: `${JSON.stringify(input.name)} is already used by definition ${other + 1} in this request` });
     else firstWithName.set(input.name, i);
     if (!defaults.has(input.vdc))
-      defaults.set(input.vdc, { network: findDefaultNetwork(unfiltered(view), input.vdc), pool: preferredPool(view, input.vdc) });
+      defaults.set(input.vdc, {
+        network: findDefaultNetwork(unfiltered(view), input.vdc),
+        pool: preferredPool(view, input.vdc),
+        images: imageSources(view, input.vdc),
+      });
     const id = context.newId();
     const checked = tryValidate(input, {
       vmId: id,
       arch: only?.info?.arch ?? context.arch,
       ...defaults.get(input.vdc)!,
-      images,
       findPool: (name) => findPoolByName(view, name),
       findVolume: getVolumeFinder(context, view),
     });

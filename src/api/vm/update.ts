@@ -17,6 +17,7 @@ import { inheritVolumeIds } from "../../model/volume/volume.ts";
 import { listRemovedDisks } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { definitionObstacle } from "../../controllers/ha/forecast.ts";
 import type { Command } from "../../state/commands.ts";
@@ -117,6 +118,7 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   const network = findDefaultNetwork(view, present.vdc);
   const images = imageSources(
     view,
+    getVdcName(present),
     present.disks.map(({ source }) => source),
   );
   // A new disk with the target of one that the guest has not released yet would be that disk, with all its data.

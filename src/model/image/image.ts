@@ -4,6 +4,7 @@
  */
 import { alreadyExists } from "../../base/errors.ts";
 import { IMAGE_PREFIX, parseImageName } from "./catalog.ts";
+import { canUseImage } from "./tenancy.ts";
 import type { View } from "../view.ts";
 import { listClaims } from "../ha/claim.ts";
 import { isResponsive } from "../node/node.ts";
@@ -32,16 +33,17 @@ export function requireImageNameFree(view: Pick<View, "volumes">, name: string):
 
 /**
  * Image name → `POOL/FILE` to copy disks from. A VM may be created while its image is still importing; its start then waits.
+ * @param vdc the VM's. Another vdc's images are left out even for an admin, because a tenant chooses their names and content.
  * @param made the sources of a VM's existing disks. Its definition may keep referring to these images after they are deleted.
  */
-export function imageSources(view: Pick<View, "volumes">, made: readonly (string | null)[] = []): Map<string, string> {
+export function imageSources(view: Pick<View, "volumes">, vdc: string, made: readonly (string | null)[] = []): Map<string, string> {
   const sources = new Map<string, string>();
   for (const source of made) {
     const name = source === null ? null : parseImageName(source);
     if (source !== null && name !== null) sources.set(name, source);
   }
   for (const [name, copies] of groupImageCopies(view)) {
-    const usable = copies.find(({ state, role }) => state !== "deleting" && role.kind !== "snapshot");
+    const usable = copies.find((copy) => copy.state !== "deleting" && copy.role.kind !== "snapshot" && canUseImage(copy, vdc));
     if (usable !== undefined && !sources.has(name)) sources.set(name, volumeReference(usable));
   }
   return sources;

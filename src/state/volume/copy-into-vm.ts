@@ -22,7 +22,7 @@ import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 import { findReattachable } from "./attachments.ts";
-import { belongsToOtherVdc, listWriters, listUsedFiles, listDiskConflicts } from "./file-owners.ts";
+import { belongsToOtherVdc, isUsedInVdc, listWriters, listUsedFiles, listDiskConflicts } from "./file-owners.ts";
 import { requireFilesMayReturn } from "../access/file-references.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
@@ -253,6 +253,8 @@ function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: r
 function isImageVisible(tx: Transaction, reference: string, vdc: string): boolean {
   const rows = tx.state.volumes.find("byFile", reference);
   if (belongsToOtherVdc(vdc, rows, listWriters(tx, reference))) return false;
+  // A tenant has a file that roost does not manage only until an admin takes it away.
+  if (vdc !== DEFAULT_VDC && rows.every(({ role }) => role.kind === "in-place") && !isUsedInVdc(tx.state, reference, vdc)) return false;
   return rows.some(
     (row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && [vdc, DEFAULT_VDC].includes(row.vdc),
   );

@@ -11,6 +11,7 @@ import { canUseNetwork } from "../../model/network/tenancy.ts";
 import type { Disk__Output, Nic__Output } from "../../gen/roost/v1/vm.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { IMAGE_PREFIX } from "../../model/image/catalog.ts";
+import { canUseImage } from "../../model/image/tenancy.ts";
 import { read } from "../client/api.ts";
 import { getVdcName, readAll, type Vm } from "../client/store.ts";
 import {
@@ -225,7 +226,7 @@ export function removeDisk(vm: Vm, disk: Disk__Output, volume: Volume__Output | 
 
 /** @param drive undefined adds a drive */
 export async function insertCd(vm: Vm, drive?: Disk__Output): Promise<Form> {
-  const { images } = await read<ListImagesResponse__Output>("/images");
+  const images = (await read<ListImagesResponse__Output>("/images")).images.filter((image) => canUseImage(image, getVdcName(vm)));
   const options = { "": images.length === 0 ? "No images available" : "Select an image", ...choices(images.map(({ name }) => name)) };
   const fields = { image: { label: "Image", options, isNeeded: true, isWide: true, faults: /disks/ } } as const;
   const [title, verb] =

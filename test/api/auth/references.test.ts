@@ -159,6 +159,33 @@ await t.test("a file that roost does not manage cannot pass to another vdc while
   await t.rejects(run("CreateVm", { definitions }), { message: /a service of another vdc/ });
 });
 
+await t.test("an image's name never leads another vdc to a tenant's disk", async (t) => {
+  const create = (vdc: string): Promise<unknown> =>
+    run("CreateVm", { definitions: [{ ...base, vdc, disks: [{ image: THEIRS }] }], dryRun: true });
+  await t.resolves(create(THEIRS));
+  for (const vdc of ["", OURS]) await t.rejects(create(vdc), { message: /image "theirs" not found/ });
+  const { definition } = (await root.call("VmService", "GetVm", { vm: OURS }, LIMITS)).vm!;
+  const disks = [...definition!.disks, { image: THEIRS, device: "cdrom" }];
+  await t.rejects(run("SetVm", { vm: OURS, definition: { ...definition, disks } }), { message: /image "theirs" not found/ });
+  await t.rejects(call("CaptureImage", { name: "debian-13", vm: OURS }), { message: /reserved for the public image/ });
+});
+
+await t.test("a rollback does not bring back a CD that an admin has taken away", async (t) => {
+  const cd = { source: "default/secret.iso", device: "cdrom" };
+  const definitions = [
+    { ...base, name: "lender", vdc: "", disks: [cd] },
+    { ...base, name: "borrower", disks: [...base.disks, cd] },
+  ];
+  await run("CreateVm", { definitions });
+  await run("CreateSnapshot", { vm: "borrower", name: "with-cd" }, tenant);
+  await run("StopVm", { vm: "borrower", force: true });
+  const read = async () => (await root.call("VmService", "GetVm", { vm: "borrower" }, LIMITS)).vm!.definition!;
+  const present = await read();
+  await run("SetVm", { vm: "borrower", definition: { ...present, disks: present.disks.slice(0, 1) } });
+  await run("RollbackSnapshot", { snapshot: "borrower/with-cd" }, tenant);
+  t.equal((await read()).disks.length, 1);
+});
+
 await t.test("a vdc needs a port group of its own in vSphere, and sees no other", async (t) => {
   const definitions = [{ ...base, disks: [], noNics: true, target: "vc", targetImage: "base" }];
   t.match(await call("GetCloud", { name: "vc" }), { cloud: { vdcs: [OURS], networks: { [OURS]: OURS, [THEIRS]: undefined } } });

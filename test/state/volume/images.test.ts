@@ -34,14 +34,14 @@ t.test("two imports of one name: the second is refused, also into another pool o
     const volume = { ...IMAGE, id: "i2", pool: where };
     t.match(log.refused({ type: "volume.import", volume, nodeId }), { kind: "exists", what: "image", name: "debian" });
   }
-  t.same([...imageSources(log.state)], [["debian", "local/image-debian"]], "VMs can be made from it already, and wait for it");
+  t.same([...imageSources(log.state, "default")], [["debian", "local/image-debian"]], "VMs can be made from it already, and wait for it");
 });
 
 t.test("a VM's own definition file may name an image that has since been deleted or replaced", (t) => {
   const log = withPools();
-  t.same([...imageSources(log.state, ["local/image-debian", "local/disk.raw", null])], [["debian", "local/image-debian"]]);
+  t.same([...imageSources(log.state, "default", ["local/image-debian", "local/disk.raw", null])], [["debian", "local/image-debian"]]);
   log.ok({ type: "volume.import", volume: IMAGE, nodeId: "n1" });
-  t.equal(imageSources(log.state, ["local/image-debian"]).get("debian"), "local/image-debian");
+  t.equal(imageSources(log.state, "default", ["local/image-debian"]).get("debian"), "local/image-debian");
   t.end();
 });
 
@@ -78,7 +78,7 @@ t.test("an image cannot be deleted while a VM is being created from it, but can 
   log.done("v", "power-on");
   const { taskIds = [] } = log.ok({ type: "image.delete", name: "debian" });
   t.equal(taskIds.length, 1);
-  t.equal(imageSources(log.state).size, 0, "nothing new is made from it");
+  t.equal(imageSources(log.state, "default").size, 0, "nothing new is made from it");
   t.throws(() => log.create("w", { disks: [{ ...diskIn("shared"), source: "shared/image-debian", sizeBytes: null }] }), /is being deleted/);
   t.match(log.refused({ type: "image.delete", name: "ubuntu" }), { kind: "not-found", what: "image" });
 });

@@ -16,6 +16,7 @@ import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
 import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
 import type { ListTemplatesResponse__Output } from "../../../gen/roost/v1/snapshot.ts";
+import { canUseImage } from "../../../model/image/tenancy.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
 
 const PLACEHOLDER_NAME = "unnamed-dry-run";
@@ -66,12 +67,15 @@ export function CreateVm(): JSX.Element {
   const answer = useSignal<CreateResult>({ plan: null, refusal: null });
   const failed = useSignal<ApiError | null>(null);
   const errors = useComputed(() => fieldErrors(answer.value.refusal));
+  const usableImages = images?.filter((image) => canUseImage(image, draft.value.vdc)) ?? [];
   const update = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useLayoutEffect(() => {
     const preselected = images?.find(({ name }) => name === query.value.get("image"));
     const template = templates.find(({ name }) => name === query.value.get("template"));
-    if (isKnown) update(template === undefined ? { image: (preselected ?? images[0])?.name ?? "" } : templateDefaults(template));
+    const image = preselected ?? usableImages[0];
+    const vdc = image === undefined || canUseImage(image, draft.value.vdc) ? draft.value.vdc : image.vdc;
+    if (isKnown) update(template === undefined ? { image: image?.name ?? "", vdc } : templateDefaults(template));
   }, [isKnown]);
   // The HA checkbox needs a verdict before the VM has a name.
   const withoutDryRuns = useDryRun(
@@ -110,7 +114,7 @@ export function CreateVm(): JSX.Element {
           <NewVmFields
             draft={draft.value}
             onChange={update}
-            images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
+            images={usableImages.map((image) => ({ name: image.name, size: image.sizeBytes }))}
             templates={templates}
             plannedPool={planned?.disks[0]?.pool ?? ""}
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
