@@ -90,6 +90,9 @@ async function writeCopy(
 ): Promise<BackupManifest> {
   // The second attempt records that the original is gone, and throws.
   const manifest = (await source.read(original.id)) ?? (await context.backupStores.readManifest(original.id));
+  // The next scan of the target would take it for a backup of that other VM.
+  if (manifest.vmId !== original.vmId)
+    throw damaged(`the manifest of backup ${original.id}`, "it now names another VM; find out who can write to its store");
   const { disks, lockedUntilMs: _, ...description } = manifest;
   await using stack = new AsyncDisposableStack();
   const exports: BackupDiskExport[] = [];

@@ -11,7 +11,7 @@ export interface LocalDay {
   month: number;
 }
 
-export type RetainedBackup = Pick<VmBackup, "id" | "atMs" | "orderMs" | "damaged" | "missing" | "test" | "lockedUntilMs">;
+export type RetainedBackup = Pick<VmBackup, "id" | "atMs" | "orderMs" | "damaged" | "missing" | "test" | "lockedUntilMs" | "isCopyOfFound">;
 
 /** 1970-01-01 was a Thursday, and weeks start on Monday. */
 const DAYS_SINCE_MONDAY = 3;
@@ -25,7 +25,7 @@ export function listExpired<T extends RetainedBackup>(backups: readonly T[], kee
   if (Object.values(keep).every((count) => count === 0)) return [];
   const all = backups.toSorted(compareBackups);
   const intact = all.filter(isIntact);
-  const trustworthy = intact.filter((backup) => !isDateInDoubt(backup) && backup.test?.passed !== false);
+  const trustworthy = intact.filter((backup) => !isDateInDoubt(backup) && backup.test?.passed !== false && backup.isCopyOfFound !== true);
   const kept = new Set([all, intact, trustworthy].flatMap((candidates) => candidates.slice(0, keep.last)));
   if (keep.daily + keep.weekly + keep.monthly > 0) {
     const days = new Map(all.map((backup) => [backup, toDay(backup.atMs)]));
@@ -116,10 +116,12 @@ export function listUncopied(
     const backups = listVmBackups(view, vmId).filter(isIntact);
     const missing = backups.filter((backup) => isScheduledBy(backup, schedule) && !hasIntactCopy(view, backup, store));
     if (missing.length === 0) return [];
-    const candidates = inheritFailedTests(
-      [...missing, ...backups.filter((backup) => isScheduledBy(backup, second))],
-      listVmBackups(view, vmId),
-    );
+    const toCandidates = (rows: readonly VmBackup[]) => inheritFailedTests(rows, listVmBackups(view, vmId));
+    const candidates = [
+      // As the copies that they would become.
+      ...toCandidates(missing).map((one) => (one.isFound === true ? { ...one, isCopyOfFound: true as const } : one)),
+      ...toCandidates(backups.filter((backup) => isScheduledBy(backup, second))),
+    ];
     const expired = new Set(listExpired(candidates, second.keep, toDay).map(({ row }) => row));
     return missing.filter((backup) => !expired.has(backup));
   });

@@ -85,6 +85,7 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
       ...pickOrigin(entry),
       ...pickFreezeError(entry),
       ...pickVolumeIds(entry),
+      isFound: true as const,
     };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
     const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
@@ -125,6 +126,7 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
     ...(orderMs !== undefined && { orderMs }),
     ...(description && { description }),
     ...(test?.passed === false && { test: { ...test, isInherited: true as const } }),
+    ...((original.isFound ?? original.isCopyOfFound) && { isCopyOfFound: true as const }),
     ...pickOrigin(original),
     ...pickFreezeError(original),
     ...pickVolumeIds(original),

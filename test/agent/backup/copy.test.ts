@@ -354,6 +354,40 @@ t.test("a copy that a scan has found displaces no good backup if its original fa
   t.same(days("far"), [3, 2]);
 });
 
+t.test("whoever can write to the first store cannot displace the copies in the second", async (t) => {
+  const { dir, data, stores, ask, night, pass, list, change } = await setUp(t);
+  await change({ copy: { storeId: "far", keep: { last: 0, daily: 3, weekly: 0, monthly: 0 } } });
+  for (let i = 0; i < 2; i++) await night();
+  const real = list("far").map(({ id }) => id);
+  const { disks, ...description } = await stores.readManifest(list("nas")[1]!.id);
+  const { address } = await serveBuffer(t, join(dir, "nas"), Buffer.alloc(data.length));
+  await stores.use("nas", async (nas) => {
+    const pending = await nas.write(
+      disks.map((disk) => ({ ...disk, address, base: null })),
+      {},
+    );
+    await pending.commit({ ...description, id: randomUUID(), atMs: description.atMs + MINUTE_MS });
+  });
+  await ask({ type: "backup-store.maintain", storeId: "nas", action: "scan-backups" });
+  for (let i = 0; i < 3; i++) await pass(MINUTE_MS);
+  t.equal(list("far").length, 3, "the forgery is copied, because it could be a backup that a state restore has forgotten");
+  t.same(
+    real.filter((id) => !list("far").some((backup) => backup.id === id)),
+    [],
+  );
+});
+
+t.test("of the backups that a scan has found, only those are copied that the second store will keep", async (t) => {
+  const { state, night, pass, list, days, change } = await setUp(t);
+  await change({ keep: keepLast(5), copy: { storeId: "far", keep: keepLast(1) } });
+  for (let i = 0; i < 4; i++) await night();
+  for (const row of list("nas")) state.write({ table: "vmBackups", key: row.id, row: { ...row, isFound: true } });
+  for (const { id } of list("far")) state.write({ table: "vmBackups", key: id, row: null });
+  for (const key of [...state.backupTrash.keys()]) state.write({ table: "backupTrash", key, row: null });
+  for (let i = 0; i < 4; i++) await pass(MINUTE_MS);
+  t.same([days("far"), state.backupTrash.size], [[5], 0]);
+});
+
 t.test("the failure of its copy does not cost the only backup that has since passed a restore test", async (t) => {
   const { recordTest, night, pass, days, change } = await setUp(t);
   await night();

@@ -148,7 +148,7 @@ t.test("a scan imports other clusters' backups, and forgets those that one has d
   await ask({ type: "resource.delete", kind: "backup-store", key: storeId });
   t.same([rows(), contents.manifests.size], [[], 3], "deleting the store deletes no data");
   const again = await createStore("again");
-  t.same(state.vmBackups.get("own"), { ...own, storeId: again });
+  t.same(state.vmBackups.get("own"), { ...own, storeId: again, isFound: true });
 });
 
 t.test("verification marks every affected backup, and the next backup has the marks checked again", async (t) => {
