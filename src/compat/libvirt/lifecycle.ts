@@ -9,6 +9,7 @@ import type { Vm__Output, VmDefinition } from "../../gen/roost/v1/vm.ts";
 import { constants } from "../../hypervisor/libvirt/rpc/protocol.gen.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
 import { findOnlyVdc } from "../../model/access/caller-vdc.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { readDomainXml, toDefinition } from "./domain-xml.ts";
 import { findByName, isActive, isTransient, TRANSIENT_LABEL } from "./domains.ts";
 
@@ -76,10 +77,11 @@ async function saveDomain(session: Session, xml: string, { starts }: { starts: b
   const name = domain.name;
   const uuid = domain.uuid ?? "";
   const existing = await findByName(session, name);
+  const { grants } = await session.call("UserService", "GetCaller", {});
   if (existing === null) {
     const other = uuid === "" ? null : await findVm(session, uuid);
     if (other !== null) throw precondition("vm-exists", `domain ${other.name} is already defined with UUID ${uuid}`);
-    const vdc = findOnlyVdc((await session.call("UserService", "GetCaller", {})).grants);
+    const vdc = findOnlyVdc(grants);
     const definition = withTransience({ ...(await toDefinition(session, domain, null)), smbiosUuid: uuid, vdc }, starts);
     const { vms, warnings } = await session.call("VmService", "CreateVm", {
       definitions: [definition],
@@ -92,8 +94,11 @@ async function saveDomain(session: Session, xml: string, { starts }: { starts: b
   const present = existing.nextDefinition ?? existing.definition!;
   if (starts) requireInactive(existing);
   // With libvirt, a transient domain that has shut down would be gone by now, and its name free.
-  const isSame = uuid === "" ? starts && isTransient(existing) : uuid === existing.id || uuid === present.smbiosUuid;
-  if (!isSame) throw alreadyExists("domain", name, `to change it, give its UUID ${existing.id} in the XML`);
+  const looksSame = uuid === "" ? starts && isTransient(existing) : uuid === present.smbiosUuid;
+  // A tenant chooses the name, the labels and the SMBIOS UUID of their VM, but not its ID.
+  const isTenants = (present.vdc || DEFAULT_VDC) !== DEFAULT_VDC && grants?.vdcs[present.vdc] === undefined;
+  if (uuid !== existing.id && (!looksSame || isTenants))
+    throw alreadyExists("domain", name, `to change it, give its UUID ${existing.id} in the XML`);
   if (starts && !isTransient(existing)) throw precondition("vm-exists", `domain ${name} is already defined`, "start it with `virsh start`");
   const definition = await toDefinition(session, domain, present);
   const dropped = present.disks.find(

@@ -60,7 +60,10 @@ async function findRemote(session: Session, type: ResourceType, state: Values, m
   const remote = await type.read(session, String(state["id"]), memo).catch(ignore("not-found", null));
   // The name of a deleted resource, such as db01, may be a prefix of another one's id.
   if (remote === null || remote["id"] !== state["id"]) return null;
-  if (type.hasUniqueId || remote["created_at_ms"] === state["created_at_ms"]) return remote;
+  if (type.hasUniqueId) return remote;
+  // Not every kind has a creation time, and a tenant can take any free name.
+  if (memo !== null && (remote["created_at_ms"] ?? null) === null && (remote["vdc"] ?? "") !== (memo.remote["vdc"] ?? "")) return null;
+  if (remote["created_at_ms"] === state["created_at_ms"]) return remote;
   // An image is as old as its oldest copy, which may have gone with its node.
   return typeof remote["checksum"] === "string" && remote["checksum"] === (memo?.remote ?? state)["checksum"] ? remote : null;
 }

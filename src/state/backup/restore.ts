@@ -22,7 +22,7 @@ import { enqueue, requireTask, tryUpdateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { setDesired } from "../vm/vm.ts";
 import { chooseRestoreNode, listRestoreNodes } from "./restore-node.ts";
-import { getRestoreVdc } from "./owner.ts";
+import { getRestoreVdc, requireMayReplace } from "./owner.ts";
 import { dropTakenIdentity } from "./restore-identity.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
@@ -40,6 +40,7 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
     planned.into.kind === "new-vm" ? { ...planned, config: dropTakenIdentity(tx, planned.into.vmId, planned.config) } : planned;
   const { backupId, config, into, pool, live } = command;
   const backup = requireBackup(tx, backupId);
+  if (into.kind === "vm") requireMayReplace(backup, tx.requireVm(into.vmId));
   const source = toCopySource(command, backup.foreign === true ? getVdcName(config.definition) : getRestoreVdc(tx, backup));
   const read = selectDisks(
     source.disks,

@@ -87,12 +87,15 @@ export function testBackup(backup: Backup__Output): Form {
 
 export function attachBackup(backup: Backup__Output): Form {
   const names = [...vmsByName.value.values()].filter((vm) => backup.foreign || getVdcName(vm) === backup.vdc).map(({ name }) => name);
+  // A tenant can give their VM the name of one that another cluster has backed up.
+  const namesake = vmsByName.value.get(backup.vm);
+  const isOriginal = namesake !== undefined && getVdcName(namesake) === backup.vdc;
   return form({
     title: `Attach the backup of ${backup.vm}`,
     about: "Attaches one of its disks read-only, so that you can copy single files. It stays attached until the VM stops.",
     verb: "Attach disk",
     fields: {
-      vm: { label: "Attach to", options: choices(names), ...(names.includes(backup.vm) && { value: backup.vm }), isNeeded: true },
+      vm: { label: "Attach to", options: choices(names), ...(isOriginal && { value: backup.vm }), isNeeded: true },
       disk: { label: "Disk", placeholder: "The first disk" },
     },
     call: ({ vm, disk }) => post(`/backups/${backup.id}/attach`, { vm, disk }),

@@ -124,6 +124,14 @@ t.test("only operators of its vdc can use a backup", async (t) => {
   );
 });
 
+t.test("another cluster's backup does not go to a tenant who has taken its VM's name", async (t) => {
+  const { root, backUp } = await setUp(t);
+  backUp("theirs", {}, { vmId: "far", vmName: "spy", foreign: true });
+  t.match(await catchError(root("RestoreBackup", { backup: "theirs", replace: true })), { code: "wrong-vdc" });
+  backUp("ours", {}, { vmId: "far", vmName: "app", foreign: true });
+  t.equal(await catchError(root("RestoreBackup", { backup: "ours", replace: true })), null, "its vdc has the same name");
+});
+
 t.test("a manifest cannot give a tenant more than `vm create` does", async (t) => {
   const { ann, vm, original, backUp, state } = await setUp(t);
   const restore = (backup: string) => ann("RestoreBackup", { backup, name: `from-${backup}` });

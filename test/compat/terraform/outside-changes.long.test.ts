@@ -64,6 +64,15 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
     t.match(await host.must("image", "list"), "gold");
   });
 
+  await t.test("nor is a tenant's firewall adopted", async (t) => {
+    const other = await Workspace.create(host, "tenant");
+    await other.apply('resource "roost_firewall" "web" {\n name = "web"\n vms = ["db"]\n allow = ["tcp/80"]\n}');
+    await host.must("firewall", "delete", "web", "--yes");
+    await host.must("vdc", "create", "shop");
+    await host.must("firewall", "create", "web", "--vdc", "shop", "--vms", "*");
+    t.match(await other.plan(), "already exists");
+  });
+
   await t.test("a service with an image can ignore its roles", async (t) => {
     const other = await Workspace.create(host, "roles");
     const configureService = (isRunning: boolean): string => `
