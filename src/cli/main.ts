@@ -1,8 +1,7 @@
 /** Wires the CLI to the real process. The rest of the CLI goes through `Io`. */
 import { fstatSync, statSync } from "node:fs";
-import { mkdir, readdir, readFile, realpath, rename, rm, writeFile } from "node:fs/promises";
+import { readdir, readFile, rm } from "node:fs/promises";
 import { homedir } from "node:os";
-import { dirname } from "node:path";
 import { ANY_ERRNO, ignore, ignoring } from "../base/failures.ts";
 import { newRequestId } from "../base/ids.ts";
 import { runInteractive } from "../base/process/interactive.ts";
@@ -11,7 +10,7 @@ import { openDraft, promptLine, promptSecret } from "./input/prompt.ts";
 import type { Handlers } from "./handlers.ts";
 import { escapeControl } from "./output/escape-control.ts";
 import type { Io } from "./io.ts";
-import { createFile, rawIo } from "./process-io.ts";
+import { createFile, rawIo, replaceFile } from "./process-io.ts";
 import { runProgram } from "./program.ts";
 
 /** Runs `roost ARGV`. An interrupted client command exits with 130; daemons handle signals themselves. */
@@ -48,14 +47,7 @@ export function createProcessIo(signal: AbortSignal): Io {
     nowMs: () => Date.now(),
     newId: () => newRequestId(Date.now()),
     readFile: (path) => readFile(path, "utf8"),
-    writeFile: async (path, text) => {
-      await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-      // Write atomically, because a context file holds the only copy of its key.
-      const place = await realpath(path).catch(ignore("ENOENT", path));
-      const partial = `${place}.${process.pid}.partial`;
-      await writeFile(partial, text, { mode: 0o600 });
-      await rename(partial, place);
-    },
+    writeFile: replaceFile,
     deleteFile: (path) => rm(path),
     isWorldReadable,
     createFile,

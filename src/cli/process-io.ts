@@ -1,5 +1,5 @@
 /** Binary standard streams and atomic file creation. */
-import { open, rename, rm } from "node:fs/promises";
+import { mkdir, open, realpath, rename, rm, stat, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { alreadyExists, nullIfMissing, precondition } from "../base/errors.ts";
 import type { NewFile, RawIo } from "./io.ts";
@@ -45,4 +45,15 @@ export async function createFile(path: string): Promise<NewFile> {
       await rm(partial, { force: true });
     },
   };
+}
+
+/** Atomic and durable, because a context file holds the only copy of its key. */
+export async function replaceFile(path: string, text: string): Promise<void> {
+  await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+  // `realpath` alone would follow another user's link in /tmp, which the kernel refuses to do.
+  const place = (await nullIfMissing(stat(path))) === null ? path : await realpath(path);
+  const partial = `${place}.${process.pid}.partial`;
+  await rm(partial, { force: true });
+  await writeFile(partial, text, { flag: "wx", mode: 0o600, flush: true });
+  await rename(partial, place);
 }

@@ -338,6 +338,11 @@ t.test("completion knows every command and flag", async (t) => {
   await cli.run(["vm", "create", "-f", "a.yaml", "--hold"]);
   t.equal((await cli.run(["__complete", "vms"])).out, "a\n");
   t.equal((await cli.run(["__complete", "nodes"])).out, "n1\n");
+  const { state } = cli.cluster.store;
+  const row = state.vms.get(state.vmIdByName.get("a")!)!;
+  state.write({ table: "vms", key: row.id, row: { ...row, definition: { ...row.definition, name: "$(reboot)" } } });
+  t.equal((await cli.run(["__complete", "vms"])).out, "", "bash would run what a hostile server calls a VM");
+  state.write({ table: "vms", key: row.id, row });
   t.equal((await cli.run(["__complete", "vms"], { env: { ROOST_SOCKET: "/none" } })).out, "", "silent without a cluster");
   const bash = (await cli.run(["completion", "bash"])).out;
   t.equal(spawnSync("bash", ["-n"], { input: bash }).status, 0, "bash -n");

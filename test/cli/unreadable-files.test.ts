@@ -3,6 +3,7 @@ import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { currentContext } from "../../src/cli/client/context.ts";
+import { createProcessIo } from "../../src/cli/main.ts";
 import type { Io } from "../../src/cli/io.ts";
 import { createFile } from "../../src/cli/process-io.ts";
 
@@ -15,4 +16,11 @@ t.test("a command does not go to the local cluster because the chosen context is
 
 t.test("an unreadable file is not overwritten", async (t) => {
   await t.rejects(createFile(join(t.testdir({ loop: t.fixture("symlink", "loop") }), "loop")), /cannot write .*ELOOP/);
+});
+
+t.test("a context is saved behind its link, and never through a link that waits under the temporary name", async (t) => {
+  const partial = `real.${process.pid}.partial`;
+  const dir = t.testdir({ real: "old", other: "kept", link: t.fixture("symlink", "real"), [partial]: t.fixture("symlink", "other") });
+  await createProcessIo(new AbortController().signal).writeFile(join(dir, "link"), "new");
+  t.same(await Promise.all(["real", "other"].map((name) => readFile(join(dir, name), "utf8"))), ["new", "kept"]);
 });

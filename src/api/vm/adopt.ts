@@ -1,5 +1,6 @@
 /** Imports existing VMs from a node's hypervisor into the cluster. */
 import { alreadyExists, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import { shellQuote } from "../../base/text/shell-quote.ts";
 import type { UnmanagedDefinition } from "../../hypervisor/driver.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
 import { isValidName, NAME_RULE, splitReference } from "../../model/vm/validator.ts";
@@ -107,7 +108,7 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
     const dir = path.slice(0, path.lastIndexOf("/"));
     violations.push({
       field: disk.target,
-      message: `${path} is not in any pool on ${node.name}; create a pool with \`roost pool create NAME --path ${dir}\``,
+      message: `${path} is not in any pool on ${node.name}; create a pool with \`roost pool create NAME --path ${shellQuote(dir)}\``,
     });
     return [];
   });

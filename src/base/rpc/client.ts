@@ -19,6 +19,8 @@ export interface ClientOptions {
   endpoints: string[];
   /** Certificate of the cluster's CA, and certificate and key of the caller if it has them. Not needed for unix sockets. */
   tls?: { ca: string; cert?: string; key?: string } | undefined;
+  /** With `tls`, the only socket that `endpoints` may contain. The others can come from a server, which must not direct calls to this host's agent. */
+  localSocket?: string | undefined;
   /** An API token, sent with each call. */
   token?: string;
   /** The name that the server's certificate must carry. By default any node will do, or with a token any voter; with a node's id only that node. */
@@ -90,7 +92,11 @@ function openChannel(endpoint: string, options: ClientOptions, refused: (why: st
     "grpc.use_local_subchannel_pool": 1,
     "grpc.enable_channelz": 0,
   };
-  if (isSocketPath(endpoint)) return new grpc.Client(`unix:${endpoint}`, grpc.credentials.createInsecure(), channelOptions);
+  if (isSocketPath(endpoint)) {
+    if (options.tls !== undefined && endpoint !== options.localSocket)
+      throw denied("not-a-roost-node", `${endpoint} is not a HOST:PORT address`);
+    return new grpc.Client(`unix:${endpoint}`, grpc.credentials.createInsecure(), channelOptions);
+  }
   if (options.tls === undefined) throw denied("ca-required", `connecting to ${endpoint} requires the cluster's CA certificate`);
   const credentials = grpc.credentials.createFromSecureContext(getSecureContext(options.tls), {
     checkServerIdentity: (name, certificate) => {

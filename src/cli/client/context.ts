@@ -268,7 +268,7 @@ async function failoverTarget(
   io: Io,
   flags: TargetFlags,
   { client, limits }: { client: RpcClient; limits: CallLimits },
-): Promise<Omit<Target, "file" | "from">> {
+): Promise<Omit<Target, "file" | "from"> & { localSocket?: string | undefined }> {
   const { file: _file, from: _from, ...target } = await resolveTarget(io, flags);
   if (target.tls !== undefined) return target;
   const { createKeyAndRequest } = await import("../../base/crypto/certificate-request.ts");
@@ -276,5 +276,5 @@ async function failoverTarget(
   // An empty user means the caller, which is root on this node.
   const request = { user: "", certificateRequest, ttlMs: FAILOVER_CERT_TTL_MS };
   const { endpoints, caCertificate: ca, certificate: cert } = await client.call("ClusterService", "IssueCertificate", request, limits);
-  return { endpoints: [...target.endpoints, ...endpoints], tls: { ca, cert, key } };
+  return { endpoints: [...target.endpoints, ...endpoints], tls: { ca, cert, key }, localSocket: target.endpoints[0] };
 }

@@ -2,6 +2,7 @@
 import type { Command } from "commander";
 import { invalid, notFound } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
+import { shellQuote } from "../../base/text/shell-quote.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { CONFIG_KEYS, fileKey } from "../../model/node/config.ts";
 import { findKind } from "../../model/resources.ts";
@@ -58,7 +59,8 @@ export function addCompletionCommands(program: Command, io: Io, listDir: ListDir
   // Called by the completion scripts. Errors are ignored, because they would garble the user's prompt.
   program.command("__complete <kind>", { hidden: true }).action(async (kind: string, _options: object, command: Command) => {
     const names = await completionNames(io, kind, command, listDir).catch(ignore(ANY_OPERATIONAL, []));
-    io.out(names.map((name) => `${name}\n`).join(""));
+    // A server chooses these words, and bash expands them.
+    for (const name of names) if (shellQuote(name) === name) io.out(`${name}\n`);
   });
 }
 

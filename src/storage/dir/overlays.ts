@@ -6,6 +6,7 @@ import { dirname, isAbsolute, join } from "node:path";
 import { listRegularFiles, lstat, resolveLinks } from "../../base/files/no-follow.ts";
 import { precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
+import { shellQuote } from "../../base/text/shell-quote.ts";
 import { errorCode } from "./errors.ts";
 import { readBackingName } from "../images/header.ts";
 import type { VolumeFormat } from "../pool.ts";
@@ -28,7 +29,7 @@ export async function requireNoOverlay(
   throw precondition(
     "external-snapshot",
     `${work}: the latest data is not in ${path} but in ${overlay}, a snapshot created outside of roost`,
-    `if you took that snapshot, flatten it into a new file (\`qemu-img convert -f qcow2 -O ${format} ${overlay} NEW_FILE\`), move both old files out of the pool, and give the new file the volume's name. If you did not, the file may be another guest's disk with a forged header; move it out of this directory without merging it`,
+    `if you took that snapshot, flatten it into a new file (\`qemu-img convert -f qcow2 -O ${format} ${shellQuote(overlay)} NEW_FILE\`), move both old files out of the pool, and give the new file the volume's name. If you did not, the file may be another guest's disk with a forged header; move it out of this directory without merging it`,
   );
 }
 

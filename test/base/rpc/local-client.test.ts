@@ -26,6 +26,16 @@ async function getWithBoth(socket: string, vm: string, limits: CallLimits = { ti
   return local;
 }
 
+t.test("another cluster cannot send its client to this node's socket, where the caller is root", async (t) => {
+  const options = { endpoints: [host.socket], tls: { ca: host.cluster.ca.certificatePem } };
+  const list = async (more: object): Promise<unknown> => {
+    using client = createClient({ ...options, ...more });
+    return await client.call("VmService", "ListVms", {}, { timeoutMs: 15_000 });
+  };
+  await t.rejects(list({}), /is not a HOST:PORT address/);
+  await t.resolves(list({ localSocket: host.socket }));
+});
+
 t.test("responses, errors and a missing socket", async (t) => {
   const userData = `#!${"x".repeat(15_900)}`;
   host.files.set("-", JSON.stringify({ name: "web", cpus: 1, memory: 64, context: { "user-data": userData } }));

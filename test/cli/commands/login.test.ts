@@ -145,3 +145,34 @@ t.test("passwords and other secrets are never sent to a node that does not vote"
   ])
     t.match((await run(line)).err, /not\s+a\s+known\s+node/, line);
 });
+
+t.test("a cluster cannot choose which file a login replaces", async (t) => {
+  const host = await cliHost(1, Date.now());
+  t.teardown(() => host.close());
+  const { cluster, files } = host;
+  const api = await serveWithVdc(t, cluster);
+  files.set("-", "correct horse battery\n");
+  await host.run(["user", "create", "ann", "--role", "admin"]);
+  await host.run(["user", "password", "ann"]);
+  const pinned = fingerprint(cluster.ca.certificatePem);
+  const logIn = () =>
+    host.run(["login", `127.0.0.1:${api.port}`, "--user", "ann", "--fingerprint", pinned], { env: {}, nowMs: () => Date.now() });
+  for (let i = 0; i < 2; i++) t.match(await logIn(), { code: 0, out: /context ann@lab\.$/m });
+
+  const path = [...files.keys()].find((one) => one.endsWith("/ann@lab.yaml"))!;
+  const { ca, cert, key } = await cluster.identity({ kind: "user", name: "ann" });
+  const { certificatePem: otherCa } = await createCa({ clusterId: "other", nowMs: Date.now(), serial: newSecret(16) });
+  for (const credentials of [
+    { ca: otherCa, token: "secret" },
+    { ca, cert, key },
+  ]) {
+    const text = await serializeContext({ name: "ann@lab", endpoints: ["10.0.0.1:7710"], ...credentials });
+    files.set(path, text);
+    t.match(await logIn(), { code: 0, out: `context ann@lab-${pinned.slice(0, 8)}.` });
+    t.equal(files.get(path), text);
+  }
+
+  const { state } = cluster.store;
+  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, name: "/../$(prod)" } });
+  t.match(await logIn(), { code: 0, out: "context ann@_..___prod_." });
+});

@@ -1,5 +1,5 @@
 /** roost login, logout, ui and user password. A login session is saved as a context. */
-import { asRoostError, denied, invalid, unavailable } from "../../../base/errors.ts";
+import { alreadyExists, asRoostError, denied, invalid, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import { sanitize } from "../../../base/text/sanitize.ts";
@@ -17,7 +17,7 @@ import {
 import type { GlobalOptions } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm } from "../../input/confirm.ts";
-import type { Io } from "../../io.ts";
+import { type Io, readOptionalFile } from "../../io.ts";
 import { formatCallbackPath } from "../../../model/access/login-callback.ts";
 
 /** What is needed to verify a cluster before sending it a password. */
@@ -120,6 +120,28 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient, callbackPath: st
   }
 }
 
+/**
+ * The server chooses `given`, so it must not be a path, replace a context that has a key, or take the name of another cluster's. A later login
+ * there would send it that cluster's password.
+ */
+async function chooseContextName(io: Io, given: string, ca: string): Promise<string> {
+  const wanted = given.replaceAll(/[^\w.@-]/g, "_");
+  const { X509Certificate } = await import("node:crypto");
+  const { splitPem } = await import("../../../base/rpc/peer-certificate.ts");
+  const { normalizeFingerprint } = await import("../../../base/http.ts");
+  const listFingerprints = (pems: string): string[] =>
+    splitPem(pems).map((pem) => normalizeFingerprint(new X509Certificate(pem).fingerprint256));
+  const fingerprints = listFingerprints(ca);
+  const qualified = `${wanted}-${fingerprints[0]!.slice(0, 8)}`;
+  for (const name of [wanted, qualified]) {
+    const path = `${contextsDir(io)}/${name}.yaml`;
+    if ((await readOptionalFile(io, path)) === null) return name;
+    const old = await readContext(io, path);
+    if (old.cert === undefined && fingerprints.every((one) => listFingerprints(old.ca).includes(one))) return name;
+  }
+  throw alreadyExists("context", qualified, `if you no longer need it, run \`roost context delete ${qualified}\``);
+}
+
 /** Saves the session as a context. Unless it is for another datacenter, that becomes the current one. */
 async function saveSession(
   io: Io,
@@ -131,7 +153,7 @@ async function saveSession(
   const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
   const voting = caller.endpoints.filter(({ voter }) => voter);
   const ids = voting.map(({ nodeId }) => nodeId);
-  const name = datacenter ?? `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
+  const name = datacenter ?? (await chooseContextName(io, `${caller.name}@${caller.clusterName || caller.clusterId}`, ca));
   const context: ContextFile = {
     name,
     // Keep the address that the user typed first: behind NAT, the nodes' own addresses are unreachable.

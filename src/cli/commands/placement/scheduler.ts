@@ -109,14 +109,16 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
     .command("export [file]")
     .summary("Export the cluster as a plan file")
     .description(
-      "Export the cluster as a plan file, with pseudonyms for the values of labels. Without a file name, write to standard output.",
+      "Export the cluster as a plan file, with pseudonyms for the values of labels. The file must not exist. Without one, write to standard output.",
     )
     .option("--history", "Include recorded decisions, so that the file can be replayed")
     .sessionAction(async (session, file: string | undefined, options: { history?: boolean }) => {
       const request = { history: options.history ?? false, consistency: session.consistency };
       const { text } = await session.call("SchedulerService", "ExportPlanFile", request);
       if (file === undefined || file === "-") return io.out(text);
-      await io.writeFile(file, text);
+      const created = await io.createFile(file);
+      await created.write(Buffer.from(text));
+      await created.commit();
       io.err(`Exported to ${file}\n`);
     });
   scheduler

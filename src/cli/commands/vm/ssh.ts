@@ -108,7 +108,9 @@ async function ssh(
   if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   const output = await (options.now === true ? readSerialOutput(session, id) : waitForCloudInit(session, id, name));
   const { keys, user } = await learnHostKeys(io, vm, output);
-  const login = options.login ?? (definition?.context?.user || user);
+  const configured = definition?.context?.user ?? "";
+  // The server chooses it, and an ssh_config can pass it to a shell as `%r`.
+  const login = options.login ?? (configured !== "" && shellQuote(configured) === configured ? configured : user);
   const settings = {
     ...buildSshSettings(io, vm, targetFlags(flags)),
     ...(keys.length > 0 ? { StrictHostKeyChecking: "yes" } : {}),
