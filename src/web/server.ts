@@ -170,8 +170,7 @@ async function serve(calls: ApiDispatcher, request: IncomingMessage, response: S
   const origin = `https://${String(request.headers[":authority"] ?? request.headers.host)}`;
   try {
     if (isKnown && !isAdmitted) throw quotaExceededError();
-    if (!URL.canParse(request.url ?? "", origin)) throw notFound("address", request.url ?? "");
-    const url = new URL(request.url ?? "", origin);
+    const url = parseTarget(request, origin);
     const exchange: Exchange = { request, response, url, from, isKnown, token, signal: gone.signal, memory: shared.memory, share };
     await dispatch(calls, exchange, shared);
   } catch (thrown) {
@@ -181,6 +180,13 @@ async function serve(calls: ApiDispatcher, request: IncomingMessage, response: S
     if (request.headers.accept?.includes("text/html") === true) sendText(response, problem);
     else sendJson({ request, response }, problem.status, problem, "application/problem+json");
   }
+}
+
+/** A target such as `//example.org/v1` names an origin of its own, which `rejectCrossOrigin` would take for this server's. */
+function parseTarget({ url: target = "" }: IncomingMessage, origin: string): URL {
+  const url = URL.parse(target, origin);
+  if (url === null || url.origin !== URL.parse(origin)?.origin) throw notFound("address", target);
+  return url;
 }
 
 function getConnection(request: IncomingMessage): http2.Http2Session | Socket {
@@ -219,7 +225,7 @@ async function upgrade(
   { socket, head }: { socket: Socket; head: Buffer },
   { limits, shares }: ServerState,
 ): Promise<void> {
-  const url = new URL(request.url ?? "", `https://${request.headers.host}`);
+  const url = parseTarget(request, `https://${request.headers.host}`);
   rejectCrossOrigin({ request, url });
   if (url.pathname !== CONSOLE_PATH) throw notFound("address", url.pathname);
   const token = extractToken(request.headers);

@@ -192,11 +192,21 @@ await t.test("ACME", { skip }, async (t) => {
       log: silentLogger,
       vault,
     };
-    await openWeb(context as never, store, { calls: {} as never, troubles: new Map() })(["127.0.0.1:7710"]);
+    const listenAt = openWeb(context as never, store, { calls: {} as never, troubles: new Map() });
+    await listenAt(["127.0.0.1:7710"]);
     await waitFor("port 80", () => fetch("http://127.0.0.1/").catch(() => undefined), 30_000);
     await order();
     t.match((await handshake(7_712, "roost.example.org")).issuer, "Pebble");
     t.equal((await handshake(7_712, "ui.example.com")).subject, "CN=*.example.com", "also with another type of key than the node's");
     t.match((await handshake(7_712, "example.org")).subjectAltName, nodeId, "and never a load balancer's");
+
+    state.write({ table: "nodes", key: nodeId, row: { ...state.nodes.get(nodeId)!, role: "non-voter" } });
+    await listenAt(["127.0.0.1:7710"]);
+    const isClosed = (): Promise<true | undefined> =>
+      fetch("http://127.0.0.1/").then(
+        () => undefined,
+        () => true,
+      );
+    await t.resolves(waitFor("port 80 to close", isClosed, 30_000), "a non-voter answers no challenge");
   });
 });

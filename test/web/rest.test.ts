@@ -141,6 +141,8 @@ t.test("pages of other sites are refused, whatever cookie the browser sends", as
       status: 403,
       body: { detail: /cross-origin requests .* are not allowed/ },
     });
+  for (const path of ["//evil.example/v1/vms", "/\\evil.example/v1/vms", "https://evil.example/v1/vms"])
+    t.match(await call("GET", path, { cookie, origin: "https://evil.example" }), { status: 404 }, `the path ${path} names no origin`);
 });
 
 t.test("a viewer is told which permission is missing, and the refusal is audited", async (t) => {

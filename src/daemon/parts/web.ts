@@ -102,9 +102,12 @@ export function openWeb(
   };
 }
 
-/** Port 80 is open only while the web UI has an ACME certificate. Every node answers, because its name may lead to any. */
+/**
+ * Port 80 is open only while the web UI has an ACME certificate. Its name must lead to a voter: root on any other node could order a certificate
+ * of their own for it, and collect logins.
+ */
 function serveChallenges(
-  { controllers, stopping, clock }: WebContext,
+  { controllers, stopping, clock, identity }: WebContext,
   store: Store,
   getAddresses: () => readonly string[],
 ): ControllerHandle {
@@ -114,9 +117,11 @@ function serveChallenges(
   stopping.onStop(() => limits.close());
   return controllers.start({
     name: "acme-responder",
-    watches: ["certificates"],
+    watches: ["certificates", "nodes"],
     async reconcile() {
-      const addresses = listWebCertificates(store.view()).some(({ acme }) => acme !== undefined) ? getAddresses() : [];
+      const view = store.view();
+      const isVoter = view.nodes.get(identity.nodeId)?.role === "voter";
+      const addresses = isVoter && listWebCertificates(view).some(({ acme }) => acme !== undefined) ? getAddresses() : [];
       await listeners.listenAt(addresses.map((address) => joinHostPort(splitListen(address).host, CHALLENGE_PORT)));
     },
   });
