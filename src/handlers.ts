@@ -29,6 +29,7 @@ export const HANDLERS: Handlers = {
   restore: async ({ flags, ...options }) => {
     const { resolveConfig } = await import("./model/node/config.ts");
     const config = resolveConfig({ env: process.env, flags }).values;
+    await (await import("./daemon/host/data-directory.ts")).requireDataDirTrusted(config.data);
     return (await import("./offline/restore.ts")).restore({ ...options, config });
   },
   schedulerPlan: async (files) => (await import("./offline/scheduler.ts")).schedulerPlan(files),

@@ -112,7 +112,8 @@ export class Lab {
     // Restricted to root, because it contains keys and guest disks.
     await mkdir(base, { recursive: true, mode: 0o700 });
     await mkdir(join(base, "shared"), { recursive: true });
-    for (const place of places) for (const folder of ["data/run", "log"]) await mkdir(join(place.dir, folder), { recursive: true });
+    for (const place of places)
+      for (const folder of ["data/run", "log"]) await mkdir(join(place.dir, folder), { recursive: true, mode: 0o755 });
     // Write this first, so that a partially created lab can be torn down.
     await writeFile(join(base, "lab.json"), `${JSON.stringify(record, null, 2)}\n`);
     if (options.isPersistent !== true) startReaper("lab", base);

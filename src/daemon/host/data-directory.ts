@@ -2,11 +2,12 @@
 import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { CEPH_DIR } from "../../agent/ceph/workspace.ts";
-import { asRoostError, damaged, precondition } from "../../base/errors.ts";
+import { asRoostError, damaged, nullIfMissing, precondition } from "../../base/errors.ts";
 import { resolveEtcPath } from "../../base/etc-path.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import type { Logger } from "../../base/log.ts";
+import { checkTrustedFile } from "../../base/process/run.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
 import { POOL_DIRS } from "../../storage/dir/allowed-paths.ts";
 import { errorCode } from "../../storage/dir/errors.ts";
@@ -99,6 +100,17 @@ async function listMountPoints(): Promise<string[]> {
 }
 
 // Data directory permissions. QEMU runs as its own user, and must be able to reach the pools there but nothing else.
+
+/**
+ * Whoever can write there can add a config file that names a command, or replace the agent's socket and binaries.
+ * @throws RoostError `precondition` if another user can
+ */
+export async function requireDataDirTrusted(data: string): Promise<void> {
+  const found = await nullIfMissing(stat(data));
+  if (found === null || checkTrustedFile(found) === null) return;
+  const hint = `choose another one with \`--data\`, or check its files and run \`chown ${process.getuid?.()} ${data} && chmod go-w ${data}\``;
+  throw precondition("data-directory-untrusted", `other users can change the data directory ${data}`, hint);
+}
 
 /**
  * Makes everything but the pools private, then lets other users traverse the directory. Call it once the databases are open,

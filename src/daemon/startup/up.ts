@@ -29,7 +29,7 @@ import { type ConfirmAbandon, otherClusterError, stopIfEmpty, unmarkDefaultPool 
 import { type Daemon, startDaemon } from "../daemon.ts";
 import { logLocation, isServing, startAgent, waitForNodeReady } from "./detached.ts";
 import { type HostFinding, hostFindings, inspectHostFirewalls, inspectHost } from "../host/preflight.ts";
-import { markHost, requireDataDirPresent } from "../host/data-directory.ts";
+import { markHost, requireDataDirPresent, requireDataDirTrusted } from "../host/data-directory.ts";
 import { listIgnoredFlags, listRestartFlags, loadSavedOptions, saveOptions } from "./options.ts";
 import { expiresAtMs } from "../../cluster/certificates/ca.ts";
 import { requireNotCloned } from "../../cluster/joining/clone-detection.ts";
@@ -329,9 +329,12 @@ async function loadConfig(options: StartOptions): Promise<{ values: NodeConfig; 
   // Temporary files are copied into pools, and those copies follow no links.
   process.env["TMPDIR"] = await resolveLinks(tmpdir());
   const { data } = resolveConfig({ env: process.env, flags: options.flags }).values;
+  await requireDataDirTrusted(data);
   const path = options.configFile ?? configPaths(data).find((one) => existsSync(one));
   const file = path === undefined ? {} : readConfigFile(path, await readFile(path, "utf8"));
   const { values, kept } = resolveConfig({ kept: await loadSavedOptions(data), file, env: process.env, flags: options.flags });
+  // The config file may name another one.
+  if (values.data !== data) await requireDataDirTrusted(values.data);
   process.env["ROOST_DATA"] = values.data;
   // Read by each part of the program that writes a log of its own: self.ts.
   process.env["ROOST_LOG_FORMAT"] = values.logFormat;

@@ -42,7 +42,7 @@ export const CONFIG_RULES = {
     flag: "--data <dir>",
     initial: "/var/lib/roost",
     expected: "an absolute path",
-    about: "Directory for the node's data: identity, state, logs and the local socket.",
+    about: "Directory for the node's data: identity, state, logs and the local socket. Keep nothing else in it.",
     valid: (text) => text.startsWith("/"),
   },
   name: {

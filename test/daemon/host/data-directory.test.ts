@@ -1,12 +1,12 @@
 /** A data folder whose disk is missing is never taken for that of a new host. */
-import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { chmod, chown, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { asRoostError } from "../../../src/base/errors.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import type { Identity } from "../../../src/cluster/joining/identity.ts";
-import { markHost, findMountPoint, requireDataDirPresent } from "../../../src/daemon/host/data-directory.ts";
+import { markHost, findMountPoint, requireDataDirPresent, requireDataDirTrusted } from "../../../src/daemon/host/data-directory.ts";
 
 const log = createLogger({ level: "error", nowMs: () => 0, write: () => {} });
 const identity = { name: "n1", clusterId: "c1" } as Identity;
@@ -61,4 +61,17 @@ t.test("a host remembers its node", async (t) => {
   t.match(await refusal(requireDataDirPresent(data, env, { anew: false })), /is damaged/);
   await rm(path);
   t.equal(await refusal(requireDataDirPresent(data, env, { anew: false })), null, "as the hint says");
+});
+
+t.test("a directory in which another user could plant a config file is refused", async (t) => {
+  const data = t.testdir();
+  t.equal(await refusal(requireDataDirTrusted(join(data, "new"))), null);
+  await chmod(data, 0o711);
+  t.equal(await refusal(requireDataDirTrusted(data)), null);
+  await chmod(data, 0o1777);
+  t.match(await refusal(requireDataDirTrusted(data)), /other users can change the data directory .*chmod go-w/);
+  await chmod(data, 0o700);
+  if (process.getuid?.() !== 0) return;
+  await chown(data, 65_534, 65_534);
+  t.match(await refusal(requireDataDirTrusted(data)), /other users can change the data directory .*chown/);
 });
