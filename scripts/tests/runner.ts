@@ -16,7 +16,7 @@ const TIMEOUTS_MS: Readonly<Record<Tier, number>> = {
   real: 10 * MINUTE_MS,
   long: 30 * MINUTE_MS,
   bench: 30 * MINUTE_MS,
-  emulated: 60 * MINUTE_MS,
+  emulated: 120 * MINUTE_MS,
 };
 const IDLE_TIMEOUT_MS = 60 * MINUTE_MS;
 

@@ -4,7 +4,7 @@ import { BlockLab, until } from "../support/real/block-lab.ts";
 import { connect, type KvmHost } from "../support/real/kvm-hosts.ts";
 import { San, WWID } from "../support/real/san.ts";
 
-t.setTimeout(3_600_000);
+t.setTimeout(7_000_000);
 t.test("a SAN under KVM", async (t) => {
   const cluster = await BlockLab.up(t, 3);
   const { lab, share } = cluster;

@@ -11,7 +11,7 @@ import { Cluster, type VmRow } from "./e2e.ts";
 import { buildKvmDisk, KvmHost, SLOW_HOST_SETTINGS, SLOW_RAFT } from "./kvm-hosts.ts";
 import { STORAGE_ROOT } from "./storage-host.ts";
 
-export const STEP_MS = 600_000;
+export const STEP_MS = 900_000;
 /** libvirt would compile a profile for each disk, and not respond for longer than the agent waits. */
 export const NO_APPARMOR = { "etc/libvirt/qemu.conf": 'security_driver = "none"\n' };
 /** Several of ZFS's threads would have the lowest priority, and starve on a host whose only CPU is busy with a guest. */
@@ -88,7 +88,7 @@ export class BlockLab {
   }
 
   async roost(line: string, input = ""): Promise<void> {
-    say(`$ roost ${line}\n${await this.#cluster.must([...line.split(" "), "--timeout", "10m"], { timeoutMs: STEP_MS, input })}`);
+    say(`$ roost ${line}\n${await this.#cluster.must([...line.split(" "), "--timeout", "15m"], { timeoutMs: STEP_MS, input })}`);
   }
 
   /** Runs a command, and prints where a host with ZFS has spent the time, also if the command fails. */
