@@ -1,9 +1,10 @@
 /** Encrypts VXLAN traffic with WireGuard, for untrusted networks. See wg(8) for its settings. */
 import { createPrivateKey, generateKeyPairSync, hkdfSync, type KeyObject } from "node:crypto";
-import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
+import { mkdir, readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { type RoostError, precondition, nullIfMissing } from "../base/errors.ts";
 import { isExpected } from "../base/failures.ts";
+import { writeDurably } from "../base/files/atomic-write.ts";
 import { PRIVILEGES } from "../base/process/privileges.ts";
 import { formatIp } from "../model/network/ipv4.ts";
 import { WIREGUARD_PORT } from "../model/network/port-forward.ts";
@@ -76,8 +77,7 @@ export class Wireguard {
   async #newKey(): Promise<string> {
     const pem = generateKeyPairSync("x25519").privateKey.export({ type: "pkcs8", format: "pem" }).toString();
     await mkdir(dirname(this.#keyPath), { recursive: true, mode: 0o755 });
-    await writeFile(`${this.#keyPath}.new`, pem, { mode: 0o600 });
-    await rename(`${this.#keyPath}.new`, this.#keyPath);
+    await writeDurably(this.#keyPath, pem);
     return pem;
   }
 }

@@ -53,7 +53,7 @@ export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path:
     signal,
     package: "swtpm-tools",
   });
-  await writeFile(path, alignState(await readFile(path)));
+  await noFollow.writeFile(path, alignState(await noFollow.readFile(path)));
   return await use(path);
 }
 

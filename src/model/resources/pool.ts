@@ -187,7 +187,9 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       ...status,
     };
   },
-  validate({ kind, lunId, shared, allowVolatileReservations }) {
+  validate({ kind, settings, lunId, shared, allowVolatileReservations }) {
+    // Drivers get the path among their settings, so this one would be validated in place of the real one.
+    if (settings?.["path"] !== undefined) return [{ field: "settings.path", message: "is not a setting; use `--path`" }];
     const { source, isRemote, hasLunId, usesReservations } = getPoolDriver({ kind });
     if (allowVolatileReservations && !usesReservations)
       return [{ field: "allowVolatileReservations", message: `applies only to the driver ${RESERVING_KINDS}` }];

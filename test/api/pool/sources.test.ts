@@ -22,6 +22,11 @@ await t.test("a LUN is listed once, with the nodes that see it", async (t) => {
   t.notMatch(out, /mpatha|sde|nvme1n1|--lvm eui.0000/);
 });
 
+await t.test("a driver's setting cannot stand in for the path", async (t) => {
+  t.match(await run("pool create twin --path /srv/a/../b --set path=/srv/b"), { code: 2, err: /settings.path|--set/ });
+  t.match(await run("pool create twin --set path=/srv/b"), { code: 2 });
+});
+
 await t.test("a shared pool", async (t) => {
   t.match(await run(`pool create san --lvm ${WWID}`), { err: /WWID of a LUN[^]*--shared/ });
   t.match(await run("pool create san --lvm /dev/sdb --shared"), { err: /--lvm: expected a WWID/ });
