@@ -10,7 +10,7 @@ import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatBytes } from "../../base/units.ts";
 import { POOL_DATA } from "../../model/pool/pool.ts";
-import { hasPoolData } from "../../storage/block/recognize.ts";
+import { hasPoolData, requireReadable } from "../../storage/block/recognize.ts";
 import { listFabricPaths } from "../../storage/block/host.ts";
 
 export interface BlockDevice {
@@ -146,6 +146,7 @@ async function inspect(device: ListedDevice, aliases: ReadonlyMap<string, string
       // The kernel can mistake an OSD's label for an Atari partition table.
       if (uuid !== null && path === name && !found.signatures.some((one) => /^(gpt|dos)\b/.test(one))) found.partitions = [];
     }
+    if (found.obstacle === "" && found.signatures.length === 0) await requireReadable(name);
     // This also detects ZFS, a running OSD, and a mount in another namespace.
     if (found.obstacle === "") await (await open(name, constants.O_RDONLY | constants.O_EXCL)).close();
   } catch (error) {

@@ -11,7 +11,7 @@ import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { type Pool, POOL_DATA, POOL_DATA_HINT } from "../../model/pool/pool.ts";
 import type { ByteRange } from "../pool.ts";
 import { openWithRetries } from "./raw-device.ts";
-import { hasPoolData } from "./recognize.ts";
+import { hasPoolData, requireReadable } from "./recognize.ts";
 
 /** Generous, because killing a volume manager's tool can leave its metadata in need of repair. */
 export const TOOL_TIMEOUT_MS = 120_000;
@@ -81,7 +81,7 @@ export async function requireEmptyDisk(path: string, { isShared = false } = {}):
     timeoutMs: TOOL_TIMEOUT_MS,
   });
   const [found] = signatures.match(/\S+/) ?? [];
-  if (found === undefined) return;
+  if (found === undefined) return await requireReadable(path, TOOL_TIMEOUT_MS);
   // No hint names a command that erases, because nothing here can prove that a disk holds no VM's data.
   if (await hasPoolData(path)) throw unavailable("pool-unavailable", `${path} is not empty: it contains ${POOL_DATA}`, POOL_DATA_HINT);
   throw unavailable("pool-unavailable", `${path} is not empty: it contains ${found}`, "choose an empty one, or see `roost docs pools`");

@@ -7,17 +7,29 @@ import { MIB } from "../../base/units.ts";
 const HEAD_BYTES = 2 * MIB;
 /** The name of a volume group or ZFS pool that roost has created, of a catalog, or of a volume's device. */
 const OWN_NAME = /roost(?:[\da-f]{8}\b|-catalog|-[\da-f]{12}-)/;
+/** Where libblkid looks. The farthest are a LUKS2 header at 4 MiB, and a Promise RAID's at 1.5 MiB from the end. */
+const SIGNATURE_BYTES = { head: 5 * MIB, tail: 2 * MIB };
 const TIMEOUT_MS = 8_000;
 
 /** It misses a pool in a ZFS pool that roost did not create, and a directory pool. Throws if the disk cannot be read. */
 export async function hasPoolData(path: string): Promise<boolean> {
+  return OWN_NAME.test((await readEnd(path, "head", HEAD_BYTES)).toString("latin1"));
+}
+
+/** Call it before you take a disk without signatures for empty: wipefs stops at a read error, and reports neither that nor a signature. */
+export async function requireReadable(path: string, timeoutMs = TIMEOUT_MS): Promise<void> {
+  await readEnd(path, "head", SIGNATURE_BYTES.head, timeoutMs);
+  await readEnd(path, "tail", SIGNATURE_BYTES.tail, timeoutMs);
+}
+
+async function readEnd(path: string, end: "head" | "tail", bytes: number, timeoutMs = TIMEOUT_MS): Promise<Buffer> {
   const chunks: Buffer[] = [];
-  await runProgram("head", [`--bytes=${HEAD_BYTES}`, "--", path], {
+  await runProgram(end, [`--bytes=${bytes}`, "--", path], {
     privileges: PRIVILEGES.fileTool,
     files: { trustedReadOnly: [path] },
     what: `reading ${path}`,
-    timeoutMs: TIMEOUT_MS,
+    timeoutMs,
     onData: (chunk) => void chunks.push(chunk),
   });
-  return OWN_NAME.test(Buffer.concat(chunks).toString("latin1"));
+  return Buffer.concat(chunks);
 }

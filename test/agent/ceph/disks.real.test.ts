@@ -1,11 +1,13 @@
 /** The inventory and the last check before formatting, on loop devices. */
+import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { constants } from "node:fs";
+import { constants, existsSync } from "node:fs";
 import { open } from "node:fs/promises";
 import t from "tap";
 import { eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "../../../src/agent/ceph/disks.ts";
 import { checkFormat } from "../../../src/agent/ceph/osd.ts";
 import type { CephDisk } from "../../../src/model/ceph/ceph.ts";
+import { requireEmptyDisk } from "../../../src/storage/block/host.ts";
 import { createLoopDevice, loopMissing, shell } from "./loop-devices.ts";
 
 await t.test("a disk that never responds is an error, and holds none of the agent's file threads", async (t) => {
@@ -14,6 +16,31 @@ await t.test("a disk that never responds is an error, and holds none of the agen
   await Promise.all(Array.from({ length: 8 }, () => t.rejects(readOsdUuid(path, 100), /timed out|within/)));
   await using self = await open(import.meta.filename);
   t.ok((await self.stat()).isFile());
+});
+
+const fuseMissing = loopMissing || (!existsSync("/dev/fuse") && "needs FUSE");
+
+await t.test("a bad sector does not make a disk look empty", { skip: fuseMissing }, async (t) => {
+  const dir = shell("mktemp --directory");
+  shell(`touch ${dir}/exported; truncate -s 2G ${dir}/disk; mkfs.ext4 -q -O ^has_journal ${dir}/disk`);
+  // Where a RAID's superblock would be, which is looked for first.
+  const fault = { event: "none", iotype: "read", sector: 2 ** 22 - 128 };
+  const blockdev = { "node-name": "d", driver: "blkdebug", image: { driver: "file", filename: `${dir}/disk` }, "inject-error": [fault] };
+  const exported = `type=fuse,id=e,node-name=d,writable=on,mountpoint=${dir}/exported`;
+  execFileSync("qemu-storage-daemon", [
+    "--blockdev",
+    JSON.stringify(blockdev),
+    "--export",
+    exported,
+    "--daemonize",
+    "--pidfile",
+    `${dir}/pid`,
+  ]);
+  const path = shell(`losetup --find --show ${dir}/exported`);
+  t.teardown(() => void shell(`losetup --detach ${path}; umount --lazy ${dir}/exported; kill $(cat ${dir}/pid) || true; rm -r ${dir}`));
+  const [{ obstacle = "", signatures = [] } = {}] = await listBlockDevices(path);
+  t.match([obstacle, ...signatures].join(), /cannot be read|ext4/);
+  await t.rejects(requireEmptyDisk(path), /Input\/output error|contains ext4/);
 });
 
 await t.test("what keeps a device from being formatted", { skip: loopMissing }, async (t) => {
