@@ -114,6 +114,7 @@ export async function buildProgram(
     if (command.commands.length > 0) continue;
     dryRun.addTo(command, commandPath(command).join(" "));
     addCommonOptions(command);
+    command.hook("preAction", () => rejectEmptyWords(command));
   }
   return program;
 }
@@ -137,6 +138,23 @@ function addCommonOptions(command: Command): void {
   const collect = (code: string, codes: string[] | undefined): string[] => [...(codes ?? []), code];
   if (has("--dry-run")) add(new Option("--accept-loss <code>", "Accept the data loss that an error has named").argParser(collect));
   command.addHelpText("after", GLOBAL_OPTIONS_NOTE);
+}
+
+/** Arguments that name nothing, and so may be empty. */
+const FREE_TEXT = new Set(["argument", "command", "path", "statements", "text", "value", "word", "words"]);
+/** Other options are cleared with an empty value. */
+const SELECTING_OPTIONS = { context: "--context", data: "--data", socket: "--socket", tokenFile: "--token-file" };
+
+/** An empty word usually comes from a shell variable that is not set. The API would take it for "any", and a target for "the default". */
+function rejectEmptyWords(command: Command): void {
+  const isEmpty = (word: unknown): boolean => typeof word === "string" && word.trim() === "";
+  const options = command.optsWithGlobals();
+  const [flag] = Object.entries(SELECTING_OPTIONS).flatMap(([key, name]) => (isEmpty(options[key]) ? name : []));
+  const argument = command.registeredArguments.find(
+    (one, i) => !FREE_TEXT.has(one.name()) && [command.processedArgs[i]].flat().some(isEmpty),
+  );
+  const what = flag ?? argument?.name().toUpperCase();
+  if (what !== undefined) throw invalid("", `${what} is empty`, "nothing was changed; check your shell variables");
 }
 
 function allCommands(command: Command): Command[] {

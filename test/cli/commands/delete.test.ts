@@ -23,6 +23,33 @@ async function host(t: Test): Promise<CliHost> {
 
 const namesOf = async (cli: CliHost): Promise<string> => (await cli.run(["vm", "list"])).out.replace(/^NAME.*\n/, "").replace(/ .*/g, "");
 
+t.test("an empty shell variable stands neither for any object nor for the default cluster", async (t) => {
+  const cli = await host(t);
+  const lines = [
+    ["restore", "", "--yes"],
+    ["node", "fencing", "delete", "n1", "", "--yes"],
+    ["cloud", "abandon", "aws", " ", "--yes"],
+    ["backup", "delete", "--missing", "--store", "", "--yes"],
+    ...["--context", "--socket", "--data", "--token-file"].map((flag) => ["vm", "delete", "idle", "--yes", flag, ""]),
+  ];
+  for (const words of lines) t.match(await cli.run(words), { code: 2, err: /is empty/ }, words.join(" "));
+  t.notMatch((await cli.run(["settings", "set", "network.allowToNodes", ""])).err, /is empty/, "a value may be empty");
+  for (const what of ["zone", "partition"]) t.match(await cli.run(["node", what, "n1", ""]), { code: 0 });
+});
+
+t.test("a VM that takes another's place in the trash during the prompt is kept", async (t) => {
+  const cli = await host(t);
+  await cli.run(["vm", "delete", "web", "--force", "--yes", "--wait"]);
+  const { state } = cli.cluster.store;
+  const [row] = state.trash.values();
+  const ask = async (): Promise<string> => {
+    state.write({ table: "trash", key: row!.vm.id, row: null });
+    state.write({ table: "trash", key: "newer", row: { ...row!, vm: { ...row!.vm, id: "newer" } } });
+    return "y";
+  };
+  t.match(await cli.run(["trash", "delete", "web"], { ask }), { code: 3 });
+});
+
 t.test("nothing is deleted if one name is misspelled", async (t) => {
   const cli = await host(t);
   const before = cli.cluster.store.view().index;

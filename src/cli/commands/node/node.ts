@@ -262,7 +262,7 @@ function addSetCommands(node: RoostCommand): void {
     .sessionAction((session, name: string, labels: string[]) => editNodes(session, [name], parseLabelEdits(labels)));
   for (const what of ["zone", "partition"] as const) {
     node
-      .command(`${what} <node> <name>`)
+      .command(`${what} <node> <value>`)
       .description(`Set a node's ${what}, or clear it with ""`)
       .sessionAction((session, name: string, value: string) => editNodes(session, [name], { [what]: value }));
   }

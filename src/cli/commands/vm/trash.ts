@@ -119,7 +119,12 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
       `Keeping ${formatCount(held, "item")} that may hold newer data. To delete everything, run \`roost trash empty --include-held\`.\n`,
     );
   await confirm(io, losses, "Delete permanently? This cannot be undone.", yes);
-  const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
+  // The name may have passed to another VM during the prompt. The API reports one that is unknown or ambiguous.
+  const toListedId = (name: string): string => {
+    const [row, other] = vms.filter((one) => one.name === name);
+    return row !== undefined && other === undefined ? row.id : name;
+  };
+  const ids = names.length === 0 ? vms.map(({ id }) => id) : names.map(toListedId);
   if (ids.length + snapshots.length + volumes.length + backups.length === 0)
     return io.out(held > 0 ? "Nothing was deleted.\n" : "The trash is empty.\n");
   const request = { vms: ids, snapshots: snapshots.map(({ id }) => id) };
