@@ -125,14 +125,14 @@ t.test("define, create and undefine never lose a disk", { skip }, async (t) => {
   t.match(await virsh("create FILE; domstate web; destroy web; list --all", xml), /^running$/);
   t.same(listVolumes(), volumes);
 
-  await roost("vdc create shop");
-  await roost("vm create -f - --stopped", '{name: web, vdc: shop, cpus: 1, memory: 64MiB, nics: [], labels: {libvirt/transient: "true"}}');
-  t.match(await virsh("create FILE", xml.replace(/<uuid>.*/, "")), /already exists/, "a tenant's namesake gets no disk");
-
   await roost("vm create -f - --stopped", "{name: efi, cpus: 1, memory: 64MiB, firmware: uefi, disks: [{pool: shared, size: 1GiB}]}");
   t.match(await virsh("undefine efi"), /pass `--nvram`/);
   t.match(await virsh("undefine efi --keep-nvram"), /KEEP_NVRAM is not supported/);
   t.equal(await virsh("undefine efi --nvram; list --all"), "");
+
+  await roost("vdc create shop");
+  await roost("vm create -f - --stopped", '{name: web, vdc: shop, cpus: 1, memory: 64MiB, nics: [], labels: {libvirt/transient: "true"}}');
+  t.match(await virsh("create FILE", xml.replace(/<uuid>.*/, "")), /already exists/, "a tenant's namesake gets no disk");
 });
 
 t.test("domain XML that would mean another VM is rejected", { skip }, async (t) => {

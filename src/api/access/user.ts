@@ -173,7 +173,7 @@ export const userService: ApiHandlers<"UserService"> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const caller = requireUserCaller(context);
     const own = listVdcsWithRole(caller.grants, "admin");
-    const isShown = (user: User): boolean => canAdminister(caller, user) || own.some((vdc) => user.grants.vdcs?.[vdc] !== undefined);
+    const isShown = (user: User): boolean => canAdminister(caller, user) || own.some((vdc) => Object.hasOwn(user.grants.vdcs ?? {}, vdc));
     const users = [...view.users.values()].filter((user) => isActive(user) && isShown(user));
     return {
       users: await mapSliced(

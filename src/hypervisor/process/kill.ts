@@ -111,7 +111,7 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
   return byLibvirt || hadProcess ? "libvirt" : "absent";
 }
 
-/** Returns the domain's emulator processes. Throws if the scan was inconclusive. */
+/** Returns the domain's emulator processes. It can miss one that has not been seen before, if its command line cannot be read in time. */
 export async function findProcesses(mark: DomainMark): Promise<Process[]> {
   const known = processes.known(mark);
   return known.length > 0 ? known : (await processes.scan()).find(mark);

@@ -19,7 +19,7 @@ export function mapContexts<T>(value: T, map: (context: ContextDefinition, vdc: 
   if (Array.isArray(value)) return value.map((one: unknown) => mapContexts(one, map, outerVdc)) as T;
   if (typeof value !== "object" || value === null) return value;
   const vdc = ("vdc" in value && typeof value.vdc === "string" && value.vdc) || outerVdc;
-  if ("disks" in value && "nics" in value && "context" in value)
+  if ("disks" in value && "nics" in value && "context" in value && Array.isArray(value.disks))
     return value.context ? { ...value, context: map(value.context, vdc) } : value;
   return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, mapContexts(one, map, vdc)])) as T;
 }

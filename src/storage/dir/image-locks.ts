@@ -32,7 +32,7 @@ export async function requireUnlocked(
     });
   } catch (error) {
     if (error instanceof ProgramError && error.exit !== null) {
-      if (/No such file or directory/.test(error.stderr)) return;
+      if (error.exit === 1 && /No such file or directory/.test(error.stderr)) return;
       // Nobody can open it for writing, and readers lose nothing.
       if (users === "anyone" && /Read-only file system|Permission denied/.test(error.stderr))
         return await requireUnlocked(path, "writers", options);

@@ -383,7 +383,7 @@ t.test("of the backups that a scan has found, only those are copied that the sec
   for (let i = 0; i < 4; i++) await night();
   for (const row of list("nas")) state.write({ table: "vmBackups", key: row.id, row: { ...row, isFound: true } });
   for (const { id } of list("far")) state.write({ table: "vmBackups", key: id, row: null });
-  for (const key of [...state.backupTrash.keys()]) state.write({ table: "backupTrash", key, row: null });
+  for (const key of Array.from(state.backupTrash.keys())) state.write({ table: "backupTrash", key, row: null });
   for (let i = 0; i < 4; i++) await pass(MINUTE_MS);
   t.same([days("far"), state.backupTrash.size], [[5], 0]);
 });

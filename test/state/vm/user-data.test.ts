@@ -38,3 +38,8 @@ t.test("user data is kept as long as a VM refers to it, even from the trash", as
   log.ok(set({}));
   t.equal(log.state.userData.size, 0);
 });
+
+t.test("labels are not taken for a definition", async (t) => {
+  const labelled = definition("a", { labels: { disks: "a", nics: "b", context: "c" } });
+  t.strictSame(expandUserData(CommandLog.withNodes(1).state, labelled), labelled);
+});
