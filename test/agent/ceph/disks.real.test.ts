@@ -38,7 +38,7 @@ await t.test("a bad sector does not make a disk look empty", { skip: fuseMissing
   ]);
   const path = shell(`losetup --find --show ${dir}/exported`);
   t.teardown(() => void shell(`losetup --detach ${path}; umount --lazy ${dir}/exported; kill $(cat ${dir}/pid) || true; rm -r ${dir}`));
-  const [{ obstacle = "", signatures = [] } = {}] = await listBlockDevices(path);
+  const { obstacle, signatures } = (await listBlockDevices(path))[0]!;
   t.match([obstacle, ...signatures].join(), /cannot be read|ext4/);
   await t.rejects(requireEmptyDisk(path), /Input\/output error|contains ext4/);
 });
