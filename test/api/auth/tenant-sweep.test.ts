@@ -309,6 +309,21 @@ await t.test("the other methods are denied", async (t) => {
 /** These name another tenant on purpose, and have no effect on them. */
 const OFFERS = new Set(["CreatePeering.peer", "SetUser.user"]);
 
+/** `send` gives a stream only a moment, in which a busy machine may not have delivered its refusal. */
+async function isRefusedLater(
+  { service, name, requestStream, responseStream }: Method,
+  request: object,
+  caller: RpcClient,
+): Promise<boolean> {
+  if (!responseStream) return false;
+  const limits = { signal: AbortSignal.timeout(LIMITS.timeoutMs) };
+  const stream = requestStream
+    ? caller.connect(service as never, name as never, { first: request as never, more: (async function* () {})() }, limits)
+    : caller.watch(service as never, name as never, request as never, limits);
+  const responses = stream[Symbol.asyncIterator]();
+  return (await catchError(responses.next().finally(() => responses.return?.()))) !== null;
+}
+
 /** @param isCovered true for the fields that another request of this method has covered */
 async function sweepRequest(method: Method, valid: object, caller: RpcClient, isCovered: (field: string) => boolean): Promise<string[]> {
   const plain = await attempt(method, valid, caller);
@@ -324,7 +339,8 @@ async function sweepRequest(method: Method, valid: object, caller: RpcClient, is
     };
     const error = await tryText(THEIRS);
     // The response need not show that a name of theirs was resolved. A name that nothing has would then fail.
-    if (error === null && !OFFERS.has(`${method.name}.${field}`) && (await tryText(NOBODY)) !== null)
+    const isResolved = error === null && !OFFERS.has(`${method.name}.${field}`) && (await tryText(NOBODY)) !== null;
+    if (isResolved && !(await isRefusedLater(method, withText(valid, path, THEIRS), caller)))
       faults.push(`${method.name} accepts their ${field}`);
     const isReference =
       /(?:Ids?|ids|source|save|kernel|initrd|[nN]ode)$/.test(field) || (error !== plain.error && /not.found|denied|no /.test(error ?? ""));
