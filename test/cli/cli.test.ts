@@ -312,6 +312,7 @@ t.test("saved options apply until they are given again", async (t) => {
   ) => resolveConfig({ kept: { ...kept }, env: {}, flags, ...more });
   const first = resolve({}, { memory: "4096", driver: "simulated", simulatedCpus: "8/2", name: "n1", logLevel: "debug" });
   t.same(first.kept, { driver: "simulated", memory: "4096", simulatedCpus: "8/2" }, "not its name, nor how much it logs");
+  t.same(resolve({}, { backupTo: "/mnt/state" }).kept, { backupTo: "/mnt/state" }, "the system service gets no flags");
   const again = resolve(first.kept, {});
   t.match(again, { values: { memory: "4096", driver: "simulated" }, sources: { memory: "kept", raftTickMs: "default" }, kept: first.kept });
   t.match(resolve(first.kept, { memory: "2048" }), {

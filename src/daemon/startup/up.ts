@@ -13,6 +13,7 @@ import {
   configPaths,
   fileKey,
   flagName,
+  LOG_KEYS,
   type SavedOptions,
   type NodeConfig,
   resolveConfig,
@@ -346,7 +347,7 @@ function rejectNonServiceFlags(config: NodeConfig, { flags, configFile, foregrou
   if (foreground || !isService(config)) return;
   const path = configPaths(config.data).at(-1) ?? "";
   const violations = [
-    ...(["logLevel", "logFormat"] as const).flatMap((key) =>
+    ...LOG_KEYS.flatMap((key) =>
       flags[key] === undefined
         ? []
         : [{ field: flagName(key), message: `cannot be passed to the system service; add \`${fileKey(key)}: ${flags[key]}\` to ${path}` }],

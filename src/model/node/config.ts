@@ -235,28 +235,17 @@ export const IDENTITY_KEYS = ["name", "listen", "advertise", "zone", "labels"] a
 export type IdentityKey = (typeof IDENTITY_KEYS)[number];
 export const isIdentityKey = (key: ConfigKey): key is IdentityKey => IDENTITY_KEYS.some((one) => one === key);
 
-/** Options that `roost up` and `roost join` save in the data directory for later runs. The log level changes too often to be saved. */
-export const SAVED_KEYS = [
-  "driver",
-  "driverProgram",
-  "plugins",
-  "libvirtUri",
-  "acceleration",
-  "guardian",
-  "memory",
-  "poolDirs",
-  "hostDevices",
-  "blockDevices",
-  "webCertificate",
-  "simulatedCpus",
-  "raftTickMs",
-] as const satisfies ConfigKey[];
-type SavedKey = (typeof SAVED_KEYS)[number];
+/** They change too often to be saved, so the system service takes them only from its config file. */
+export const LOG_KEYS = ["logLevel", "logFormat"] as const satisfies ConfigKey[];
+
+type SavedKey = Exclude<ConfigKey, "data" | IdentityKey | (typeof LOG_KEYS)[number]>;
+const isSavedKey = (key: ConfigKey): key is SavedKey => key !== "data" && !isIdentityKey(key) && !LOG_KEYS.some((one) => one === key);
+/** `roost up` and `roost join` save all other options in the data directory. The system service gets no flags, and would silently lack them. */
+export const SAVED_KEYS = CONFIG_KEYS.filter(isSavedKey);
 export type SavedOptions = Partial<Record<SavedKey, string>>;
 
 /** Passing this as a flag's value clears the saved value. */
 export const RESET_VALUE = "default";
-const isSavedKey = (key: ConfigKey): key is SavedKey => SAVED_KEYS.some((one) => one === key);
 
 /** Config file locations; the first that exists wins. The second is the system-wide file from the Debian package. */
 export function configPaths(data: string): string[] {
