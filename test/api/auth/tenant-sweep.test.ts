@@ -321,7 +321,9 @@ async function isRefusedLater(
     ? caller.connect(service as never, name as never, { first: request as never, more: (async function* () {})() }, limits)
     : caller.watch(service as never, name as never, request as never, limits);
   const responses = stream[Symbol.asyncIterator]();
-  return (await catchError(responses.next().finally(() => responses.return?.()))) !== null;
+  const error = await catchError(responses.next());
+  await responses.return?.();
+  return error !== null;
 }
 
 /** @param isCovered true for the fields that another request of this method has covered */
