@@ -216,6 +216,9 @@ t.test("a checkpoint transfer resumes after a broken link, and restarts if its l
   );
   t.equal(from.length, Math.floor(chunks / 30) + 1);
   t.same(late.applied, leader().applied);
+  // A leader that has not heard of the end of this transfer would not offer the next one.
+  leader().propose("caught up");
+  await until(allHave("caught up"), "the leader replicates to it again");
 
   group.isolate(late, true);
   const old = leader();
