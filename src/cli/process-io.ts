@@ -2,6 +2,7 @@
 import { mkdir, open, realpath, rename, rm, stat, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { alreadyExists, nullIfMissing, precondition } from "../base/errors.ts";
+import { syncPath } from "../base/files/atomic-write.ts";
 import type { NewFile, RawIo } from "./io.ts";
 
 /** For guest output, and for programs that use roost as a tunnel. */
@@ -37,8 +38,7 @@ export async function createFile(path: string): Promise<NewFile> {
       await file.sync();
       await file.close();
       await rename(partial, path);
-      await using dir = await open(dirname(path), "r");
-      await dir.sync();
+      await syncPath(dirname(path));
     },
     async discard() {
       await file.close();
@@ -52,8 +52,10 @@ export async function replaceFile(path: string, text: string): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });
   // `realpath` alone would follow another user's link in /tmp, which the kernel refuses to do.
   const place = (await nullIfMissing(stat(path))) === null ? path : await realpath(path);
+  // Unlike in `writeDurably`, the name is unique, because several commands may write the same file at once.
   const partial = `${place}.${process.pid}.partial`;
   await rm(partial, { force: true });
   await writeFile(partial, text, { flag: "wx", mode: 0o600, flush: true });
   await rename(partial, place);
+  await syncPath(dirname(place));
 }

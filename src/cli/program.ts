@@ -140,21 +140,29 @@ function addCommonOptions(command: Command): void {
   command.addHelpText("after", GLOBAL_OPTIONS_NOTE);
 }
 
-/** Arguments that name nothing, and so may be empty. */
-const FREE_TEXT = new Set(["argument", "command", "path", "statements", "text", "value", "word", "words"]);
-/** Other options are cleared with an empty value. */
-const SELECTING_OPTIONS = { context: "--context", data: "--data", socket: "--socket", tokenFile: "--token-file" };
+/** Arguments and options that name nothing, and so may be empty. */
+const FREE_TEXT = new Set(["argument", "command", "description", "path", "statements", "suffix", "text", "value", "word", "words"]);
+/** In these commands, an empty value clears what its option has set. */
+const SETTING_COMMANDS = new Set(["set", "up"]);
+/** These choose the cluster, so not even those commands can clear them. */
+const TARGET_OPTIONS = new Set(["context", "data", "socket", "token-file"]);
 
 /** An empty word usually comes from a shell variable that is not set. The API would take it for "any", and a target for "the default". */
 function rejectEmptyWords(command: Command): void {
-  const isEmpty = (word: unknown): boolean => typeof word === "string" && word.trim() === "";
-  const options = command.optsWithGlobals();
-  const [flag] = Object.entries(SELECTING_OPTIONS).flatMap(([key, name]) => (isEmpty(options[key]) ? name : []));
-  const argument = command.registeredArguments.find(
-    (one, i) => !FREE_TEXT.has(one.name()) && [command.processedArgs[i]].flat().some(isEmpty),
-  );
-  const what = flag ?? argument?.name().toUpperCase();
+  const isEmpty = (value: unknown): boolean => [value].flat().some((word) => typeof word === "string" && word.trim() === "");
+  const mayBeEmpty = (name: string): boolean => FREE_TEXT.has(name) || (SETTING_COMMANDS.has(command.name()) && !TARGET_OPTIONS.has(name));
+  const option = listGivenOptions(command).find(({ name, value }) => isEmpty(value) && !mayBeEmpty(name));
+  const argument = command.registeredArguments.find((one, i) => isEmpty(command.processedArgs[i]) && !FREE_TEXT.has(one.name()));
+  const what = option === undefined ? argument?.name().toUpperCase() : `--${option.name}`;
   if (what !== undefined) throw invalid("", `${what} is empty`, "nothing was changed; check your shell variables");
+}
+
+/** The options on the command line, including the global ones. */
+function listGivenOptions(command: Command | null): { name: string; value: unknown }[] {
+  if (command === null) return [];
+  const given = command.options.filter((option) => command.getOptionValueSource(option.attributeName()) === "cli");
+  const own = given.map((option) => ({ name: option.name(), value: command.getOptionValue(option.attributeName()) as unknown }));
+  return [...own, ...listGivenOptions(command.parent)];
 }
 
 function allCommands(command: Command): Command[] {

@@ -96,8 +96,8 @@ async function saveDomain(session: Session, xml: string, { starts }: { starts: b
   // With libvirt, a transient domain that has shut down would be gone by now, and its name free.
   const looksSame = uuid === "" ? starts && isTransient(existing) : uuid === present.smbiosUuid;
   // A tenant chooses the name, the labels and the SMBIOS UUID of their VM, but not its ID.
-  const isTenants = (present.vdc || DEFAULT_VDC) !== DEFAULT_VDC && grants?.vdcs[present.vdc] === undefined;
-  if (uuid !== existing.id && (!looksSame || isTenants))
+  const belongsToTenant = (present.vdc || DEFAULT_VDC) !== DEFAULT_VDC && grants?.vdcs[present.vdc] === undefined;
+  if (uuid !== existing.id && (!looksSame || belongsToTenant))
     throw alreadyExists("domain", name, `to change it, give its UUID ${existing.id} in the XML`);
   if (starts && !isTransient(existing)) throw precondition("vm-exists", `domain ${name} is already defined`, "start it with `virsh start`");
   const definition = await toDefinition(session, domain, present);

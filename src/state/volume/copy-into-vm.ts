@@ -2,6 +2,7 @@
 import { invalid, precondition } from "../../base/errors.ts";
 import { getVdcName, describeOtherVm } from "../../model/access/vdc.ts";
 import { isStoreReachable } from "../../model/backup/store.ts";
+import { canUseImage } from "../../model/image/tenancy.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
@@ -255,9 +256,7 @@ function isImageVisible(tx: Transaction, reference: string, vdc: string): boolea
   if (belongsToOtherVdc(vdc, rows, listWriters(tx, reference))) return false;
   // A tenant has a file that roost does not manage only until an admin takes it away.
   if (vdc !== DEFAULT_VDC && rows.every(({ role }) => role.kind === "in-place") && !isUsedInVdc(tx.state, reference, vdc)) return false;
-  return rows.some(
-    (row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && [vdc, DEFAULT_VDC].includes(row.vdc),
-  );
+  return rows.some((row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && canUseImage(row, vdc));
 }
 
 /** Returns the VM as it will be once it has stopped, which applies its pending changes. */

@@ -30,6 +30,10 @@ t.test("an empty shell variable stands neither for any object nor for the defaul
     ["node", "fencing", "delete", "n1", "", "--yes"],
     ["cloud", "abandon", "aws", " ", "--yes"],
     ["backup", "delete", "--missing", "--store", "", "--yes"],
+    ["restore", "idle", "--backup", "", "--yes"],
+    ["restore", "idle", "--disk", "", "--yes"],
+    ["vm", "list", "--selector", ""],
+    ["vm", "set", "idle", "--context", ""],
     ...["--context", "--socket", "--data", "--token-file"].map((flag) => ["vm", "delete", "idle", "--yes", flag, ""]),
   ];
   for (const words of lines) t.match(await cli.run(words), { code: 2, err: /is empty/ }, words.join(" "));

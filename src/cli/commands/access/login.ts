@@ -41,8 +41,9 @@ async function trustOnFirstUse(io: Io, address: string, expected: string | undef
 }
 
 export async function confirmFingerprint(io: Io, address: string, found: string, expected: string | undefined): Promise<void> {
-  const fingerprint = found.replaceAll(":", "").toLowerCase();
-  if (expected !== undefined && expected.replaceAll(":", "").toLowerCase() !== fingerprint) {
+  const { normalizeFingerprint } = await import("../../../base/http.ts");
+  const fingerprint = normalizeFingerprint(found);
+  if (expected !== undefined && normalizeFingerprint(expected) !== fingerprint) {
     const hint = "check the address and the fingerprint; someone may be impersonating the cluster";
     throw denied("ca-mismatch", `fingerprint mismatch: the CA of ${address} has the fingerprint ${fingerprint}`, hint);
   }

@@ -48,7 +48,6 @@ async function remove(session: Session, texts: string[], options: DeleteOptions)
   const { now = false, missing = false, store = "", yes = false, wait = false } = options;
   if (missing === texts.length > 0)
     throw invalid("", "expected either backups or `--missing`", "list the backups with `roost backup list`");
-  if (options.store === "") throw invalid("store", "is empty", "omit it for all stores");
   if (store !== "" && !missing) throw invalid("store", "applies only to `--missing`");
   const found = missing ? await listMissing(session, store) : await findBackups(session, texts, true);
   if (found.length === 0) return io.out("No backup is missing.\n");
