@@ -117,8 +117,11 @@ t.test("a disk that is read from an export", { timeout: 120_000 }, async (t) => 
     const { uid, gid } = statSync(`/proc/${pid}`);
     execFileSync("prlimit", [`--pid=${pid}`, "--fsize=0"], { uid, gid });
   }
-  await t.rejects(session.getPull(ref, "vda"), /failed to flush/, "a pull is not done if its last blocks cannot be written");
+  const outcome = await session.getPull(ref, "vda").then(({ state }) => state, String);
   await kill();
+  // Unlike QEMU 7, QEMU 10 has already written them by now.
+  const isComplete = (await read("failing.qcow2")).subarray(UNTOUCHED).equals(content.subarray(UNTOUCHED));
+  t.match(outcome, isComplete ? /^done$/ : /failed to flush/, "a pull is not done if its last blocks cannot be written");
 
   await boot("stopped.qcow2", served);
   const attached = await serve("vdy");
