@@ -3,7 +3,7 @@
 
 if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then
   if ! command -v npm >/dev/null 2>&1; then
-    echo "npm is missing: install Node.js 20 or later with npm (Debian: apt-get install nodejs npm) and run this again" >&2
+    echo "npm is missing: install Node.js with npm (Debian: apt-get install nodejs npm) and run this again" >&2
     exit 1
   fi
   echo "installing npm packages (npm ci) ..."
