@@ -7,36 +7,39 @@ import { errorCode } from "./errors.ts";
 import type { FilePart, ScratchUsage } from "../pool.ts";
 
 const TEMP_PREFIX = ".roost-tmp.";
-/** Temporary files that this process is working on. Any others from this node are left over from a crash. */
+/** The names of the temporary files that this process is working on. Any others from this node are left over from a crash or a stalled pool. */
 const active = new Set<string>();
 
-/** Creates an empty temporary file for this node, readable only by its owner. Release it with `removeTemp`. */
-export async function createTemp(dir: string, nodeId: string): Promise<string> {
-  const path = join(dir, `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`);
-  active.add(path);
-  try {
-    await writeFile(path, "", "wx");
-  } catch (error) {
-    active.delete(path);
-    throw error;
+/** A temporary file, which `sweepTemps` spares until you dispose of it. That does no I/O, so it also works while the storage hangs. */
+export class TempFile implements Disposable {
+  readonly #name: string;
+  #path: string | null = null;
+
+  constructor(nodeId: string) {
+    this.#name = `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`;
+    active.add(this.#name);
   }
-  return path;
+
+  /** Creates it empty, and readable only by its owner. Returns its path. */
+  async createIn(dir: string): Promise<string> {
+    this.#path = join(dir, this.#name);
+    await writeFile(this.#path, "", "wx");
+    return this.#path;
+  }
+
+  async remove(): Promise<void> {
+    if (this.#path !== null) await unlinkIfExists(this.#path);
+  }
+
+  [Symbol.dispose](): void {
+    active.delete(this.#name);
+  }
 }
 
-export async function removeTemp(path: string): Promise<void> {
-  try {
-    await unlinkIfExists(path);
-  } finally {
-    active.delete(path);
-  }
-}
-
-/** Deletes unfinished files of an earlier process of this node that was killed. Files of other nodes may still be in use, and stay. */
+/** Deletes the unfinished files that this node is no longer working on. Files of other nodes may still be in use, and stay. */
 export async function sweepTemps(dir: string, nodeId: string): Promise<void> {
   for (const name of await readdir(dir)) {
-    const path = join(dir, name);
-    if (!name.startsWith(`${TEMP_PREFIX}${nodeId}.`) || active.has(path)) continue;
-    await unlinkIfExists(path);
+    if (name.startsWith(`${TEMP_PREFIX}${nodeId}.`) && !active.has(name)) await unlinkIfExists(join(dir, name));
   }
 }
 
@@ -44,7 +47,7 @@ export async function listTemps(dir: string): Promise<ScratchUsage[]> {
   const found: ScratchUsage[] = [];
   for (const name of await readdir(dir)) {
     if (!name.startsWith(TEMP_PREFIX)) continue;
-    const isInUse = active.has(join(dir, name));
+    const isInUse = active.has(name);
     const file = await nullIfMissing(lstat(join(dir, name)));
     const [nodeId = ""] = name.slice(TEMP_PREFIX.length).split(".");
     if (file !== null) found.push({ name, nodeId, allocatedBytes: file.blocks * 512, isInUse });
@@ -73,12 +76,13 @@ export async function publish(temp: string, name: string, replace = false): Prom
 
 /** Writes a small file durably, completely or not at all. Returns false if there is one with that name, unless that is to be replaced. */
 export async function writeAtomically(path: string, text: string, nodeId: string, { replace = false } = {}): Promise<boolean> {
-  const temp = await createTemp(dirname(path), nodeId);
+  using tempFile = new TempFile(nodeId);
+  const temp = await tempFile.createIn(dirname(path));
   try {
     await writeFile(temp, text, "r+");
     return await publish(temp, basename(path), replace);
   } finally {
-    await removeTemp(temp);
+    await tempFile.remove();
   }
 }
 

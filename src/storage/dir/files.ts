@@ -4,7 +4,7 @@ import { copyFile, lstatExact, readFile, syncFile, truncate, unlinkIfExists, wri
 import { nullIfMissing } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import type { FileVersion, PoolFiles, ScratchFile, ScratchUsage } from "../pool.ts";
-import { createTemp, listTemps, removeTemp, sweepTemps } from "./atomic-files.ts";
+import { listTemps, sweepTemps, TempFile } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
 import { errorCode, toPoolError } from "./errors.ts";
 import type { FileGuard } from "./io-timeout.ts";
@@ -36,7 +36,8 @@ export class DirFiles implements PoolFiles {
   async hasReflink(): Promise<boolean> {
     return (this.#hasReflink ??= await this.#dir.withPool("testing for reflink support", async () => {
       const { path, nodeId } = this.#dir;
-      const temp = await createTemp(path, nodeId);
+      using tempFile = new TempFile(nodeId);
+      const temp = await tempFile.createIn(path);
       try {
         await copyFile(join(path, MARKER_NAME), temp, "reflink");
         return true;
@@ -44,7 +45,7 @@ export class DirFiles implements PoolFiles {
         if (NO_REFLINK.includes(errorCode(error))) return false;
         throw error;
       } finally {
-        await removeTemp(temp);
+        await tempFile.remove();
       }
     }));
   }
@@ -66,20 +67,26 @@ export class DirFiles implements PoolFiles {
   async reserveScratch(): Promise<ScratchFile> {
     const work = "creating a scratch file";
     await this.#dir.requireSpace(0, work);
+    using onFailure = new DisposableStack();
+    const tempFile = onFailure.use(new TempFile(this.#dir.nodeId));
     const path = await this.#dir.withPool(work, async () => {
       await this.#dir.protect();
-      const temp = await createTemp(this.#dir.path, this.#dir.nodeId);
+      const temp = await tempFile.createIn(this.#dir.path);
       await unlinkIfExists(temp);
       return temp;
     });
+    const reservation = onFailure.move();
     return {
       path,
       copyFrom: (source, how) => this.#run(work, () => copyFile(source, path, how)),
       createBlank: (sizeBytes) => this.#run(work, () => writeFile(path, "").then(() => truncate(path, sizeBytes))),
       equals: (other) =>
         this.#run(work, async () => (await readFile(path, MAX_COMPARED_BYTES)).equals(await readFile(other, MAX_COMPARED_BYTES))),
-      // `sweepScratch` deletes what is left.
-      remove: () => this.#run("deleting a scratch file", () => removeTemp(path)).catch(ignore(ANY_OPERATIONAL)),
+      remove: async () => {
+        using _ = reservation;
+        // `sweepScratch` deletes what is left.
+        await this.#run("deleting a scratch file", () => tempFile.remove()).catch(ignore(ANY_OPERATIONAL));
+      },
     };
   }
 

@@ -33,7 +33,7 @@ import { DirFiles } from "./files.ts";
 import { createOverlays } from "./backed-volumes.ts";
 import { FileGuard } from "./io-timeout.ts";
 import { errorCode, toPoolError } from "./errors.ts";
-import { removeTemp, createTemp, publish, sweepTemps } from "./atomic-files.ts";
+import { publish, sweepTemps, TempFile } from "./atomic-files.ts";
 import { type HostDirs, allowPathHint, defaultPoolPath, checkResolvedPath } from "./allowed-paths.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import { requireUsableImage } from "../images/header.ts";
@@ -443,12 +443,13 @@ export class DirPool implements StoragePool {
   ): Promise<VolumeInfo> {
     (options.mayNest === true ? checkFileName : checkVolumeName)(name);
     const taken = (): RoostError => alreadyExists(`volume in pool ${JSON.stringify(this.pool.name)}`, name);
+    using tempFile = new TempFile(this.#nodeId);
     const temp = await this.#withPool(work, async () => {
       if (!this.#swept) await this.#sweep();
       if (options.replace !== true && (await nullIfMissing(lstat(join(this.#dir.path, name)))) !== null) throw taken();
       await this.#dir.protect();
       if (name.includes("/")) await mkdir(dirname(join(this.#dir.path, name)));
-      return await createTemp(this.#dir.path, this.#nodeId);
+      return await tempFile.createIn(this.#dir.path);
     });
     try {
       await fill(temp);
@@ -459,8 +460,8 @@ export class DirPool implements StoragePool {
       if (!published) throw taken();
       return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
     } finally {
-      // If this fails, the next process of this node deletes the file.
-      await settled(this.#guard.run(work, () => removeTemp(temp)));
+      // If this fails, `roost doctor` reports the file, and the next process of this node deletes it.
+      await settled(this.#guard.run(work, () => tempFile.remove()));
     }
   }
 
