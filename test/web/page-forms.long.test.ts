@@ -93,7 +93,7 @@ store.subscribe(() => {
   const node = [...state.nodes.values()].find(({ removing, state }) => removing !== undefined && state !== "removed");
   if (node !== undefined) state.write({ table: "nodes", key: node.id, row: { ...node, state: "removed" } });
 });
-const foreign = { id: "f", name: "legacy", cpus: 1, memoryMib: 512 };
+const foreign = { id: "11111111-2222-4333-8444-00000000000f", name: "legacy", cpus: 1, memoryMib: 512 };
 const hardware = { arch: "x86_64", isLocalTime: false, disks: [], nics: [], hardware: "<domain/>" };
 server.subsystems.vms.describeUnmanaged = async () => ({ ...foreign, ...hardware, bound: [], leftOut: [], faults: [] });
 
