@@ -1,7 +1,7 @@
 # Sourced by the starters (verify, quickstart) from the repository root. Installs the npm packages and puts Node 24 first in PATH.
 # The machine's own Node may be older; it only has to run npm.
 
-if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then
+install_packages() {
   if ! command -v npm >/dev/null 2>&1; then
     echo "npm is missing: install Node.js with npm (Debian: apt-get install nodejs npm) and run this again" >&2
     exit 1
@@ -17,7 +17,22 @@ if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modu
   fi
   rm -f "$npm_log"
   touch node_modules/.package-lock.json
-fi
+}
+
+if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then install_packages; fi
 
 PATH="$PWD/node_modules/.bin:$PATH"
 export PATH
+
+# Under a Node before 20.19, such as Debian 12's, npm silently leaves out the native parts of the linters. So run it again under Node 24.
+if ! oxfmt --version >/dev/null 2>&1; then
+  (
+    # `npm ci` begins by deleting the original.
+    mkdir -p .lab
+    node_copy=$(mktemp -d "$PWD/.lab/node-XXXXXX")
+    trap 'rm -rf "$node_copy"' EXIT
+    cp node_modules/.bin/node "$node_copy"
+    PATH="$node_copy:$PATH"
+    install_packages
+  )
+fi
