@@ -7,7 +7,7 @@ import { stateBackupProblems } from "../../model/cluster/state-backup.ts";
 import { diagnose } from "../../model/health/doctor.ts";
 import type { Node } from "../../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../../model/placement/tolerance.ts";
-import { getSettings } from "../../model/placement/constraints.ts";
+import { findLocalPool, getSettings } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import { describeNodeWait, describeVmWait } from "../../model/health/wait-reasons.ts";
@@ -27,7 +27,6 @@ import { failedFindings, fenceDeviceFindings, guardianFindings, strandedFindings
 import { diagnoseCluster, type Inspector } from "../health/inspection.ts";
 import { NOT_INSPECTED } from "./changes.ts";
 import { msg } from "../../model/messages/message.ts";
-import { listLocalDisks } from "../../model/volume/disk-transfer.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -142,7 +141,7 @@ export function recoveryProblems(view: View, nowMs: number): Problem[] {
     const overdueMs = RECOVERY_OVERDUE_MS + (view.diskReplicas.has(vm.id) ? getSettings(view)["ha.replicaAfterMs"] : 0);
     if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < overdueMs) return [];
     const what = `it is waiting for ${describeVmWait(view, vm, nowMs)}`;
-    const hasLostDisks = view.nodes.get(vm.homeNodeId ?? "")?.state === "removed" && listLocalDisks(view, vm).length > 0;
+    const hasLostDisks = view.nodes.get(vm.homeNodeId ?? "")?.state === "removed" && findLocalPool(view, vm.definition) !== null;
     return [
       {
         code: "recovery",
