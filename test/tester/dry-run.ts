@@ -52,6 +52,11 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
   return inventory;
 }
 
+/** Whether a scan has found that backups have disappeared from a store, or are back. */
+export function isScanNews({ kind }: Event): boolean {
+  return kind === "backup.found" || kind === "backup.missing";
+}
+
 export function compareRefusals(dry: CommandResult, real: CommandResult): string | null {
   const isRefused = ({ code }: CommandResult): boolean => code !== EXIT.ok && code !== EXIT.goal;
   if (isRefused(dry) === isRefused(real)) return null;

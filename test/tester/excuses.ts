@@ -35,6 +35,8 @@ export const EXCUSES = {
     "Some commands print a diff or a plan in place of a sentence. It must still name every VM that stops and all that is deleted.",
   "dry run during a self-test":
     "A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.",
+  "dry run with an outdated scan":
+    "A restore may scan the stores first. Its dry run changes nothing, so it uses the last scan (docs/how-to/restore.md).",
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
   "member that its service removes":
     "A service replaces a broken member, or goes on with an update or a deletion, whatever command is running then.",
