@@ -27,10 +27,10 @@ export PATH
 # Under a Node before 20.19, such as Debian 12's, npm silently leaves out the native parts of the linters. So run it again under Node 24.
 if ! oxfmt --version >/dev/null 2>&1; then
   (
-    # `npm ci` begins by deleting the original.
     mkdir -p .lab
     node_copy=$(mktemp -d "$PWD/.lab/node-XXXXXX")
     trap 'rm -rf "$node_copy"' EXIT
+    # `npm ci` begins by deleting node_modules, and this Node with it.
     cp node_modules/.bin/node "$node_copy"
     PATH="$node_copy:$PATH"
     install_packages

@@ -53,7 +53,7 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
 }
 
 /** Whether a scan has found that backups have disappeared from a store, or are back. */
-export function isScanNews({ kind }: Event): boolean {
+export function isBackupMissingOrBack({ kind }: Event): boolean {
   return kind === "backup.found" || kind === "backup.missing";
 }
 

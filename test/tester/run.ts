@@ -11,7 +11,7 @@ import { createHaEvaluator } from "../../src/controllers/ha/verdict.ts";
 import { isStorageClean } from "./cluster-storage.ts";
 import { listBrokenPools, listLostFileUsers, listNeededIds } from "./damage.ts";
 import { DataModel } from "./data-model.ts";
-import { checkSentences, compareRefusals, findUnnamedLoss, isScanNews, takeInventory } from "./dry-run.ts";
+import { checkSentences, compareRefusals, findUnnamedLoss, isBackupMissingOrBack, takeInventory } from "./dry-run.ts";
 import { isExcused } from "./excuses.ts";
 import { FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
@@ -434,7 +434,7 @@ export class Run {
     this.checked.add("dry run");
     checkTasks(`roost ${command.words.join(" ")}`);
     const allEvents = asState(this.view).events.since(index + 1, Infinity);
-    if (isExcused("dry run with an outdated scan", command.words[0] === "restore" && allEvents.some(isScanNews))) return;
+    if (isExcused("dry run with an outdated scan", command.words[0] === "restore" && allEvents.some(isBackupMissingOrBack))) return;
     const events = allEvents.filter(({ actor }) => actor.startsWith("user:"));
     const namedServices = command.words[0] === "service" ? command.words.flatMap((word) => word.split(/\W/)) : [];
     const replacedIds = this.#memberSteps.slice(earlierSteps).flatMap(({ service, vmId }) => (namedServices.includes(service) ? [] : vmId));

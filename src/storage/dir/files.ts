@@ -1,6 +1,6 @@
 /** Scratch files and reflinks of a directory pool. Scratch files are temporary files (atomic-files.ts), so they are swept after a crash. */
 import { join } from "node:path";
-import { copyFile, lstatExact, readFile, syncFile, truncate, unlinkIfExists, writeFile } from "../../base/files/no-follow.ts";
+import { copyFile, lstatExact, readFile, syncFile, truncate, writeFile } from "../../base/files/no-follow.ts";
 import { nullIfMissing } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import type { FileVersion, PoolFiles, ScratchFile, ScratchUsage } from "../pool.ts";
@@ -72,7 +72,7 @@ export class DirFiles implements PoolFiles {
     const path = await this.#dir.withPool(work, async () => {
       await this.#dir.protect();
       const temp = await tempFile.createIn(this.#dir.path);
-      await unlinkIfExists(temp);
+      await tempFile.remove();
       return temp;
     });
     const reservation = onFailure.move();
