@@ -33,6 +33,11 @@ function normalize(name: string): string {
     .replace(/s$/, "");
 }
 
+/** The options of `command` that are on the command line. */
+export function listTypedOptions(command: Command): Option[] {
+  return command.options.filter((option) => command.getOptionValueSource(option.attributeName()) === "cli");
+}
+
 /** Returns the flag of `command` that corresponds to `field`, or `field` itself if there is none. */
 export function toFlagName(command: Command, field: string): string {
   const typedValues = [...command.args, ...Object.values(command.opts()).flat()];
@@ -45,7 +50,7 @@ export function toFlagName(command: Command, field: string): string {
   const isMap = ["label", "setting", "secret", "option", "param"].includes(root);
   const names = isMap ? [root] : [...nested.toReversed(), root];
   const options = command.options.filter(({ negate }) => !negate);
-  const typed = options.filter((option) => command.getOptionValueSource(option.attributeName()) === "cli");
+  const typed = listTypedOptions(command).filter(({ negate }) => !negate);
   const findExact = (among: readonly Option[], name: string): Option | undefined =>
     [name, ...(Object.hasOwn(SYNONYMS, name) ? SYNONYMS[name]! : [])]
       .map((one) => among.find((option) => normalize(option instanceof FieldOption ? option.field : option.name()) === one))

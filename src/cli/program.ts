@@ -11,7 +11,7 @@ import { DryRun } from "./dry-run.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import { applySummaries, formatOverview } from "./command-groups.ts";
-import { toFlagName } from "./flag-names.ts";
+import { listTypedOptions, toFlagName } from "./flag-names.ts";
 import type { Io } from "./io.ts";
 import { suggestCommands } from "./foreign-commands.ts";
 import { parseFormat, printValue } from "./output/format.ts";
@@ -140,8 +140,9 @@ function addCommonOptions(command: Command): void {
   command.addHelpText("after", GLOBAL_OPTIONS_NOTE);
 }
 
-/** Arguments and options that name nothing, and so may be empty. */
-const FREE_TEXT = new Set(["argument", "command", "description", "path", "statements", "suffix", "text", "value", "word", "words"]);
+/** These name nothing, and so may be empty. */
+const FREE_TEXT_ARGUMENTS = new Set(["argument", "command", "path", "statements", "text", "value", "word", "words"]);
+const FREE_TEXT_OPTIONS = new Set(["description", "suffix"]);
 /** In these commands, an empty value clears what its option has set. */
 const SETTING_COMMANDS = new Set(["set", "up"]);
 /** These choose the cluster, so not even those commands can clear them. */
@@ -150,9 +151,10 @@ const TARGET_OPTIONS = new Set(["context", "data", "socket", "token-file"]);
 /** An empty word usually comes from a shell variable that is not set. The API would take it for "any", and a target for "the default". */
 function rejectEmptyWords(command: Command): void {
   const isEmpty = (value: unknown): boolean => [value].flat().some((word) => typeof word === "string" && word.trim() === "");
-  const mayBeEmpty = (name: string): boolean => FREE_TEXT.has(name) || (SETTING_COMMANDS.has(command.name()) && !TARGET_OPTIONS.has(name));
+  const mayBeEmpty = (name: string): boolean =>
+    FREE_TEXT_OPTIONS.has(name) || (SETTING_COMMANDS.has(command.name()) && !TARGET_OPTIONS.has(name));
   const option = listGivenOptions(command).find(({ name, value }) => isEmpty(value) && !mayBeEmpty(name));
-  const argument = command.registeredArguments.find((one, i) => isEmpty(command.processedArgs[i]) && !FREE_TEXT.has(one.name()));
+  const argument = command.registeredArguments.find((one, i) => isEmpty(command.processedArgs[i]) && !FREE_TEXT_ARGUMENTS.has(one.name()));
   const what = option === undefined ? argument?.name().toUpperCase() : `--${option.name}`;
   if (what !== undefined) throw invalid("", `${what} is empty`, "nothing was changed; check your shell variables");
 }
@@ -160,8 +162,10 @@ function rejectEmptyWords(command: Command): void {
 /** The options on the command line, including the global ones. */
 function listGivenOptions(command: Command | null): { name: string; value: unknown }[] {
   if (command === null) return [];
-  const given = command.options.filter((option) => command.getOptionValueSource(option.attributeName()) === "cli");
-  const own = given.map((option) => ({ name: option.name(), value: command.getOptionValue(option.attributeName()) as unknown }));
+  const own = listTypedOptions(command).map((option) => ({
+    name: option.name(),
+    value: command.getOptionValue(option.attributeName()) as unknown,
+  }));
   return [...own, ...listGivenOptions(command.parent)];
 }
 

@@ -33,6 +33,7 @@ t.test("an empty shell variable stands neither for any object nor for the defaul
     ["restore", "idle", "--backup", "", "--yes"],
     ["restore", "idle", "--disk", "", "--yes"],
     ["vm", "list", "--selector", ""],
+    ["pool", "create", "vms", "--path", "", "--shared"],
     ["vm", "set", "idle", "--context", ""],
     ...["--context", "--socket", "--data", "--token-file"].map((flag) => ["vm", "delete", "idle", "--yes", flag, ""]),
   ];
