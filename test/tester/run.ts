@@ -434,14 +434,15 @@ export class Run {
     this.checked.add("dry run");
     checkTasks(`roost ${command.words.join(" ")}`);
     const allEvents = asState(this.view).events.since(index + 1, Infinity);
-    if (isExcused("dry run with an outdated scan", command.words[0] === "restore" && allEvents.some(isBackupMissingOrBack))) return;
+    const isOutdated = isExcused("dry run with an outdated scan", command.words[0] === "restore" && allEvents.some(isBackupMissingOrBack));
     const events = allEvents.filter(({ actor }) => actor.startsWith("user:"));
     const namedServices = command.words[0] === "service" ? command.words.flatMap((word) => word.split(/\W/)) : [];
     const replacedIds = this.#memberSteps.slice(earlierSteps).flatMap(({ service, vmId }) => (namedServices.includes(service) ? [] : vmId));
-    const mismatch =
-      compareRefusals(dry, real) ??
-      checkSentences(command.words, dry, events) ??
-      (hasEnded ? findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed), replacedIds) : null);
+    const mismatch = isOutdated
+      ? checkSentences(command.words, dry, [])
+      : (compareRefusals(dry, real) ??
+        checkSentences(command.words, dry, events) ??
+        (hasEnded ? findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed), replacedIds) : null));
     if (mismatch !== null) this.fail(`dry run: roost ${command.words.join(" ")}: ${mismatch}`);
   }
 
