@@ -230,7 +230,7 @@ export class DryRun implements ActiveDryRun {
 
   #pretendToCreate(path: string): Awaited<ReturnType<Io["createFile"]>> {
     this.#noteSkipped(`write ${path}`);
-    return { write: async () => {}, commit: async () => {}, discard: async () => {} };
+    return { write: async () => {}, commit: async () => {}, [Symbol.asyncDispose]: async () => {} };
   }
 
   /** Unlike after `skip`, the command continues, because its later steps may be refused or change more. */

@@ -2,12 +2,11 @@ import { precondition } from "../base/errors.ts";
 import { isExpected } from "../base/failures.ts";
 import type { RpcClient } from "../base/rpc/client.ts";
 
-export interface NewFile {
+/** Hold it with `await using`, which deletes what was written unless it has been committed. */
+export interface NewFile extends AsyncDisposable {
   write: (bytes: Uint8Array) => Promise<void>;
   /** Resolves once the file is durable under its final name. */
   commit: () => Promise<void>;
-  /** Deletes what was written. */
-  discard: () => Promise<void>;
 }
 
 /** A temporary file that the user edits. */

@@ -40,7 +40,7 @@ export async function createFile(path: string): Promise<NewFile> {
       await rename(partial, path);
       await syncPath(dirname(path));
     },
-    async discard() {
+    async [Symbol.asyncDispose]() {
       await file.close();
       await rm(partial, { force: true });
     },

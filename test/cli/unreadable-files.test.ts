@@ -1,5 +1,5 @@
 /** A file that cannot be read must not pass for a missing one. The tests use a loop of links, which stops root too. */
-import { readFile } from "node:fs/promises";
+import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { currentContext } from "../../src/cli/client/context.ts";
@@ -16,6 +16,16 @@ t.test("a command does not go to the local cluster because the chosen context is
 
 t.test("an unreadable file is not overwritten", async (t) => {
   await t.rejects(createFile(join(t.testdir({ loop: t.fixture("symlink", "loop") }), "loop")), /cannot write .*ELOOP/);
+});
+
+t.test("a new file that is not committed leaves nothing behind", async (t) => {
+  const dir = t.testdir();
+  for (const name of ["given-up", "kept"]) {
+    await using file = await createFile(join(dir, name));
+    await file.write(Buffer.from("secret"));
+    if (name === "kept") await file.commit();
+  }
+  t.same(await readdir(dir), ["kept"]);
 });
 
 t.test("a context is saved behind its link, and never through a link that waits under the temporary name", async (t) => {

@@ -58,13 +58,8 @@ export async function saveDownload(
   download: (write: (bytes: Uint8Array) => Promise<void>) => Promise<void>,
 ): Promise<void> {
   if (path === "-") return await download((bytes) => io.raw.write(bytes));
-  const file = await io.createFile(path);
-  try {
-    await download((bytes) => file.write(bytes));
-  } catch (thrown) {
-    await file.discard();
-    throw thrown;
-  }
+  await using file = await io.createFile(path);
+  await download((bytes) => file.write(bytes));
   await file.commit();
   io.out(`${name}: saved to ${path}\n`);
 }

@@ -171,7 +171,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
       return {
         write: async (bytes) => void parts.push(bytes),
         commit: async () => void files.set(path, Buffer.concat(parts).toString("latin1")),
-        discard: async () => {},
+        [Symbol.asyncDispose]: async () => {},
       };
     },
     readStdin: async () => files.get("-") ?? "",

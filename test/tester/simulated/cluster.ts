@@ -208,7 +208,7 @@ function createIo(output: CommandResult, signal: AbortSignal): Omit<Io, "readStd
       return {
         write: async (bytes) => void parts.push(bytes),
         commit: () => writeFile(path, Buffer.concat(parts)),
-        discard: async () => {},
+        [Symbol.asyncDispose]: async () => {},
       };
     },
     raw: { async *input() {}, write: async () => {}, enterRawMode: () => null },

@@ -60,7 +60,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         const hint = "use `--out FILE`, which creates a file that only you can read";
         throw precondition("file-permissions", "the output file is world-readable and would expose the private key", hint);
       }
-      const file = options.out === undefined ? null : await io.createFile(options.out);
+      await using file = options.out === undefined ? null : await io.createFile(options.out);
       const ttlMs = parseDurationOption("--ttl", options.ttl);
       const { createKeyAndRequest } = await import("../../../base/crypto/certificate-request.ts");
       const { keyPem, requestPem } = await createKeyAndRequest();

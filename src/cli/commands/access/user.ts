@@ -207,7 +207,7 @@ Example (a job that can only restart the VMs of one vdc):
     .sessionAction(async (session, name: string, options: RoleFlags & { user?: string; only?: string[]; ttl?: string; out?: string }) => {
       const { call } = session;
       const ttlMs = parseDurationOption("--ttl", options.ttl);
-      const file = options.out === undefined ? null : await io.createFile(options.out);
+      await using file = options.out === undefined ? null : await io.createFile(options.out);
       const request = { user: options.user, name, grants: parseGrants(options), allowedMethods: options.only, ttlMs };
       const created = await call("UserService", "CreateUserToken", request);
       if (file !== null) {

@@ -79,27 +79,22 @@ function addStateBackup(state: RoostCommand, io: Io): void {
     .summary("Write a state backup to a file")
     .description("Write a state backup to a new file. To restore it on other hosts, you also need the recovery key.")
     .sessionAction(async (session, path: string) => {
-      const file = await io.createFile(path);
+      await using file = await io.createFile(path);
       const reader = new FrameReader("the downloaded backup", STATE_BACKUP_MAGIC);
       let bytes = 0;
       const heads: StateBackupHeader[] = [];
-      try {
-        for await (const { data } of session.client.watch(
-          "ClusterService",
-          "DownloadStateBackup",
-          { consistency: session.consistency },
-          getCallLimits(session, BACKUP_TIMEOUT_MS),
-        )) {
-          const [first] = reader.push(data);
-          if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as StateBackupHeader);
-          await file.write(data);
-          bytes += data.length;
-        }
-        reader.finish();
-      } catch (thrown) {
-        await file.discard();
-        throw thrown;
+      for await (const { data } of session.client.watch(
+        "ClusterService",
+        "DownloadStateBackup",
+        { consistency: session.consistency },
+        getCallLimits(session, BACKUP_TIMEOUT_MS),
+      )) {
+        const [first] = reader.push(data);
+        if (heads.length === 0 && first !== undefined) heads.push(JSON.parse(new TextDecoder().decode(first)) as StateBackupHeader);
+        await file.write(data);
+        bytes += data.length;
       }
+      reader.finish();
       await file.commit();
       const [head] = heads;
       const answer = {

@@ -40,27 +40,17 @@ export function addSupportBundleCommand(program: RoostCommand, handlers: Handler
       const path = out ?? `${name}.tar.gz`;
       const options = command.optsWithGlobals<GlobalOptions>();
       const isLocal = (await resolveTarget(io, options)).tls === undefined;
-      const file = await io.createFile(path);
-      try {
-        const { files, errors } = await collect(
-          session,
-          isLocal ? handlers : null,
-          options.data === undefined ? {} : { data: options.data },
-        );
-        const archive = pack();
-        for (const [part, text] of [...files].toSorted(([a], [b]) => (a < b ? -1 : 1)))
-          archive.entry({ name: `${name}/${part}`, mode: 0o600 }, text);
-        archive.finalize();
-        const bytes = gzipSync(Buffer.concat(await Array.fromAsync(archive as AsyncIterable<Uint8Array>)));
-        await file.write(bytes);
-        await file.commit();
-        if (errors > 0)
-          printNote(io, "warning", `${formatCount(errors, "part")} could not be collected; errors.txt in the archive says why`);
-        io.out(`Wrote ${path} (${formatBytes(bytes.length)}). It has names and addresses, so look through it before you share it.\n`);
-      } catch (error) {
-        await file.discard();
-        throw error;
-      }
+      await using file = await io.createFile(path);
+      const { files, errors } = await collect(session, isLocal ? handlers : null, options.data === undefined ? {} : { data: options.data });
+      const archive = pack();
+      for (const [part, text] of [...files].toSorted(([a], [b]) => (a < b ? -1 : 1)))
+        archive.entry({ name: `${name}/${part}`, mode: 0o600 }, text);
+      archive.finalize();
+      const bytes = gzipSync(Buffer.concat(await Array.fromAsync(archive as AsyncIterable<Uint8Array>)));
+      await file.write(bytes);
+      await file.commit();
+      if (errors > 0) printNote(io, "warning", `${formatCount(errors, "part")} could not be collected; errors.txt in the archive says why`);
+      io.out(`Wrote ${path} (${formatBytes(bytes.length)}). It has names and addresses, so look through it before you share it.\n`);
     });
 }
 

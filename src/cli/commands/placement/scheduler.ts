@@ -116,7 +116,7 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
       const request = { history: options.history ?? false, consistency: session.consistency };
       const { text } = await session.call("SchedulerService", "ExportPlanFile", request);
       if (file === undefined || file === "-") return io.out(text);
-      const created = await io.createFile(file);
+      await using created = await io.createFile(file);
       await created.write(Buffer.from(text));
       await created.commit();
       io.err(`Exported to ${file}\n`);
