@@ -61,11 +61,12 @@ async function findRemote(session: Session, type: ResourceType, state: Values, m
   // The name of a deleted resource, such as db01, may be a prefix of another one's id.
   if (remote === null || remote["id"] !== state["id"]) return null;
   if (type.hasUniqueId) return remote;
+  const known = memo?.remote ?? state;
   // Not every kind has a creation time, and a tenant can take any free name.
-  if (memo !== null && (remote["created_at_ms"] ?? null) === null && (remote["vdc"] ?? "") !== (memo.remote["vdc"] ?? "")) return null;
+  if ((remote["created_at_ms"] ?? null) === null && (remote["vdc"] ?? "") !== (known["vdc"] ?? "")) return null;
   if (remote["created_at_ms"] === state["created_at_ms"]) return remote;
   // An image is as old as its oldest copy, which may have gone with its node.
-  return typeof remote["checksum"] === "string" && remote["checksum"] === (memo?.remote ?? state)["checksum"] ? remote : null;
+  return typeof remote["checksum"] === "string" && remote["checksum"] === known["checksum"] ? remote : null;
 }
 
 /** @param replaced for a create, the resource of the same name that is already in Terraform's state */

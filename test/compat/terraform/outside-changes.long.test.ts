@@ -73,6 +73,17 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
     t.match(await other.plan(), "already exists");
   });
 
+  await t.test("not even in place of one that was imported", async (t) => {
+    const other = await Workspace.create(host, "imported");
+    const resource = 'resource "roost_firewall" "mail" {\n name = "mail"\n vms = ["db"]\n allow = ["tcp/25"]\n}';
+    await host.must("firewall", "create", "mail", "--vms", "db", "--allow", "tcp/25");
+    await other.apply(`${resource}\nimport {\n to = roost_firewall.mail\n id = "mail"\n}`);
+    await host.must("firewall", "delete", "mail", "--yes");
+    await host.must("firewall", "create", "mail", "--vdc", "shop", "--vms", "*");
+    await other.write(resource);
+    t.match(await other.plan(), "already exists");
+  });
+
   await t.test("a service with an image can ignore its roles", async (t) => {
     const other = await Workspace.create(host, "roles");
     const configureService = (isRunning: boolean): string => `
