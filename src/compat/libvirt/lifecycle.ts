@@ -96,7 +96,7 @@ async function saveDomain(session: Session, xml: string, { starts }: { starts: b
   // With libvirt, a transient domain that has shut down would be gone by now, and its name free.
   const looksSame = uuid === "" ? starts && isTransient(existing) : uuid === present.smbiosUuid;
   // A tenant chooses the name, the labels and the SMBIOS UUID of their VM, but not its ID.
-  const belongsToTenant = (present.vdc || DEFAULT_VDC) !== DEFAULT_VDC && grants?.vdcs[present.vdc] === undefined;
+  const belongsToTenant = (present.vdc || DEFAULT_VDC) !== DEFAULT_VDC && !Object.hasOwn(grants?.vdcs ?? {}, present.vdc);
   if (uuid !== existing.id && (!looksSame || belongsToTenant))
     throw alreadyExists("domain", name, `to change it, give its UUID ${existing.id} in the XML`);
   if (starts && !isTransient(existing)) throw precondition("vm-exists", `domain ${name} is already defined`, "start it with `virsh start`");
