@@ -53,10 +53,8 @@ export interface VmBackup extends Omit<IndexEntry, "wasDeleted">, CanaryMark {
   test?: BackupTest;
   /** Its store no longer lists it, although nobody has deleted it. It blocks garbage collection until it is back or deleted. */
   missing?: true;
-  /** A scan has added it, so whoever can write to its store may have forged it. */
+  /** A scan has added it or its original, so whoever can write to that store may have forged it. */
   isFound?: true;
-  /** It is a copy of such a backup, and must not displace those that this cluster has created. */
-  isCopyOfFound?: true;
   /** Retention would have taken it, but it was locked or in use. So it is no surprise when many such backups expire together. */
   isOverdue?: true;
   /**

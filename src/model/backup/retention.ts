@@ -11,26 +11,28 @@ export interface LocalDay {
   month: number;
 }
 
-export type RetainedBackup = Pick<VmBackup, "id" | "atMs" | "orderMs" | "damaged" | "missing" | "test" | "lockedUntilMs" | "isCopyOfFound">;
+export type RetainedBackup = Pick<VmBackup, "id" | "atMs" | "orderMs" | "damaged" | "missing" | "test" | "lockedUntilMs" | "isFound">;
 
 /** 1970-01-01 was a Thursday, and weeks start on Monday. */
 const DAYS_SINCE_MONDAY = 3;
 
 /**
  * Returns the backups that no rule keeps. Each rule keeps the newest backup of its last N periods that have one, so nothing expires while a VM
- * is not being backed up. The rules are applied to all backups, to the intact ones, and to the trustworthy ones. So a doubtful backup never
- * displaces a better one, and still stays for its normal time, since the next backup may heal it.
+ * is not being backed up. The rules are applied to all backups, to the intact ones, to the trustworthy ones, and to those of them that this cluster
+ * knows it has made. So a doubtful backup never displaces a better one, and still stays for its normal time, since the next backup may heal it.
  */
 export function listExpired<T extends RetainedBackup>(backups: readonly T[], keep: Retention, toDay: (atMs: number) => LocalDay): T[] {
   if (Object.values(keep).every((count) => count === 0)) return [];
   const all = backups.toSorted(compareBackups);
   const intact = all.filter(isIntact);
-  const trustworthy = intact.filter((backup) => !isDateInDoubt(backup) && backup.test?.passed !== false && backup.isCopyOfFound !== true);
-  const kept = new Set([all, intact, trustworthy].flatMap((candidates) => candidates.slice(0, keep.last)));
+  const trustworthy = intact.filter((backup) => !isDateInDoubt(backup) && backup.test?.passed !== false);
+  const own = trustworthy.filter((backup) => backup.isFound !== true);
+  const kept = new Set([all, intact, trustworthy, own].flatMap((candidates) => candidates.slice(0, keep.last)));
   if (keep.daily + keep.weekly + keep.monthly > 0) {
     const days = new Map(all.map((backup) => [backup, toDay(backup.atMs)]));
     const getDay = (backup: T): LocalDay => days.get(backup)!;
-    for (const candidates of [all, intact, trustworthy, ...listConsistentDates(trustworthy, getDay)])
+    const consistent = [trustworthy, own].flatMap((candidates) => listConsistentDates(candidates, getDay));
+    for (const candidates of [all, intact, trustworthy, own, ...consistent])
       for (const backup of listKeptByCalendar(candidates, keep, getDay)) kept.add(backup);
   }
   return all.filter((backup) => !kept.has(backup));
@@ -113,15 +115,11 @@ export function listUncopied(
   const store = view.backupStores.get(second?.storeId ?? "");
   if (second === undefined || store === undefined) return [];
   const uncopied = vmIds.flatMap((vmId) => {
-    const backups = listVmBackups(view, vmId).filter(isIntact);
+    const all = listVmBackups(view, vmId);
+    const backups = all.filter(isIntact);
     const missing = backups.filter((backup) => isScheduledBy(backup, schedule) && !hasIntactCopy(view, backup, store));
     if (missing.length === 0) return [];
-    const toCandidates = (rows: readonly VmBackup[]) => inheritFailedTests(rows, listVmBackups(view, vmId));
-    const candidates = [
-      // As the copies that they would become.
-      ...toCandidates(missing).map((one) => (one.isFound === true ? { ...one, isCopyOfFound: true as const } : one)),
-      ...toCandidates(backups.filter((backup) => isScheduledBy(backup, second))),
-    ];
+    const candidates = inheritFailedTests([...missing, ...backups.filter((backup) => isScheduledBy(backup, second))], all);
     const expired = new Set(listExpired(candidates, second.keep, toDay).map(({ row }) => row));
     return missing.filter((backup) => !expired.has(backup));
   });

@@ -126,7 +126,7 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
     ...(orderMs !== undefined && { orderMs }),
     ...(description && { description }),
     ...(test?.passed === false && { test: { ...test, isInherited: true as const } }),
-    ...((original.isFound ?? original.isCopyOfFound) && { isCopyOfFound: true as const }),
+    ...(original.isFound && { isFound: true as const }),
     ...pickOrigin(original),
     ...pickFreezeError(original),
     ...pickVolumeIds(original),

@@ -4,8 +4,14 @@ import { listExpired } from "../../../src/model/backup/retention.ts";
 import type { Retention } from "../../../src/model/backup/schedule.ts";
 import { createCalendar } from "../../../src/controllers/schedule/cron.ts";
 
-/** Backups are written as their UTC time in 2027, in the order of their creation. A trailing `!` marks a damaged one, `-` a missing one, and `?` one
- * that has failed its restore test. */
+const MARKS: Record<string, object> = {
+  "!": { damaged: ["vda"] },
+  "-": { missing: true },
+  "?": { test: { passed: false } },
+  "+": { isFound: true },
+};
+
+/** Backups are written as their UTC time in 2027, in the order of their creation, and may end with one of the `MARKS`. */
 type Case = [name: string, keep: Partial<Retention>, backups: string[], expired: string[], timeZone?: string];
 
 const CASES: Case[] = [
@@ -25,6 +31,8 @@ const CASES: Case[] = [
   ["a damaged backup does not take its day's place", { daily: 1 }, ["01-01T02", "01-01T14!"], []],
   ["nor does a missing one", { last: 1 }, ["01-01T02", "01-02T02-"], []],
   ["nor one that does not boot", { last: 1 }, ["01-01T02", "01-02T02?", "01-03T02?"], ["01-02T02?"]],
+  ["nor one that a scan has found", { last: 1, daily: 1 }, ["01-01T02", "01-02T02+", "01-03T02+"], ["01-02T02+"]],
+  ["but that still outranks one that does not boot", { last: 1, daily: 1 }, ["01-01T02+", "01-02T02?"], []],
   ["the order of creation counts, and not the date", { last: 1 }, ["12-01T02", "01-02T02"], ["12-01T02"]],
   ["a clock that was ahead takes no month's place", { monthly: 2 }, ["01-31T02", "02-01T02", "12-01T02", "02-02T02"], []],
   ["nor does one that was behind", { monthly: 2 }, ["01-31T02", "02-01T02", "01-05T02", "02-02T02"], ["02-01T02"]],
@@ -32,7 +40,7 @@ const CASES: Case[] = [
 
 for (const [name, keep, ids, expected, timeZone = "UTC"] of CASES) {
   const backups = ids.map((id, position) => {
-    const marks = { "!": { damaged: ["vda"] }, "-": { missing: true }, "?": { test: { passed: false } } }[id.slice(8)];
+    const marks = MARKS[id.slice(8)];
     return { id, atMs: Date.parse(`2027-${id.slice(0, 8)}:00Z`), orderMs: Date.parse("2028-01-01") + position, ...marks } as VmBackup;
   });
   const expired = listExpired(backups, { last: 0, daily: 0, weekly: 0, monthly: 0, ...keep }, createCalendar(timeZone));
