@@ -151,8 +151,8 @@ export class LabTestbed implements Testbed {
     const other = loop === null ? `--path ${PATHS.shared}` : "--driver lvm --set device=36001405000000000";
     const pool = `pool create shared --shared ${ceph === null ? other : rbd}`;
     if (loop !== null) this.localPool = "--driver lvm-thin --set source=fast";
-    // A fault of the storage needs guests that are writing to it.
-    const vms = ["first", "second"].map((name) => `vm create ${name} --memory 128M --cpus 1 --pool shared --disk 4M --wait`);
+    // A fault of the storage needs guests that are writing to it. If their names were words, any message with one would look like a leak to a tenant.
+    const vms = ["writer1", "writer2"].map((name) => `vm create ${name} --memory 128M --cpus 1 --pool shared --disk 4M --wait`);
     const init = [`storage init ${FILE_SIZE} --yes --timeout 3m`, ...vms];
     // A guest that is still booting misses the power button.
     this.setup = [...(storage === null ? [pool] : init), "settings set vm.shutdownTimeoutMs 15s"];
