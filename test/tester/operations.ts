@@ -66,6 +66,12 @@ function moveDisks(pick: Picker): string | string[] {
   return `vm move-disks ${vm} --pool ${pick.pool()} ${pick.maybe(`--disk ${target}`, 30)}`;
 }
 
+/** Each file has a new name, because a VM may have taken an earlier one out of the trash. */
+function repairStrayFile(pick: Picker): string[] {
+  const id = `00000000-0000-4000-8000-${pick.newName("").padStart(12, "0")}`;
+  return [`write ${PATHS.shared}/vol-${id}.raw stray`, "doctor --fix --yes"];
+}
+
 /** A VM uses a file in place, as an adopted one does, and then gets its own copy. */
 function takeOverDisk(pick: Picker): string[] {
   pick.require(!isTenant(pick.user));
@@ -434,7 +440,7 @@ const CLUSTER_OPERATIONS: Operations = {
   SetNode: [1, (pick) => `node set ${pick.node()} --zone ${pick.oneOf("east", "west")}`],
   SetZone: [1, (pick) => [`node set ${pick.node()} --zone east`, "wait 50", `zone set east ${pick.oneOf("primary", "none")}`]],
   StopAgent: [1, () => "down"],
-  Repair: [2, () => [`write ${PATHS.shared}/vol-00000000-0000-4000-8000-000000000000.raw stray`, "doctor --fix --yes"]],
+  Repair: [2, repairStrayFile],
   ApplyRebalance: [2, () => "cluster rebalance --even --apply --max-steps 2"],
   StartSelfTest: [1, () => "cluster test --no-wait"],
   CancelSelfTest: [1, () => ["cluster test --no-wait", "cluster test --cancel"]],
