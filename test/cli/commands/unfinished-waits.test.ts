@@ -8,6 +8,7 @@ import { type CliHost, cliHost } from "../../support/api/cli.ts";
 import { fingerprint } from "../../../src/cluster/certificates/ca.ts";
 import { waitUntilSpared } from "../../../src/cli/commands/node/restart-wait.ts";
 import { buildResealCommand } from "../../../src/cluster/secrets/vault.ts";
+import type { RollingReboot } from "../../../src/model/cluster/cluster.ts";
 
 async function openHost(t: Test): Promise<CliHost> {
   const host = await cliHost(3);
@@ -55,4 +56,17 @@ t.test("an agent that was too busy to say what stopping it would cost is not sto
   const host = await openHost(t);
   const client = { call: () => Promise.reject(unavailable("agent-busy", "it did not respond")) } as Partial<RpcClient>;
   await t.rejects(waitUntilSpared({ io: host.io, client } as Session, []), /did not respond/);
+});
+
+t.test("a dry run is refused for a cost that waiting would not remove", async (t) => {
+  const host = await openHost(t);
+  const { state } = host.cluster.store;
+  const nodeIds = [...state.nodes.values()].filter(({ name }) => name === "n2").map(({ id }) => id);
+  const reboot = { state: "stopped", step: "reboot", nodeIds, position: 0 } as RollingReboot;
+  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, reboot } });
+  for (const line of ["down", "upgrade /roost", "upgrade /roost --all"]) {
+    const words = [...line.split(" "), "--dry-run"];
+    t.match(await host.run(words), { code: EXIT.precondition, err: /cannot stop now: the rolling reboot/ }, line);
+    t.match(await host.run([...words, "--accept", "procedure"]), { code: EXIT.ok }, line);
+  }
 });

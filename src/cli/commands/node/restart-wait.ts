@@ -1,10 +1,10 @@
 /** Makes a command that stops a node's agent wait until the cluster can spare it. */
 import { sleep } from "../../../base/async/timeout.ts";
-import { precondition } from "../../../base/errors.ts";
+import { precondition, type RoostError } from "../../../base/errors.ts";
 import { isExpected } from "../../../base/failures.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
-import { applyConsent, type Consent, describeCost, explainCosts, findObstacle } from "../../../model/disruption/cost.ts";
+import { applyConsent, type Consent, type Cost, describeCost, explainCosts, findObstacle } from "../../../model/disruption/cost.ts";
 import type { Session } from "../../client/session.ts";
 import { isDryRun, printChanges, printWarnings } from "../../io.ts";
 
@@ -12,7 +12,7 @@ const POLL_MS = 1_000;
 
 /**
  * Waits for the node that `client` is connected to. Quorum, and a node that cannot be asked, are left to the command, which explains them better.
- * A dry run only prints the costs.
+ * A dry run does not wait, and prints the costs instead.
  * @throws RoostError `precondition` if waiting does not help, or takes longer than `--timeout`
  */
 export async function waitUntilSpared(session: Session, accepted: readonly Consent[], client: RpcClient = session.client): Promise<void> {
@@ -31,14 +31,27 @@ export async function waitUntilSpared(session: Session, accepted: readonly Conse
     return null;
   });
   for (let node = first; node !== null; node = await fetchNode()) {
-    const costs = applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
+    const costs = requireNoRefusal(node, accepted);
     const obstacle = findObstacle(costs);
     if (obstacle === undefined || isDryRun(io)) return printWarnings(io, explainCosts(costs));
-    if (obstacle.status === "refused" || io.nowMs() > endMs || io.signal.aborted) {
-      const hint = `try again later, wait longer with \`--timeout\`, or pass \`--accept ${obstacle.cause}\``;
-      throw precondition("disruption-refused", `${node.name} cannot stop now: ${describeCost(obstacle)}`, hint);
-    }
+    if (io.nowMs() > endMs || io.signal.aborted) throw cannotStop(node, obstacle);
     report(`${node.name}: waiting, because ${describeCost(obstacle)}`);
     await sleep(POLL_MS);
   }
+}
+
+/**
+ * Returns what else it would cost to restart the node's agent, apart from quorum.
+ * @throws RoostError `precondition` if there is a cost that waiting does not remove
+ */
+export function requireNoRefusal(node: Node__Output, accepted: readonly Consent[]): Cost[] {
+  const costs = applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
+  const obstacle = findObstacle(costs);
+  if (obstacle?.status === "refused") throw cannotStop(node, obstacle);
+  return costs;
+}
+
+function cannotStop(node: Node__Output, obstacle: Cost): RoostError {
+  const hint = `try again later, wait longer with \`--timeout\`, or pass \`--accept ${obstacle.cause}\``;
+  return precondition("disruption-refused", `${node.name} cannot stop now: ${describeCost(obstacle)}`, hint);
 }

@@ -17,7 +17,7 @@ import { printList } from "../../output/format.ts";
 import { type GlobalOptions, type Session, withLocalSession, withSession } from "../../client/session.ts";
 import { applyConsent, type Consent, explainCosts } from "../../../model/disruption/cost.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
-import { waitUntilSpared } from "./restart-wait.ts";
+import { requireNoRefusal, waitUntilSpared } from "./restart-wait.ts";
 
 /** Half of the maximum request size. */
 const CHUNK_BYTES = 2 * 2 ** 20;
@@ -112,7 +112,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
     throw asRoostError(thrown).fault.kind === "unsupported" ? tooOldError("the node you are connected to") : thrown;
   });
   const ordered = upgradeOrder(nodes.filter((one) => !isUnreachable(one)));
-  if (isDryRun(io)) await printCosts(session, ordered, accepted);
+  if (isDryRun(io)) await previewCosts(session, ordered, accepted);
   io.dryRun?.()?.skip(`upgrade ${ordered.map(({ name }) => name).join(", ")}, in this order`);
   const release = await readSignature(handlers, path);
   const file = await handlers.openToSend(path);
@@ -151,8 +151,9 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   }
 }
 
-async function printCosts({ io, call }: Session, nodes: readonly Node__Output[], accepted: readonly Consent[]): Promise<void> {
+async function previewCosts({ io, call }: Session, nodes: readonly Node__Output[], accepted: readonly Consent[]): Promise<void> {
   const answers = await Promise.all(nodes.map(({ id }) => call("NodeService", "GetNode", { node: id })));
+  for (const { node } of answers) if (node !== null) requireNoRefusal(node, accepted);
   printWarnings(io, explainCosts(answers.flatMap(({ node }) => applyConsent(node?.restartCosts ?? [], accepted))));
 }
 
