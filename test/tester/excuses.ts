@@ -73,6 +73,8 @@ export const EXCUSES = {
     "A backup has the disks that the VM had at some instant, so one that was added or removed meanwhile may be missing.",
   "backup on a failing disk":
     "Nothing protects a chunk from a fault of its storage, not even a lock. Any backup in that store may share it.",
+  "lock from a slow clock":
+    "The leader limits a lock by its own clock, so it may accept a deletion too early. The store still keeps the backup (docs/known-limitations.md).",
   "lost disk that a rollback drops": "A disk whose file a fault has destroyed has nothing to put into the trash.",
   "only copy closed by a fence":
     "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/data-loss.md).",

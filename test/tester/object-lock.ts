@@ -39,6 +39,8 @@ export function listLockedStores({ backupStores }: View): { id: string; name: st
 export class LockModel {
   /** When each backup in a locked store was written. */
   readonly #writtenMs = new Map<string, number>();
+  /** The backups that were recorded while the leader's clock was so far behind that it cut their locks short. */
+  readonly #misdatedIds = new Set<string>();
   readonly #view: View;
   readonly #fail: (violation: string) => void;
   readonly #readStoreClock: () => number;
@@ -59,10 +61,13 @@ export class LockModel {
     const known = new Set(vmBackups.keys());
     const kept = [...vmBackups.values()].filter(({ id, missing }) => isClockRight && missing !== true && this.isLocked(id));
     return () => {
-      for (const { id, storeId } of vmBackups.values())
-        if (isWritten && !known.has(id) && storeIds.includes(storeId)) this.#writtenMs.set(id, this.#readStoreClock());
+      for (const { id, storeId } of vmBackups.values()) {
+        if (known.has(id) || !storeIds.includes(storeId)) continue;
+        if (isWritten) this.#writtenMs.set(id, this.#readStoreClock());
+        if (this.#readStoreClock() - atMs > LOCK_MS) this.#misdatedIds.add(id);
+      }
       for (const { id, storeId } of kept)
-        if (!vmBackups.has(id) && this.#view.backupStores.has(storeId))
+        if (!vmBackups.has(id) && this.#view.backupStores.has(storeId) && !isExcused("lock from a slow clock", this.#misdatedIds.has(id)))
           this.#fail(`object lock: ${command.type} deleted backup ${id} before its lock had ended`);
     };
   };
