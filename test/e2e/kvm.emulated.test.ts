@@ -172,4 +172,9 @@ t.test("the tutorial under KVM", async (t) => {
     t.match(report, /watchdog.* passed/);
     t.match(report, /failover.* passed/);
   });
+
+  // The agent knows only that libvirtd has dropped its connection, not why.
+  if (!t.passing())
+    for (const host of hosts.filter(({ machine }) => machine.isOn))
+      await type(host, "journalctl -u roost -u libvirtd -p warning --no-pager -o short-monotonic");
 });
