@@ -173,7 +173,7 @@ t.test("the tutorial under KVM", async (t) => {
     t.match(report, /failover.* passed/);
   });
 
-  // The agent knows only that libvirtd has dropped its connection, not why.
+  // A task's error does not say why libvirtd failed, and the hosts' journals are deleted at teardown.
   if (!t.passing())
     for (const host of hosts.filter(({ machine }) => machine.isOn))
       await type(host, "journalctl -u roost -u libvirtd -p warning --no-pager -o short-monotonic");
