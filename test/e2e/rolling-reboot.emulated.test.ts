@@ -70,7 +70,8 @@ t.test("hosts reboot through systemd, and the cluster storage keeps serving", { 
     return pattern.test(stdout);
   };
 
-  const host = await KvmHost.create(lab, disk, 1);
+  // On a slow machine, one CPU is not enough for an OSD, a guest and the agent.
+  const host = await KvmHost.create(lab, disk, 1, "EPYC", ["-smp", "2"]);
   const next = cluster.node(3);
   const rebootRequest = join(lab.base, "reboot-requested");
   await Promise.all([formCluster(lab, say), host.powerOn()]);
