@@ -14,8 +14,8 @@ import { Cluster } from "../support/real/e2e.ts";
 import { bootNas, buildKvmDisk, KvmHost, SLOW_HOST_SETTINGS, SLOW_RAFT } from "../support/real/kvm-hosts.ts";
 
 const STEP_MS = 600_000;
-/** An emulated agent can be too busy to answer a keepalive ping or to check its pool in time. The command is then refused, and changes nothing. */
-const HOST_TOO_BUSY = /Connection dropped|(?:cannot|can) reach pool vms/;
+/** An emulated agent can be too busy to answer a call or a keepalive ping, or to check its pool, in time. The command is then refused, and changes nothing. */
+const HOST_TOO_BUSY = /Connection dropped|call .*timed out after|(?:cannot|can) reach pool vms/;
 const MAX_ATTEMPTS = 4;
 /** Debian does not confine swtpm. Like Ubuntu's profile, this one has the same capabilities and allows none of roost's paths. */
 const SWTPM_PROFILE = `include <tunables/global>

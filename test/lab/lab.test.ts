@@ -287,7 +287,8 @@ await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async 
       60_000,
     );
     const again = lastRunMarks(await serial())[0]?.n ?? 0;
-    t.ok(again > 5 && again <= (marks.at(-1)?.n ?? 0) + 1, `the counter goes on (${again} after ${marks.at(-1)?.n})`);
+    // The guest writes a mark to its disk before it prints it, and may have powered off in between.
+    t.ok(again > 5 && again <= (marks.at(-1)?.n ?? 0) + 2, `the counter goes on (${again} after ${marks.at(-1)?.n})`);
     t.match(domainXml(web1), /<memory unit='MiB'>96</, "96 MiB are enough");
   });
 
