@@ -87,10 +87,10 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
   };
   const plans = planVms(candidates, { name, vdc, networks, newIdentity, pool: place.pool, available });
   const spaceWarnings = request.inPlace ? [] : warnAboutSpace(view, plans, place);
-  const start = async (to: CallContext): Promise<ImportVmResponse> => {
-    const { vms: admitted, warnings } = admit(to, view, plans, moving);
+  const start = async (to: CallContext, chosen: VmImportPlan[]): Promise<ImportVmResponse> => {
+    const { vms: admitted, warnings } = admit(to, view, chosen, moving);
     const vms = admitted.map(({ id, definition }, i) => {
-      const { source, label, vm } = candidates[i]!;
+      const { source, label, vm } = candidates[plans.indexOf(chosen[i]!)]!;
       const addresses = vm.disks.map(({ address, file }) => (file === null ? null : address));
       return { id: moving?.id ?? id, definition, source, label, addresses };
     });
@@ -102,8 +102,8 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
     for (const plan of plans.filter(({ blockers }) => blockers.length === 0))
       try {
         warnings.push(...admit(context, view, [plan], moving).warnings);
-        // Only the applier knows whether the VM can be stopped, and start on a host.
-        if (moving !== null) await dryRun(context, "ImportVm", (_, scratch) => start(scratch), request);
+        // The applier has checks of its own, such as whether the node can reach the pool.
+        await dryRun(context, "ImportVm", (_, scratch) => start(scratch, [plan]), request);
       } catch (thrown) {
         plan.blockers.push(toBlocker(thrown, "Definition"));
       }
@@ -114,7 +114,7 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
     if (reasons.length > 0)
       throw precondition("import-blocked", `cannot import ${originalName || "the VM"}: ${reasons.join(" ")}`, "nothing was created");
   }
-  return await start(context);
+  return await start(context, plans);
 }
 
 export const importService: ApiHandlers<"ImportService"> = {
