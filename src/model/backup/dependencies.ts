@@ -49,6 +49,12 @@ export function indexBackupUsers(view: Pick<View, "volumes" | "vms" | "trash">):
   return users;
 }
 
+/** A VM in the trash that needs the backup. Its live restore cannot finish there. */
+export function findTrashedUser(view: Pick<View, "volumes" | "trash">, backupId: string): Vm | undefined {
+  const trashed = [...view.trash.values()].map(({ vm }) => vm);
+  return trashed.find((vm) => listBackupDependencies(view, vm).some((disk) => disk.backupId === backupId));
+}
+
 /** Why the VM's disks cannot be copied or moved now; null if they are complete. */
 export function checkRestored(view: Volumes, vm: Vm): RoostError | null {
   const { name } = vm.definition;

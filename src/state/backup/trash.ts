@@ -11,6 +11,7 @@ import {
   type TrashedBackup,
   type VmBackup,
 } from "../../model/backup/backup.ts";
+import { findTrashedUser } from "../../model/backup/dependencies.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -61,8 +62,14 @@ export function remove(tx: Transaction, { backupIds, now = false, ifInTrash = fa
 
 function requireDeletable(tx: Transaction, backup: VmBackup, users: readonly string[] | undefined): void {
   const { id, missing, lockedUntilMs = 0 } = backup;
-  if (users !== undefined)
-    throw precondition("backup-in-use", `backup ${id} is in use by ${formatList(users)}`, "delete it when it is no longer in use");
+  if (users !== undefined) {
+    const trashed = findTrashedUser(tx.state, id);
+    const hint =
+      trashed === undefined
+        ? "delete it when it is no longer in use"
+        : `if you no longer need VM ${trashed.definition.name}, delete it permanently with \`roost trash delete ${trashed.id}\``;
+    throw precondition("backup-in-use", `backup ${id} is in use by ${formatList(users)}`, hint);
+  }
   if (!isLocked(backup, tx.atMs) || missing === true) return;
   const left = formatDuration(lockedUntilMs - tx.atMs);
   throw precondition("backup-locked", `backup ${id} is locked for another ${left}`, "delete it when its lock has ended");

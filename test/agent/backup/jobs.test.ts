@@ -198,6 +198,9 @@ t.test("a backup outlives its VM, and cannot be deleted while something reads it
     code: "in-use",
     reason: mentions("VM web"),
   });
+  state.write({ table: "trash", key: "old", row: { vm: { ...state.vms.get(vmId)!, id: "old" } } as never });
+  t.match(await catchError(ask({ type: "backup.delete", backupIds: ["one"] })), { hint: mentions("roost trash delete old") });
+  state.write({ table: "trash", key: "old", row: null });
   state.write({ table: "vms", key: vmId, row: vm });
   await run({ type: "vm.desire", vmId, action: "delete", nodeId: null });
   t.same([state.vms.size, rows()], [0, ["one"]]);
