@@ -142,7 +142,7 @@ function findEndpoint({ row }: Canary): Endpoint | undefined {
 }
 
 /** Sends the largest packet that the network allows from this node's canary to that of every other node, which returns it. */
-async function checkTraffic(run: TestRun, node: Node, network: Network, booted: readonly Canary[]): Promise<Verdict> {
+export async function checkTraffic(run: TestRun, node: Node, network: Network, booted: readonly Canary[]): Promise<Verdict> {
   const obstacle = checkNetwork(node, network);
   if (obstacle !== null) return obstacle;
   const attached = booted.filter((canary) => findEndpoint(canary) !== undefined);
@@ -151,10 +151,12 @@ async function checkTraffic(run: TestRun, node: Node, network: Network, booted: 
   if (own === undefined || others.length === 0) return skip("it needs working canaries on two nodes");
   const isEchoed = async (to: Canary, bytes: number): Promise<boolean> => {
     const packet = { from: findEndpoint(own)!, to: findEndpoint(to)!, bytes };
-    return (await own.tryAsk({ operation: "send", packet }, ECHO_TIMEOUT_MS)) !== undefined;
+    const send = async (): Promise<boolean> => (await own.tryAsk({ operation: "send", packet }, ECHO_TIMEOUT_MS)) !== undefined;
+    if (await send()) return true;
+    // A guest on a busy host is silent too. The packet counts as lost only if it gets no echo after both guests have answered.
+    await Promise.all([own, to].map((canary) => canary.ask({ operation: "identify" })));
+    return await send();
   };
-  // Only a lost packet may be the reason for a missing answer.
-  await own.ask({ operation: "identify" });
   const { mtu, name, lan } = network;
   const unreached: Canary[] = [];
   for (const other of others) if (!(await isEchoed(other, mtu))) unreached.push(other);

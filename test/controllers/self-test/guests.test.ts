@@ -1,7 +1,9 @@
-/** Which canaries a self-test boots. */
+/** Which canaries a self-test boots, and what it concludes from their silence. */
 import t from "tap";
-import { checkGuests } from "../../../src/controllers/self-test/guests.ts";
+import type { Canary } from "../../../src/controllers/self-test/canary.ts";
+import { checkGuests, checkTraffic } from "../../../src/controllers/self-test/guests.ts";
 import type { TestRun } from "../../../src/controllers/self-test/run.ts";
+import type { Network } from "../../../src/model/network/network.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import { CommandLog, pool } from "../../state/log.ts";
 
@@ -21,4 +23,18 @@ t.test("a node gets no canary in a pool that leaves it out", async (t) => {
   };
   await checkGuests(run as unknown as TestRun, [...state.nodes.values()]);
   t.same(tested, ["n2"]);
+});
+
+t.test("a guest that is too busy to echo a packet is not blamed on the network", async (t) => {
+  const network = { id: "net", name: "default", mtu: 1450 } as Network;
+  let isPeerBusy = true;
+  const [own, peer] = ["n1", "n2"].map((name) => ({
+    node: { name, info: { networks: [{ networkId: network.id, problem: "", mode: "bridged" }] } } as Node,
+    row: { definition: { nics: [{ mac: name, ip: name }] } },
+    tryAsk: async () => (isPeerBusy ? undefined : 0),
+    ask: async () => void (isPeerBusy &&= name !== "n2"),
+  }));
+  const run = { deps: { store: { view: () => CommandLog.withNodes(2).state } } };
+  const verdict = await checkTraffic(run as unknown as TestRun, own!.node, network, [own, peer] as unknown as Canary[]);
+  t.match(verdict, /^packets of 1450 bytes reached 1 node/);
 });
