@@ -62,7 +62,7 @@ function unscheduledFindings(view: View, nowMs: number): Finding[] {
   });
   if (vms.length === 0) return [];
   const what = `no backup schedule applies to ${formatVms(vms)} any longer`;
-  const todo = "compare their labels with `roost backup schedule list`; give VMs that need no backup the label backup=none";
+  const todo = `compare their labels with \`roost backup schedule list\`; if a VM needs no backup, ${suggestExemption(vms)}`;
   return [{ code: "backup-unscheduled", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 
@@ -71,8 +71,7 @@ function inPlaceFindings(view: View): Finding[] {
   const vms = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !isExempt(vm) && vm.definition.disks.some(isOmittedDisk));
   if (vms.length === 0) return [];
   const what = `backups leave out the disks of ${formatVms(vms)} that are used in place (\`clone: false\`)`;
-  const [name] = vms.map(({ definition }) => definition.name).toSorted();
-  const todo = `take the disks over (see \`roost protection\`), or back them up with another tool and label the VMs, as in \`roost vm set ${name} --label backup=none\``;
+  const todo = `take the disks over (see \`roost protection\`), or back up each VM with another tool and ${suggestExemption(vms)}`;
   return [{ code: "backup-incomplete", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 
@@ -91,12 +90,17 @@ function formatVms(vms: readonly Vm[]): string {
   return names.length === 1 ? `VM ${names[0]}` : `${formatCount(names.length, "VM")} (${formatList(names)})`;
 }
 
+function suggestExemption(vms: readonly Vm[]): string {
+  const [name] = vms.map(({ definition }) => definition.name).toSorted();
+  return `label it, as in \`roost vm set ${name} --label backup=none\``;
+}
+
 function noBackupFindings(view: View, vms: readonly Vm[]): Finding[] {
   if (vms.length === 0) return [];
   const todo =
     view.backupStores.size === 0
       ? "add a store with `roost backup store create`; see `roost docs backups`"
-      : "create a schedule with `roost backup schedule create`; give VMs that need no backup the label backup=none";
+      : `create a schedule with \`roost backup schedule create\`; if a VM needs no backup, ${suggestExemption(vms)}`;
   return [
     {
       code: "no-backup",
