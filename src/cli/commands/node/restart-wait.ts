@@ -31,7 +31,8 @@ export async function waitUntilSpared(session: Session, accepted: readonly Conse
     return null;
   });
   for (let node = first; node !== null; node = await fetchNode()) {
-    const costs = requireNoRefusal(node, accepted);
+    requireNoRefusal(node, accepted);
+    const costs = listRestartCosts(node, accepted);
     const obstacle = findObstacle(costs);
     if (obstacle === undefined || isDryRun(io)) return printWarnings(io, explainCosts(costs));
     if (io.nowMs() > endMs || io.signal.aborted) throw cannotStop(node, obstacle);
@@ -40,15 +41,15 @@ export async function waitUntilSpared(session: Session, accepted: readonly Conse
   }
 }
 
-/**
- * Returns what else it would cost to restart the node's agent, apart from quorum.
- * @throws RoostError `precondition` if there is a cost that waiting does not remove
- */
-export function requireNoRefusal(node: Node__Output, accepted: readonly Consent[]): Cost[] {
-  const costs = applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
-  const obstacle = findObstacle(costs);
+/** @throws RoostError `precondition` if restarting the node's agent has a cost that waiting does not remove */
+export function requireNoRefusal(node: Node__Output, accepted: readonly Consent[]): void {
+  const obstacle = findObstacle(listRestartCosts(node, accepted));
   if (obstacle?.status === "refused") throw cannotStop(node, obstacle);
-  return costs;
+}
+
+/** Leaves out quorum. */
+function listRestartCosts(node: Node__Output, accepted: readonly Consent[]): Cost[] {
+  return applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
 }
 
 function cannotStop(node: Node__Output, obstacle: Cost): RoostError {
