@@ -78,6 +78,8 @@ export const EXCUSES = {
   "lost disk that a rollback drops": "A disk whose file a fault has destroyed has nothing to put into the trash.",
   "only copy closed by a fence":
     "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/data-loss.md).",
+  "shutdown that a cancel cannot stop":
+    "Nothing can revoke a shutdown that the guest has received, so the consent to its loss outlasts the task (docs/known-limitations.md).",
   "snapshot of a VM that leaves its cloud":
     "The cloud has its data. It goes with the instance, or stays with the original of a VM that moves home.",
   "source of a live migration":
@@ -96,6 +98,8 @@ export const EXCUSES = {
   "VM whose source never existed":
     "The operator went on after a failed import. The finding names the missing file, which only they can supply.",
   "interrupted upload": "It can be resumed for a day, and is then deleted.",
+  "checkpoint from before a recovery":
+    "The checkpoints of a lost disk may be all that is left of data that the state does not know of, so they stay (docs/known-limitations.md).",
   "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;
 

@@ -25,10 +25,13 @@ export async function testLab(shared: SharedPool, skip: string | false = false):
       outcome.transcript.findIndex((line) => line.endsWith(" repair")),
     );
     t.equal(outcome.violation, null, "no promise is broken", describeOutcome(outcome));
-    t.same(
-      tour.filter((line) => /\[exit \d+\]$/.test(line)),
-      [],
-      "no command fails",
-    );
+    const failed = tour.findIndex((line) => /\[exit \d+\]$/.test(line));
+    // The cause is usually in the events before the failure.
+    t.equal(tour[failed], undefined, "no command fails", {
+      transcript: tour
+        .slice(0, failed + 20)
+        .slice(-200)
+        .join("\n"),
+    });
   });
 }

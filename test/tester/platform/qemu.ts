@@ -124,12 +124,14 @@ export class Drive {
   }
 
   changeBitmaps({ remove, add }: BitmapChange): void {
+    // After a migration, the source's QEMU accepts the change, but no longer writes to the image.
+    if (this.#recording === null) return;
     this.image.update(({ bitmaps }) => {
       for (const name of remove) delete bitmaps[name];
       for (const name of add) bitmaps[name] = { changed: [], inUse: true };
     });
-    for (const name of remove) this.#recording!.delete(name);
-    for (const name of add) this.#recording!.add(name);
+    for (const name of remove) this.#recording.delete(name);
+    for (const name of add) this.#recording.add(name);
   }
 
   endMirror(how: "pivot" | "abort"): void {

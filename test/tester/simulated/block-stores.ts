@@ -130,8 +130,13 @@ abstract class Store implements BlockStore {
 
   /** The agent can be killed on either side of the effect. */
   protected async change(work: (directory: Inode) => void): Promise<void> {
+    const { root } = currentProcess().machine.mounts.findFilesystem(this.path);
     await takeTime(TOOL_MS);
-    await this.read(work);
+    await this.read((directory) => {
+      // A command fails with its disk, and does not carry on with the replacement.
+      if (directory.filesystem.root !== root) throw unavailable("program-failed", "the volume manager failed: its disk is gone");
+      work(directory);
+    });
     await takeTime(TOOL_MS);
   }
 }

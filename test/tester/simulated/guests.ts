@@ -26,7 +26,7 @@ export class Guests {
   readonly #known = new WeakSet<Qemu>();
   /** Those whose guests have powered themselves off. */
   readonly #poweredOff = new WeakSet<Qemu>();
-  /** The VMs for which a user has accepted a loss. That lasts only while they have unfinished tasks. */
+  /** The VMs for which a user has accepted a loss. That lasts only while they have unfinished tasks, or the shutdown is under way. */
   readonly #consents = new Set<string>();
   #writes = 0;
 
@@ -35,9 +35,11 @@ export class Guests {
     watch(({ acceptedLosses = [] }) => {
       for (const id of acceptedLosses) this.#consents.add(id.split("/")[0]!);
       return () => {
-        for (const vmId of this.#consents)
-          if (![...view.tasks.values()].some(({ object, endedAtMs }) => object.id === vmId && endedAtMs === null))
-            this.#consents.delete(vmId);
+        for (const vmId of this.#consents) {
+          if ([...view.tasks.values()].some(({ object, endedAtMs }) => object.id === vmId && endedAtMs === null)) continue;
+          const isShuttingDown = this.listAll().some(({ domain }) => domain.vmId === vmId && domain.state === "shutting-down");
+          if (!isExcused("shutdown that a cancel cannot stop", isShuttingDown)) this.#consents.delete(vmId);
+        }
       };
     });
     this.#tick();
