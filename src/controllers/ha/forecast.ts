@@ -23,6 +23,7 @@ import {
   checkReplicaAvailable,
   checkReplicable,
   describeReplicaFailover,
+  listAwaitingFailover,
   withReplicaHome,
 } from "../../model/replica/replica.ts";
 import { describeLocalStorage } from "../../model/volume/host-disk.ts";
@@ -75,7 +76,8 @@ export function forecastFailure(
     }),
   );
   // VMs that are already waiting compete for the same capacity.
-  const waiting = [...listDisplacedVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...held.filter((vm) => !stays.has(vm.id))]
+  const displaced = [...listDisplacedVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...listAwaitingFailover(view)];
+  const waiting = [...displaced, ...held.filter((vm) => !stays.has(vm.id))]
     .map((vm) => ({ ...withReplicaHome(view, vm), definition: vm.nextDefinition ?? vm.definition }))
     .toSorted(compareHaOrder);
   const planned = quorum ? planRecovery(view, lost, waiting) : new Map<string, PlannedRecovery>();

@@ -1,8 +1,8 @@
 /**
  * Admission control: plans new VMs so that the cluster can still survive failures. Each plan is checked as if it were
  * applied. VMs that would provably make a failure unsurvivable are replanned without the offending nodes. If survival is
- * merely unproven, they are admitted. Failovers are never held back. Pure; called by the leader's loop and by what-if.
- * See docs/design/placement.md.
+ * merely unproven, they are admitted. Failovers are held back only for other failovers. Pure; called by the leader's loop and by
+ * what-if. See docs/design/placement.md.
  */
 import { computeUsage } from "../../model/placement/capacity.ts";
 import { hash32 } from "../../model/placement/hash.ts";
@@ -16,6 +16,7 @@ import { planPlacements } from "../../scheduler/plan.ts";
 import { RiskModel, type WorkBudget } from "../../scheduler/tolerance/risk.ts";
 import { checkFailure, checkTolerance, isShortfall, type Tolerance } from "../../scheduler/tolerance/tolerance.ts";
 import type { Plan, PlanRequest, PlannedPlacement, Reserve } from "../../scheduler/types.ts";
+import { reserveForReplicaFailovers } from "./replica-failovers.ts";
 import { PlacementOverlay } from "./tentative-view.ts";
 import { hasRunSinceStop } from "../../model/vm/lifecycle.ts";
 
@@ -46,7 +47,8 @@ const MAX_RETRIED = 16;
 /** Kinds of refused VMs for which all nodes are checked, in each round. For further kinds only the planned node is closed. */
 const MAX_VM_CLASSES = 4;
 
-export function planWithReserve(view: View, request: PlanRequest, seed: string, options: AdmissionOptions = {}): AdmissionResult {
+export function planWithReserve(view: View, wanted: PlanRequest, seed: string, options: AdmissionOptions = {}): AdmissionResult {
+  const request = reserveForReplicaFailovers(view, wanted, seed);
   const goal = getToleranceGoal(getSettings(view));
   const make = (reserve: readonly Reserve[]): AdmissionResult => {
     const whole = reserve.length === 0 ? request : { ...request, reserve };

@@ -16,7 +16,6 @@ import type { Plan, PlanKind, PlannedPlacement, PlanRequest } from "../../schedu
 import type { CommandResult } from "../../state/outcome.ts";
 import { Backoff } from "../task/backoff.ts";
 import { planWithReserve } from "./admission.ts";
-import { reserveForReplicaFailovers } from "./replica-failovers.ts";
 import { nodesToAvoid } from "./request.ts";
 import { PendingQueue } from "./pending-vms.ts";
 import type { Command } from "../../state/commands.ts";
@@ -75,7 +74,7 @@ export function createPlacementController(store: Store, effects: PlacementEffect
     };
     const seed = effects.newId();
     const promised = [...inFlight].flatMap(({ placements }) => placements);
-    const { plan, request } = planWithReserve(view, reserveForReplicaFailovers(view, wanted, seed), seed, {
+    const { plan, request } = planWithReserve(view, wanted, seed, {
       cache: plannerCache,
       promised,
     });

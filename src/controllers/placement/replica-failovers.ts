@@ -3,7 +3,7 @@
  * that recover meanwhile must leave it the capacity that the forecast has promised it. Pure.
  */
 import { Reservations } from "../../model/placement/reservations.ts";
-import { checkAutomaticFailover, getFailoverTime, withReplicaHome } from "../../model/replica/replica.ts";
+import { listAwaitingFailover, withReplicaHome } from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { compareHaOrder } from "../../scheduler/items.ts";
@@ -16,11 +16,13 @@ import type { PlanRequest } from "../../scheduler/types.ts";
  * that got a place.
  */
 export function reserveForReplicaFailovers(view: View, request: PlanRequest, seed: string): PlanRequest {
-  const waiting = request.kind === "recover" ? listAwaitingFailover(view).map((vm) => withReplicaHome(view, vm)) : [];
+  const waiting = request.kind === "recover" ? listAwaitingFailover(view) : [];
   if (waiting.length === 0) return request;
-  const byId = new Map([...request.vms.map((id) => view.vms.get(id)!), ...waiting].map((vm) => [vm.id, vm]));
-  const vms = [...byId.values()].toSorted(compareHaOrder).map(({ id }) => id);
-  const { placements } = planPlacements(viewAfterFailure(view, [], waiting), { ...request, vms }, seed);
+  const others = request.vms.map((id) => view.vms.get(id)!).filter((vm) => !waiting.includes(vm));
+  const all = [...others, ...waiting.map((vm) => withReplicaHome(view, vm))]
+    .map((vm) => preferIfDecided(view, vm))
+    .toSorted(compareHaOrder);
+  const { placements } = planPlacements(viewAfterFailure(view, [], all), { ...request, vms: all.map(({ id }) => id) }, seed);
   const reserved = new Reservations([...(request.inFlight ?? [])]);
   for (const vm of waiting) {
     const placement = placements.find(({ vmId }) => vmId === vm.id);
@@ -29,14 +31,8 @@ export function reserveForReplicaFailovers(view: View, request: PlanRequest, see
   return { ...request, inFlight: reserved.byNode };
 }
 
-/** Leaves out the VMs that need an operator, because those could hold the capacity forever. */
-function listAwaitingFailover(view: View): Vm[] {
-  return [...view.diskReplicas.values()].flatMap((replica) => {
-    const vm = view.vms.get(replica.vmId);
-    if (vm?.state !== "recovering" || vm.desired.hold) return [];
-    if (replica.failover !== undefined) return vm;
-    // The loss no longer grows once the VM has stopped, so the time of the failover makes no difference.
-    const atMs = getFailoverTime(view, vm, replica);
-    return atMs !== null && checkAutomaticFailover(view, vm, replica, atMs) === null ? vm : [];
-  });
+/** A VM that has given up its last writes must run. Its replica's node had the capacity when that was decided. */
+function preferIfDecided(view: View, vm: Vm): Vm {
+  if (vm.failover?.lossMs === undefined && view.diskReplicas.get(vm.id)?.failover === undefined) return vm;
+  return { ...vm, definition: { ...vm.definition, ha: { ...vm.definition.ha, priority: Number.MAX_SAFE_INTEGER } } };
 }

@@ -191,6 +191,17 @@ export function getFailoverTime(view: View, vm: Vm, { stoppedAtMs = 0, sourceLos
   return sourceLost?.atMs ?? vm.stateSinceMs + afterMs;
 }
 
+/** The VMs that will fail over to their replicas unless their nodes return. Leaves out those that may need an operator. */
+export function listAwaitingFailover(view: View): Vm[] {
+  return [...view.diskReplicas.values()].flatMap((replica) => {
+    const vm = view.vms.get(replica.vmId);
+    if (vm?.state !== "recovering" || vm.desired.hold) return [];
+    if (replica.failover !== undefined) return replica.failure === undefined ? vm : [];
+    const atMs = getFailoverTime(view, vm, replica);
+    return atMs !== null && checkAutomaticFailover(view, vm, replica, atMs) === null ? vm : [];
+  });
+}
+
 /** What a failure of its node would cost a VM that has a usable replica. Empty for any other VM. */
 export function describeReplicaFailover(view: View, { id, definition }: Vm): string {
   const point = view.diskReplicas.get(id)?.point ?? null;

@@ -1,0 +1,45 @@
+/** Who gets the memory on a replica's node while its VM waits to fail over. */
+import t from "tap";
+import { forecastFailure } from "../../../src/controllers/ha/forecast.ts";
+import { planWithReserve } from "../../../src/controllers/placement/admission.ts";
+import { diskIn } from "../../state/log.ts";
+import { Cluster, HA, NODE } from "../../state/replica/cluster.ts";
+
+/** `v` and `web` do not both fit on n3, and `web` fits nowhere else. Then n2, where `v` runs, fails. */
+function setUp({ priority = 0, webNode = "n2" } = {}): Cluster {
+  const cluster = new Cluster({ memoryMib: 2_048 });
+  const { log } = cluster;
+  for (const id of ["n4", "n5"]) log.join(id);
+  for (const id of ["n1", "n4", "n5"]) log.hello(id, { ...NODE, memoryMib: id === webNode ? 4_096 : 1_024 });
+  log.hello("n2", { ...NODE, memoryMib: 8_192 });
+  log.running("web", webNode, {
+    memoryMib: 2_560,
+    disks: [diskIn("shared")],
+    ha: { enabled: true, priority, onQuorumLoss: HA.onQuorumLoss },
+  });
+  cluster.fail("n2", 1_000);
+  return cluster;
+}
+
+function placeWeb({ log }: Cluster): string | undefined {
+  return planWithReserve(log.state, { vms: ["web"], mode: "batch", kind: "recover", scoring: null }, "seed").plan.placements[0]?.nodeId;
+}
+
+t.test("the restart priority decides, although only one VM has to wait", async (t) => {
+  t.equal(placeWeb(setUp({ priority: -1 })), undefined);
+  t.equal(placeWeb(setUp({ priority: 1 })), "n3");
+});
+
+t.test("a failover that has been decided comes first, unless it is stuck", async (t) => {
+  const cluster = setUp({ priority: 1 });
+  cluster.log.ok({ type: "vm.fail-over", vmId: "v", acceptLoss: false });
+  t.equal(placeWeb(cluster), undefined);
+  cluster.log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, failure: "I/O error" }, { origin: "n3" });
+  t.equal(placeWeb(cluster), "n3");
+});
+
+t.test("the forecast of a second failure does not promise that memory again", async (t) => {
+  const { log } = setUp({ priority: -1, webNode: "n4" });
+  const { fates } = forecastFailure(log.state, ["n4"], { zone: null, leaderId: null, whyNoExpiry: () => null });
+  t.match(fates, [{ vmId: "web", fate: "waits", why: "not enough capacity" }]);
+});
