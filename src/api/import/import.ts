@@ -1,5 +1,6 @@
 /** Imports VMs from other hypervisors (docs/design/import.md). */
 import { precondition } from "../../base/errors.ts";
+import { isExpected } from "../../base/failures.ts";
 import { withDefaults } from "../../base/rpc/rpc.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { ImportVmRequest__Output, ImportVmResponse } from "../../gen/roost/v1/import.ts";
@@ -64,6 +65,10 @@ function warnAboutSpace(view: View, plans: readonly VmImportPlan[], { pool, node
   return [`the disks may not fit: their sizes add up to ${formatBytes(bytes)}, and pool ${pool} has only ${formatBytes(freeBytes)} free`];
 }
 
+function isUnblocked({ blockers }: VmImportPlan): boolean {
+  return blockers.length === 0;
+}
+
 async function importVms(request: ImportVmRequest__Output, context: CallContext): Promise<ImportVmResponse> {
   const { networks, newIdentity, requestId } = request;
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -99,14 +104,20 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
   };
   if (request.validateOnly) {
     const warnings: string[] = [];
-    for (const plan of plans.filter(({ blockers }) => blockers.length === 0))
+    for (const plan of plans.filter(isUnblocked))
       try {
         warnings.push(...admit(context, view, [plan], moving).warnings);
-        // The applier has checks of its own, such as whether the node can reach the pool.
-        await dryRun(context, "ImportVm", (_, scratch) => start(scratch, [plan]), request);
       } catch (thrown) {
         plan.blockers.push(toBlocker(thrown, "Definition"));
       }
+    // The applier has checks of its own, such as quotas and whether the node can reach the pool. It accepts all VMs or none.
+    const admitted = plans.filter(isUnblocked);
+    try {
+      if (admitted.length > 0) await dryRun(context, "ImportVm", (_, scratch) => start(scratch, admitted), request);
+    } catch (thrown) {
+      if (isExpected(thrown, ["timeout", "unavailable"])) throw thrown;
+      for (const { blockers } of admitted) blockers.push(toBlocker(thrown, "Import"));
+    }
     return { plans, warnings: [...warnings, ...spaceWarnings] };
   }
   for (const { originalName, blockers } of plans) {
