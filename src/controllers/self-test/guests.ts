@@ -22,6 +22,7 @@ import { DEFAULT_HYPERVISOR } from "../../model/vm/fields.ts";
 
 /** Long enough for three attempts. */
 const ECHO_TIMEOUT_MS = 3_000;
+const BUSY_TIMEOUT_MS = 15_000;
 const SMALL_PACKET_BYTES = 64;
 
 /** The pools in which roost can create disks, shared ones first. */
@@ -149,17 +150,20 @@ export async function checkTraffic(run: TestRun, node: Node, network: Network, b
   const own = attached.find((canary) => canary.node === node);
   const others = attached.filter((canary) => canary.node !== node);
   if (own === undefined || others.length === 0) return skip("it needs working canaries on two nodes");
-  const isEchoed = async (to: Canary, bytes: number): Promise<boolean> => {
+  const send = async (to: Canary, bytes: number): Promise<boolean> => {
     const packet = { from: findEndpoint(own)!, to: findEndpoint(to)!, bytes };
-    const send = async (): Promise<boolean> => (await own.tryAsk({ operation: "send", packet }, ECHO_TIMEOUT_MS)) !== undefined;
-    if (await send()) return true;
-    // A guest on a busy host is silent too. The packet counts as lost only if it gets no echo after both guests have answered.
-    await Promise.all([own, to].map((canary) => canary.ask({ operation: "identify" })));
-    return await send();
+    return (await own.tryAsk({ operation: "send", packet }, ECHO_TIMEOUT_MS)) !== undefined;
+  };
+  // A guest on a busy host is silent too, so a lost packet is sent again once both guests have had time to answer.
+  const isEchoed = async (to: Canary, bytes: number): Promise<boolean> => {
+    if (await send(to, bytes)) return true;
+    await Promise.all([own.ask({ operation: "identify" }), to.tryAsk({ operation: "identify" }, BUSY_TIMEOUT_MS)]);
+    return await send(to, bytes);
   };
   const { mtu, name, lan } = network;
   const unreached: Canary[] = [];
-  for (const other of others) if (!(await isEchoed(other, mtu))) unreached.push(other);
+  // One confirmed loss fails the check, and confirming the others would double its time.
+  for (const other of others) if (!(await (unreached.length === 0 ? isEchoed : send)(other, mtu))) unreached.push(other);
   const [first] = unreached;
   if (first === undefined) return `packets of ${mtu} bytes reached ${formatCount(others.length, "node")} on network ${name}, and came back`;
   const where = `between guests on ${node.name} and ${formatList(unreached.map((canary) => canary.node.name))} on network ${name}`;

@@ -31,8 +31,11 @@ t.test("a guest that is too busy to echo a packet is not blamed on the network",
   const [own, peer] = ["n1", "n2"].map((name) => ({
     node: { name, info: { networks: [{ networkId: network.id, problem: "", mode: "bridged" }] } } as Node,
     row: { definition: { nics: [{ mac: name, ip: name }] } },
-    tryAsk: async () => (isPeerBusy ? undefined : 0),
-    ask: async () => void (isPeerBusy &&= name !== "n2"),
+    ask: async () => 0,
+    async tryAsk() {
+      if (name === "n2") isPeerBusy = false;
+      return isPeerBusy ? undefined : 0;
+    },
   }));
   const run = { deps: { store: { view: () => CommandLog.withNodes(2).state } } };
   const verdict = await checkTraffic(run as unknown as TestRun, own!.node, network, [own, peer] as unknown as Canary[]);
