@@ -131,10 +131,11 @@ t.test("the tutorial under KVM", async (t) => {
     await until("h2 to be reset", () => !h2.machine.isOn);
     t.match(h2.machine.output, /softdog: Initiating system reboot/);
     t.equal((await cluster.vm("web1")).node, "h2", "the reset comes before the restart");
-    rebooted = h2.powerOn();
     await cluster.until("running on h1", ["web1"], ({ state, node }) => state === "running" && node === "h1", STEP_MS);
     await roost("ha show web1");
     t.equal(await ssh("cat note.txt"), "I was here");
+    // Not earlier, because a second busy host can slow h1 down so much that libvirt times out.
+    rebooted = h2.powerOn();
   });
 
   await step("its traffic goes through the kernel's WireGuard", async (t) => {
