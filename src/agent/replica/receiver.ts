@@ -91,7 +91,7 @@ export class ReplicaReceiver {
       } catch (error) {
         // At other times, the next sync reports the error.
         const { message } = asRoostError(error);
-        if (failover !== undefined && message !== replica.failure?.message)
+        if (failover !== undefined && (failover.isStuck !== true || message !== replica.failure?.message))
           await store.propose({ type: "replica.report", vmId, revision, failure: message }, options);
         throw error;
       }

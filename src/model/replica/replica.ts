@@ -62,8 +62,8 @@ export interface DiskReplica {
   failure?: { message: string };
   /** The VM's node has found its disks missing or unreadable. Ends when a later generation runs, or the disks are replaced. */
   sourceLost?: { generation: number; atMs: number };
-  /** Set from the decision to fail over until the point's node has merged its files. */
-  failover?: { by: string };
+  /** Set from the decision to fail over until the point's node has merged its files. It is stuck once an attempt has failed. */
+  failover?: { by: string; isStuck?: true };
 }
 
 /** The span of writes that the replica lacks; null before the first sync. It stops growing when the VM's claim ends. */
@@ -196,7 +196,7 @@ export function listAwaitingFailover(view: View): Vm[] {
   return [...view.diskReplicas.values()].flatMap((replica) => {
     const vm = view.vms.get(replica.vmId);
     if (vm?.state !== "recovering" || vm.desired.hold) return [];
-    if (replica.failover !== undefined) return replica.failure === undefined ? vm : [];
+    if (replica.failover !== undefined) return replica.failover.isStuck === true ? [] : vm;
     const atMs = getFailoverTime(view, vm, replica);
     return atMs !== null && checkAutomaticFailover(view, vm, replica, atMs) === null ? vm : [];
   });

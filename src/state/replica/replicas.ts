@@ -60,6 +60,7 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
     throw denied("not-replica-source", `node ${origin} does not have the disks of VM ${vm.definition.name}`);
   const row: DiskReplica = { ...replica, revision: tx.index };
   if (failure !== undefined) row.failure = { message: failure.slice(0, MAX_MESSAGE_LENGTH).toWellFormed() };
+  if (failure !== undefined && row.failover !== undefined) row.failover = { ...row.failover, isStuck: true };
   if (isLost === true) {
     tx.emit("vm.replica", vmId, vm.definition.name, msg("replica-file-missing"), origin);
     trashRemainingCopies(tx, vm, replica);

@@ -38,6 +38,13 @@ t.test("a failover that has been decided comes first, unless it is stuck", async
   t.equal(placeWeb(cluster), "n3");
 });
 
+t.test("the error of an earlier sync does not make a failover stuck", async (t) => {
+  const cluster = setUp({ priority: 1 });
+  cluster.log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, failure: "timed out" }, { origin: "n2" });
+  cluster.log.ok({ type: "vm.fail-over", vmId: "v", acceptLoss: false });
+  t.equal(placeWeb(cluster), undefined);
+});
+
 t.test("the forecast of a second failure does not promise that memory again", async (t) => {
   const { log } = setUp({ priority: -1, webNode: "n4" });
   const { fates } = forecastFailure(log.state, ["n4"], { zone: null, leaderId: null, whyNoExpiry: () => null });
