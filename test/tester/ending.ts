@@ -368,14 +368,12 @@ async function checkLeftovers(run: Run): Promise<void> {
     await deleteEverything(run);
     for (const { code, message } of await listFindings(run)) run.fail(`finding ${code}: it outlives what it was about: ${message}`);
   }
-  const isOldCheckpoint = (file: string): boolean =>
-    file.includes("/checkpoint/") && [...run.recoveredVolumeIds].some((id) => file.includes(id.replaceAll("-", ".")));
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
     file === TAGS_NAME ||
     FOREIGN_DISK.test(file) ||
     isExcused("interrupted upload", UPLOAD.test(file)) ||
-    isExcused("checkpoint from before a recovery", isOldCheckpoint(file)) ||
+    isExcused("checkpoint from before a recovery", file.includes("/checkpoint/") && run.filesAtRecovery.has(file)) ||
     isExcused("generation mark after a recovery", view.cluster?.recoveredAtMs !== undefined && file.includes(".generation-"));
   const listLeftFiles = (): string[] =>
     listHosts(run.view).flatMap((node) =>

@@ -182,7 +182,7 @@ function describeDisks({ cluster, nodes, vms, volumes, snapshots, trash }: View)
 async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand: () => string): Promise<void> {
   const others = NODES.filter((name) => name !== node);
   const areBack = expectVmsBack(run);
-  for (const id of run.view.volumes.keys()) run.recoveredVolumeIds.add(id);
+  for (const file of NODES.flatMap((name) => run.testbed.listPoolFiles(name, "local"))) run.filesAtRecovery.add(file);
   for (const name of NODES) await run.step(`power-off ${name}`);
   hosts.boot(node);
   await run.require(`${prepareCommand()} --off ${others.join()} --yes`, node);

@@ -117,8 +117,8 @@ export class Run {
   readonly accepted = new Set<string>();
   /** The checks that have reached a verdict. Each is skipped unless the cluster is in a state in which it promises something. */
   readonly checked = new Set<string>();
-  /** The volumes that existed when the cluster was recovered, or its state was restored. */
-  readonly recoveredVolumeIds = new Set<string>();
+  /** The files that the local pools held when the cluster was recovered, or its state was restored. */
+  readonly filesAtRecovery = new Set<string>();
   /** The commands that the last one suggested. */
   hints: string[] = [];
   /** The first broken promise. Its kind comes before the colon. */
