@@ -128,7 +128,7 @@ export class Run {
   mayHaveLeftovers = false;
   /** The commands and their output, and the cluster's events and warnings. */
   readonly transcript: string[] = [];
-  /** The files of the standalone volumes that have ever been ready. */
+  /** The files of the volumes and images that have ever been ready. */
   readonly #completedFiles = new Set<string>();
   readonly foreignDisks = new ForeignDisks();
   readonly #state = new WatchedState((violation) => this.fail(violation));
@@ -185,7 +185,8 @@ export class Run {
       if (agent || changes.some(({ table }) => table === "tasks" || table === "services")) this.#lastTaskChangeMs = this.#nowMs;
       if (changes.some(({ table }) => table === "tasks" || table === "diskReplicas")) this.#taskSteps++;
       for (const { table, row } of changes)
-        if (table === "volumes" && row?.state === "ready" && row.role.kind === "standalone") this.#completedFiles.add(row.file);
+        if (table === "volumes" && row?.state === "ready" && ["standalone", "imported"].includes(row.role.kind))
+          this.#completedFiles.add(row.file);
       const isCalledLost = changes.some(({ table, row }) => table === "diskReplicas" && row?.sourceLost !== undefined);
       if (isCalledLost && this.testbed.lostFiles.size === 0)
         fail(`false alarm: ${command.type} calls disks lost that no fault has touched`);
@@ -467,7 +468,7 @@ export class Run {
 
   /** True for an error that names a disk's source whose import never succeeded. */
   isAboutUnimportedFile(message: string): boolean {
-    const [, file] = /source: volume "(file\d+\.raw)" in pool "\w+" not found/.exec(message) ?? [];
+    const [, file] = /source: (?:volume|file) "(file\d+\.raw|image-[\w.-]+)" in pool "\w+" (?:\(\S+\) )?not found/.exec(message) ?? [];
     return isExcused("VM whose source never existed", file !== undefined && !this.#completedFiles.has(file));
   }
 
