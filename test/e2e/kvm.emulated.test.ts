@@ -168,8 +168,16 @@ t.test("the tutorial under KVM", async (t) => {
     await roost("node drain h2 --wait");
     // The previous guest has kept h2 too busy to check its pools.
     await waitForPool();
-    const rebooting = until("h2 to be reset", () => !h2.machine.isOn).then(() => h2.powerOn());
-    const [report] = await Promise.all([roost("cluster test --disruptive h2 --yes"), rebooting]);
+    const reboot = async (): Promise<void> => {
+      await until("h2 to be reset", () => !h2.machine.isOn);
+      // It can boot before its claims expire, and then nothing fails over.
+      await until(
+        "the canary to run on h1",
+        async () => (await cluster.poll<unknown[]>(["vm", "list", "--node", "h1", "--state", "running"])).length > 0,
+      );
+      await h2.powerOn();
+    };
+    const [report] = await Promise.all([roost("cluster test --disruptive h2 --yes"), reboot()]);
     t.match(report, /watchdog.* passed/);
     t.match(report, /failover.* passed/);
   });

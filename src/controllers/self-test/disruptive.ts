@@ -91,13 +91,19 @@ export function judgeHang(hang: Hang__Output, marginMs: number, wasFenced: boole
   return { verdict: fail(message, "the system disk was too slow for an exact measurement; repeat the test") };
 }
 
-async function checkFailover(run: TestRun, canary: Canary, seed: number): Promise<Verdict> {
-  const findTimes = () => {
-    const { runningMs = null, lastHeartbeatMs = 0, toNodeId = null } = canary.row?.failover ?? {};
-    return runningMs === null ? undefined : { tookMs: runningMs - lastHeartbeatMs, to: nodeName(run.deps.store.view(), toNodeId ?? "") };
+export async function checkFailover(run: TestRun, canary: Canary, seed: number): Promise<Verdict> {
+  const generation = canary.row?.generation;
+  const findOutcome = () => {
+    const { row } = canary;
+    const { runningMs = null, lastHeartbeatMs = 0, toNodeId = null } = row?.failover ?? {};
+    if (runningMs !== null) return { tookMs: runningMs - lastHeartbeatMs, to: nodeName(run.deps.store.view(), toNodeId ?? "") };
+    const hasRestarted = row?.state === "running" && row.generation !== generation;
+    return hasRestarted && row.history.every(({ state }) => state !== "recovering") ? "restarted" : undefined;
   };
-  const { tookMs, to } = await poll(run, "waiting for the canary to fail over", STEP_TIMEOUT_MS, findTimes);
+  const outcome = await poll(run, "waiting for the canary to fail over", STEP_TIMEOUT_MS, findOutcome);
+  if (outcome === "restarted") return skip(`${canary.node.name} was back before its claims expired, so there was no failover`);
   await canary.verify(seed, "after its failover");
+  const { tookMs, to } = outcome;
   return `the canary was running on ${to} ${(tookMs / 1_000).toFixed(1)}s after the last heartbeat, with its data`;
 }
 

@@ -1,12 +1,15 @@
 /** What the record of a hang proves about a guardian. */
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import t from "tap";
 import { openBootClock } from "../../../src/agent/keeper/boot-clock.ts";
 import { readHang } from "../../../src/agent/self-test/hang.ts";
 import { unavailable } from "../../../src/base/errors.ts";
-import { judgeHang, requestHang } from "../../../src/controllers/self-test/disruptive.ts";
-import type { TestRun } from "../../../src/controllers/self-test/run.ts";
+import type { Canary } from "../../../src/controllers/self-test/canary.ts";
+import { checkFailover, judgeHang, requestHang } from "../../../src/controllers/self-test/disruptive.ts";
+import { STEP_TIMEOUT_MS, type TestRun } from "../../../src/controllers/self-test/run.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { testNode } from "../../support/cluster/builders.ts";
 import type { SelfTest } from "../../../src/model/self-test/self-test.ts";
 import type { ProbeNodeResponse__Output } from "../../../src/gen/roost/v1/internal.ts";
@@ -51,4 +54,16 @@ t.test("a node that hangs before it has responded is still judged by its record"
   };
   t.same(await hangWithoutResponse(record), record);
   await t.rejects(hangWithoutResponse(null), /did not reach n2/, "without a record, the request was lost");
+});
+
+t.test("a host that is back before its claims expire has not failed the failover", async (t) => {
+  const clock = new ManualClock();
+  const run = { deps: { clock }, signal: new AbortController().signal };
+  const history = [{ state: "running" }, { state: "unknown" }];
+  const canary = { node: { name: "n2" }, row: { state: "unknown", generation: 1, failover: null, history } };
+  const verdict = checkFailover(run as unknown as TestRun, canary as unknown as Canary, 1);
+  await setImmediate();
+  Object.assign(canary.row, { state: "running", generation: 2, history: [...history, { state: "pending" }, { state: "running" }] });
+  clock.advance(STEP_TIMEOUT_MS / 2);
+  t.match(await verdict, { status: "skipped", message: /n2 was back before its claims expired/ });
 });
