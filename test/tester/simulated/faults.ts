@@ -48,6 +48,10 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
     const filesystem = findFilesystem(target, node);
     for (const file of listDevices(filesystem.root)?.keys() ?? listFiles(filesystem.root))
       target.guests.destroyed.add(`${node} fast/${file}`);
+    for (const volume of target.view.volumes.values()) {
+      const place = target.guests.locate(volume);
+      if (place?.machine.mounts.findFilesystem(place.path) === filesystem) target.model.destroyed.add(volume.id);
+    }
     filesystem.fault = "failed";
   },
 
