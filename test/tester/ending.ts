@@ -23,6 +23,7 @@ import { FINISHED_STATES } from "../../src/model/task/task.ts";
 import { findAnyBackup, isIntact, listTrashedBackups } from "../../src/model/backup/backup.ts";
 import { checkRestored } from "../../src/model/backup/dependencies.ts";
 import { formatText } from "../../src/model/messages/format.ts";
+import { isSaved } from "../../src/model/vm/memory-image.ts";
 import { DEFAULT_VDC } from "../../src/model/vm/vm.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
@@ -285,6 +286,13 @@ async function deleteUnfitServices(run: Run): Promise<void> {
   }
 }
 
+async function stopUnfitResumes(run: Run): Promise<void> {
+  for (const vm of run.view.vms.values()) {
+    const isUnfit = isSaved(vm) && vm.state === "pending" && vm.pendingReasons.length > 0;
+    if (isExcused("resume that fits nowhere", isUnfit)) await run.acceptAnyLoss(`vm stop ${vm.definition.name} --force --yes`);
+  }
+}
+
 async function deleteVmsWithoutSource(run: Run): Promise<void> {
   for (const { state, reason, definition } of run.view.vms.values()) {
     if (state !== "failed" || !run.isAboutUnimportedFile(formatText(reason))) continue;
@@ -311,6 +319,7 @@ async function followRemedies(run: Run): Promise<void> {
   const toKey = (finding: Finding): string => [finding.code, finding.subject, ...listRemedies(finding).filter(isChange)].join();
   for (let round = 0, waits = 0; run.violation === null; round++) {
     await deleteUnfitServices(run);
+    await stopUnfitResumes(run);
     await deleteVmsWithoutSource(run);
     await settle(run);
     const findings = (await listFindings(run)).filter((finding) => !isAboutOutside(finding));

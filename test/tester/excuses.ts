@@ -14,6 +14,8 @@ export const EXCUSES = {
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
   "task that waits for a user":
     "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/known-limitations.md). A service waits for a member that it may not touch. Both say so.",
+  "rebalance from a failed node":
+    "The command follows a migration until its source is back or fenced, and an alert says so. Only a later step can do either.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
   "unknown file from an earlier recovery":
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",
@@ -95,6 +97,8 @@ export const EXCUSES = {
     "Simulated networks carry no packets and hosts have no devices, so no command helps. It must clear with its subject.",
   "leftover of a fault": "What a crash has left is the doctor's to find, and `roost doctor --fix` must then move it to the trash.",
   "service that fits nowhere": "Only its author can correct its definition, so the ending deletes it instead of following a remedy.",
+  "resume that fits nowhere":
+    "No hint promises capacity. The VM cannot be changed while it waits (docs/known-limitations.md), so the ending discards its saved memory.",
   "VM whose source never existed":
     "The operator went on after a failed import. The finding names the missing file, which only they can supply.",
   "interrupted upload": "It can be resumed for a day, and is then deleted.",

@@ -102,6 +102,12 @@ function describeError({ error }: Task): string {
   return formatText(error?.message ?? "");
 }
 
+function isRebalanceBlocked({ rebalanceMoves, nodes }: View): boolean {
+  return [...rebalanceMoves.values()].some(
+    ({ state, fromNodeId }) => state === "migrating" && nodes.get(fromNodeId)?.state === "unreachable",
+  );
+}
+
 let currentRun: Run | undefined;
 
 /** The daemon would log these and go on. */
@@ -411,8 +417,9 @@ export class Run {
 
   async #finish(running: RunningCommand): Promise<CommandResult> {
     // A task waits for blocked storage, and only a later step can end the fault.
-    if (this.view.ceph.size > 0) await this.testbed.runUntil(() => running.result !== null, PATIENCE_MS);
-    if (running.result === null && !isStorageClean(this.view)) running.interrupt();
+    if (this.view.ceph.size > 0 || this.hasFaults) await this.testbed.runUntil(() => running.result !== null, PATIENCE_MS);
+    const isBlocked = (): boolean => !isStorageClean(this.view) || isExcused("rebalance from a failed node", isRebalanceBlocked(this.view));
+    if (running.result === null && isBlocked()) running.interrupt();
     if (!(await this.testbed.runUntil(() => running.result !== null, COMMAND_LIMIT_MS))) this.fail("stuck: a command never ends");
     return running.result ?? { code: EXIT.timeout, out: "", err: "" };
   }
