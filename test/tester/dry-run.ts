@@ -2,6 +2,7 @@
 import { EXIT } from "../../src/cli/exit.ts";
 import { kindNoun, listResources, resourceKey } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
+import { useKey } from "../../src/model/task/conflicts.ts";
 import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Event } from "../../src/state/outcome.ts";
@@ -20,12 +21,18 @@ interface InventoryItem {
 /** By a key that changes when the thing is stopped or removed. */
 export type Inventory = Map<string, InventoryItem>;
 
+function isUnfinishedClone({ tasks, tasksByUse }: View, id: string): boolean {
+  const copies = [...(tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].map((taskId) => tasks.get(taskId)?.copy?.destination);
+  return copies.some((destination) => destination?.kind === "vm" && destination.vmId === id && destination.isNew);
+}
+
 export function takeInventory(view: View, testbed: Testbed): Inventory {
   const guests = testbed.listGuests();
   const inventory: Inventory = new Map();
   const add = (key: string, what: string, ...names: (string | undefined)[]): void =>
     void inventory.set(key, { what, names: names.filter((name) => name !== undefined) });
   for (const { id, definition, nextDefinition, member } of view.vms.values()) {
+    if (isExcused("unfinished clone", isUnfinishedClone(view, id))) continue;
     const { name } = definition;
     const service = view.services.get(member?.serviceId ?? "")?.name;
     add(id, `VM ${name} was deleted`, name, service);

@@ -39,6 +39,7 @@ export const EXCUSES = {
     "A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.",
   "dry run with an outdated scan":
     "A restore may scan the stores first. Its dry run changes nothing, so it uses the last scan (docs/how-to/restore.md).",
+  "unfinished clone": "It has no data yet, and is deleted if its copy fails. The command may only have let that copy begin.",
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
   "member that its service removes":
     "A service replaces a broken member, or goes on with an update or a deletion, whatever command is running then.",
