@@ -15,7 +15,7 @@ export const EXCUSES = {
   "task that waits for a user":
     "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/known-limitations.md). A service waits for a member that it may not touch. Both say so.",
   "rebalance from a failed node":
-    "The command follows a migration until its source is back or fenced, and an alert says so. Only a later step can do either.",
+    "The command follows a migration until its source is back or known to be off, and an alert says so. Only a later step can do either.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
   "unknown file from an earlier recovery":
     "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",

@@ -3,7 +3,7 @@ import { basename } from "node:path";
 import { EXIT } from "../../src/cli/exit.ts";
 import { APPLY_FAILED_MESSAGE } from "../../src/cluster/errors.ts";
 import { formatText } from "../../src/model/messages/format.ts";
-import type { NodeState } from "../../src/model/node/node.ts";
+import { isResponsive, type NodeState } from "../../src/model/node/node.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { View } from "../../src/model/view.ts";
@@ -104,7 +104,7 @@ function describeError({ error }: Task): string {
 
 function isRebalanceBlocked({ rebalanceMoves, nodes }: View): boolean {
   return [...rebalanceMoves.values()].some(
-    ({ state, fromNodeId }) => state === "migrating" && nodes.get(fromNodeId)?.state === "unreachable",
+    ({ state, fromNodeId }) => state === "migrating" && nodes.has(fromNodeId) && !isResponsive(nodes.get(fromNodeId)!),
   );
 }
 
