@@ -41,7 +41,9 @@ t.test("one side of a broken link leaves the storage", { skip: cephMissing || (a
   const n3 = cluster.node(3);
   const large = ["dport", "sport"].map((port) => `add rule ip cut in meta length > 1400 tcp ${port} { 3300, 6800-7099 } drop`);
   await n3.must(["nft", [...CHAIN, ...large].join("; ")]);
-  const mtu = /^storage-link: only small packets pass between n1 and n3, and between n2 and n3, .* MTU mismatch; .*running without n3$/m;
+  // A link names the node that joined first, and n2 and n3 join at the same time.
+  const mtu =
+    /^storage-link: only small packets pass between n1 and n3, and between (n2 and n3|n3 and n2), .* MTU mismatch; .*running without n3$/m;
   t.comment(await waitForFindings(cluster, mtu, 120_000));
   // The finding appears when n3 decides to leave, and Ceph notices that later.
   const hasLeftQuorum = async (saw: (what: unknown) => void): Promise<boolean> => {

@@ -1,6 +1,7 @@
 /** Like storage-recovery.long.test.ts, but with block devices that every host sees, and with a separate storage network. */
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
+import { AbortWaitError } from "../../scripts/lab/wait.ts";
 import { createLoopDevice, loopMissing } from "../agent/ceph/loop-devices.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { readCephLogs } from "../support/real/cluster-storage.ts";
@@ -17,7 +18,18 @@ t.test("recovery on block devices", { skip: cephMissing || loopMissing || (await
   const [n1, n2, n3] = nodes as [LabNode, LabNode, LabNode];
   const network = await cluster.lab.addStorageNetwork();
   const disks = nodes.flatMap(({ name }, index) => ["--disk", `${name}:${devices[index]}`]);
-  await cluster.must(["storage", "init", ...disks, "--network", network, "--yes", "--timeout", `${STEP_MS}ms`], { timeoutMs: STEP_MS });
+  const init = ["storage", "init", ...disks, "--network", network, "--yes", "--timeout", `${STEP_MS}ms`];
+  // Unlike real hosts, lab nodes share a kernel. So a disk is in use for one node at the instant at which another inspects it.
+  await waitFor(
+    "the disks to be free",
+    async () => {
+      const { code, stdout, stderr } = await cluster.roost(init, { timeoutMs: STEP_MS });
+      if (code !== 0 && !stderr.includes("it is in use"))
+        throw new AbortWaitError(`roost storage init: exit code ${code}\n${stderr}${stdout}`);
+      return code === 0;
+    },
+    STEP_MS,
+  );
   const drill = await startDrill(t, cluster);
   const { writer, roost, step, until, untilHint, recover, halt, start, reinstall, joinAnew } = drill;
   /** Until it reboots. */
