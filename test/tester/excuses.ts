@@ -9,6 +9,8 @@ export const EXCUSES = {
   "failure over a lost file": "A task may fail because a fault has destroyed a file that it needs. Only its node can know that.",
   "failure over a damaged chunk":
     "Nobody can know of a damaged chunk before it is read. Once it has been, the backup must be called damaged.",
+  "start after a failed detach":
+    "On shared LVM, no other node may take the volume until the previous one has released it at its next check (docs/known-limitations.md).",
   "failure in a broken pool":
     "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",

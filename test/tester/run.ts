@@ -160,6 +160,8 @@ export class Run {
   #userCommands = 0;
   /** Each time that a service has acted on a member, oldest first. */
   readonly #memberSteps: { service: string; vmId: string }[] = [];
+  /** The owners, such as `vm-ID`, whose volumes a node has failed to detach. */
+  readonly #undetachedOwners = new Set<unknown>();
 
   /** The caller closes the testbed. */
   static async start(seed: number, openTestbed: OpenTestbed): Promise<Run> {
@@ -486,6 +488,7 @@ export class Run {
     const saysMissing = task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
     const namesBrokenPool = [...brokenPools, ...listBrokenPools(this.view)].some((name) => message.split(/[^\w-]+/).includes(name));
     const namesDamage = task.error?.code === "damaged" || /is not fully restored: chunk .* is damaged/.test(message);
+    const isStillAttached = this.#undetachedOwners.has(`vm-${task.object.id}`) && /could not fence off .* is in use on node/.test(message);
     return (
       isExcused(
         "failure over a lost file",
@@ -493,6 +496,7 @@ export class Run {
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && namesDamage) ||
       isExcused("failure in a broken pool", namesBrokenPool) ||
+      isExcused("start after a failed detach", isStillAttached) ||
       isExcused("restore test without a pattern", task.action === "test-backup" && message.includes("no guest agent responded")) ||
       this.isAboutUnimportedFile(message) ||
       this.#isBlockedByOldFile(message)
@@ -543,6 +547,7 @@ export class Run {
         const isProblem = level === "warn" || level === "error";
         if (BUG_MESSAGES.has(message) || (isProblem && BUG_TEXT.test(JSON.stringify(fields ?? {}))))
           fail(`bug: ${message}: ${JSON.stringify(fields)}`);
+        if (message === "failed to detach a VM's volumes") this.#undetachedOwners.add(fields.owner);
         if (isProblem) this.#log(`    ${node} ${level}: ${message} ${JSON.stringify(fields)}`);
       },
       onRebuild: (...args) => {
