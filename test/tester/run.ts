@@ -485,7 +485,8 @@ export class Run {
   #isFailureExcused(task: Task, { brokenPools, lostFileUsers }: { brokenPools: string[]; lostFileUsers: string[] }): boolean {
     const message = describeError(task);
     const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`file "${basename(lost)}"`));
-    const saysMissing = task.error?.code === "not-found" || /is missing|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
+    const saysMissing =
+      task.error?.code === "not-found" || /is missing|No such file|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
     const namesBrokenPool = [...brokenPools, ...listBrokenPools(this.view)].some((name) => message.split(/[^\w-]+/).includes(name));
     const namesDamage = task.error?.code === "damaged" || /is not fully restored: chunk .* is damaged/.test(message);
     const isStillAttached = this.#undetachedOwners.has(`vm-${task.object.id}`) && /could not fence off .* is in use on node/.test(message);
