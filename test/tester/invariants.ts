@@ -5,6 +5,7 @@ import type { Policy } from "../../src/model/placement/policy.ts";
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
 import { findOwnerId, isInternalVolume, parseCaptureSource, type Volume, diskVolumeId } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
+import { shouldStayPaused } from "../../src/model/vm/lifecycle.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
@@ -224,7 +225,8 @@ function watchServices(view: View, fail: Fail): Watcher {
       for (const vm of listMembers(view, service)) {
         const role = `${service.name}/${vm.member.role}`;
         const isWanted = service.power === "on" && (service.counts[vm.member.role] ?? 0) > 0;
-        if (isWanted && isStaying(vm) && vm.state === "running" && vm.desired.power === "on")
+        const isRunning = vm.state === "running" || (vm.state === "migrating" && !shouldStayPaused(vm));
+        if (isWanted && isStaying(vm) && isRunning && vm.desired.power === "on")
           served.set(role, [...(served.get(role) ?? []), vm.member.digest]);
       }
     return served;
