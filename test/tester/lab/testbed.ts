@@ -210,6 +210,8 @@ export class LabTestbed implements Testbed {
   }
 
   createForeignDisk({ node, pool }: PoolPlace, name: string): boolean {
+    // A pool in Ceph has no directory to put a file into.
+    if (pool === "shared" && this.#findCephConfig() !== undefined) return false;
     const dir = this.loop?.locate(pool === "local" ? node : SHARED, "devices") ?? this.#locate(node, this.#translate(PATHS[pool]));
     writeFileSync(join(dir, name), DISK_FILE.content);
     return true;
