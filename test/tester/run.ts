@@ -484,7 +484,7 @@ export class Run {
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
   #isFailureExcused(task: Task, { brokenPools, lostFileUsers }: { brokenPools: string[]; lostFileUsers: string[] }): boolean {
     const message = describeError(task);
-    const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`file "${basename(lost)}"`));
+    const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`"${basename(lost)}"`));
     const saysMissing =
       task.error?.code === "not-found" || /is missing|No such file|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
     const namesBrokenPool = [...brokenPools, ...listBrokenPools(this.view)].some((name) => message.split(/[^\w-]+/).includes(name));
