@@ -16,6 +16,8 @@ const OWN_PREVIEW = /^(apply|node drain|vm (create|set|apply|import|move-home|ad
 interface InventoryItem {
   what: string;
   names: string[];
+  /** Only for a VM. */
+  isUnfinishedClone?: boolean;
 }
 
 /** By a key that changes when the thing is stopped or removed. */
@@ -32,10 +34,10 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
   const add = (key: string, what: string, ...names: (string | undefined)[]): void =>
     void inventory.set(key, { what, names: names.filter((name) => name !== undefined) });
   for (const { id, definition, nextDefinition, member } of view.vms.values()) {
-    if (isExcused("unfinished clone", isUnfinishedClone(view, id))) continue;
     const { name } = definition;
     const service = view.services.get(member?.serviceId ?? "")?.name;
     add(id, `VM ${name} was deleted`, name, service);
+    inventory.get(id)!.isUnfinishedClone = isUnfinishedClone(view, id);
     for (const { vmId, bootId } of guests) if (vmId === id) add(`${id} ${bootId}`, `VM ${name} was stopped`, name, service);
     for (const { target, volumeId } of (nextDefinition ?? definition).disks)
       if (view.volumes.get(volumeId ?? "")?.role.kind !== "standalone")
@@ -79,12 +81,14 @@ export function findUnnamedLoss(
   replacedIds: readonly string[],
 ): string | null {
   for (const [key, { what, names }] of before) {
+    const [ownerId = ""] = key.split(" ");
     // A VM takes its disks with it.
-    const isImplied = key.includes(" ") && what.startsWith("disk") && !after.has(key.split(" ")[0]!);
+    const isImplied = key.includes(" ") && what.startsWith("disk") && !after.has(ownerId);
     const isUndeleted = key.endsWith(" false") && after.has(key.replace(/false$/, "true"));
     const isUnknown = what.endsWith("stopped") && (key.endsWith(" ") || after.has(key.replace(/\S+$/, "")));
     if (after.has(key) || isImplied || isUndeleted || names.some((name) => (out + err).includes(name))) continue;
-    if (isExcused("member that its service removes", replacedIds.includes(key.split(" ")[0]!))) continue;
+    if (isExcused("unfinished clone", before.get(ownerId)?.isUnfinishedClone === true)) continue;
+    if (isExcused("member that its service removes", replacedIds.includes(ownerId))) continue;
     if (!isExcused("guest without a boot ID", isUnknown)) return `${what}, but the dry run said only: ${out}`;
   }
   return null;

@@ -72,6 +72,8 @@ const PATIENCE_MS = 60_000;
 const DRY_RUN_LIMIT_MS = 30_000;
 const BOOT_LIMIT_MS = 20_000;
 const FAILOVER_LIMIT_MS = 3 * 60_000;
+/** A node checks each of its pools, and releases the devices that it no longer uses, within this time. */
+const POOL_CHECK_LIMIT_MS = 45_000;
 /** Log messages that stand for a bug, whatever has been injected. */
 const BUG_MESSAGES = new Set(["fatal", "API call failed with an internal error", APPLY_FAILED_MESSAGE]);
 /** What JavaScript says about a mistake in the code. Controllers and jobs catch such an error, and try again. */
@@ -87,6 +89,13 @@ interface Invocation {
   user: string;
   node: string;
   words: string[];
+}
+
+/** What faults that have ended have left behind. */
+interface Aftermath {
+  brokenPools: string[];
+  lostFileUsers: string[];
+  undetachedOwners: unknown[];
 }
 
 /** True for the first word of a step that is not a command. */
@@ -160,8 +169,9 @@ export class Run {
   #userCommands = 0;
   /** Each time that a service has acted on a member, oldest first. */
   readonly #memberSteps: { service: string; vmId: string }[] = [];
-  /** The owners, such as `vm-ID`, whose volumes a node has failed to detach. */
-  readonly #undetachedOwners = new Set<unknown>();
+  /** When a node has last failed to detach the volumes of an owner, such as `vm-ID`. */
+  readonly #failedDetachAtMs = new Map<unknown, number>();
+  #repairedAtMs = 0;
 
   /** The caller closes the testbed. */
   static async start(seed: number, openTestbed: OpenTestbed): Promise<Run> {
@@ -335,7 +345,7 @@ export class Run {
     await this.testbed.repair();
     this.hasFaults = false;
     this.#restoreChoices.noteRepair();
-    this.#lastTaskChangeMs = this.#nowMs;
+    this.#lastTaskChangeMs = this.#repairedAtMs = this.#nowMs;
   }
 
   async #runLine({ user, node, commands, mode }: CommandLine): Promise<void> {
@@ -461,7 +471,11 @@ export class Run {
   /** For a cluster without faults. Returns a function that checks the tasks that have been created since. */
   expectTasksToSucceed(): (cause: string) => void {
     const oldTasks = new Set(this.view.tasks.keys());
-    const before = { brokenPools: listBrokenPools(this.view), lostFileUsers: listLostFileUsers(this.view, this.testbed.lostFiles) };
+    const before: Aftermath = {
+      brokenPools: listBrokenPools(this.view),
+      lostFileUsers: listLostFileUsers(this.view, this.testbed.lostFiles),
+      undetachedOwners: this.#listUndetachedOwners(),
+    };
     return (cause) => {
       for (const task of this.view.tasks.values())
         if (!oldTasks.has(task.id) && task.state === "failed" && !this.#isFailureExcused(task, before))
@@ -481,15 +495,21 @@ export class Run {
     return isExcused("VM whose source never existed", file !== undefined && !this.#completedFiles.has(file));
   }
 
+  /** Those whose node may not have checked its pools again since the detach failed, or since the faults ended. */
+  #listUndetachedOwners(): unknown[] {
+    const isRecent = (atMs: number): boolean => this.#nowMs - Math.max(atMs, this.#repairedAtMs) < POOL_CHECK_LIMIT_MS;
+    return [...this.#failedDetachAtMs].filter(([, atMs]) => isRecent(atMs)).map(([owner]) => owner);
+  }
+
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
-  #isFailureExcused(task: Task, { brokenPools, lostFileUsers }: { brokenPools: string[]; lostFileUsers: string[] }): boolean {
+  #isFailureExcused(task: Task, { brokenPools, lostFileUsers, undetachedOwners }: Aftermath): boolean {
     const message = describeError(task);
     const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`"${basename(lost)}"`));
     const saysMissing =
       task.error?.code === "not-found" || /is missing|No such file|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
     const namesBrokenPool = [...brokenPools, ...listBrokenPools(this.view)].some((name) => message.split(/[^\w-]+/).includes(name));
     const namesDamage = task.error?.code === "damaged" || /is not fully restored: chunk .* is damaged/.test(message);
-    const isStillAttached = this.#undetachedOwners.has(`vm-${task.object.id}`) && /could not fence off .* is in use on node/.test(message);
+    const isStillAttached = undetachedOwners.includes(`vm-${task.object.id}`) && /could not fence off .* is in use on node/.test(message);
     return (
       isExcused(
         "failure over a lost file",
@@ -548,7 +568,7 @@ export class Run {
         const isProblem = level === "warn" || level === "error";
         if (BUG_MESSAGES.has(message) || (isProblem && BUG_TEXT.test(JSON.stringify(fields ?? {}))))
           fail(`bug: ${message}: ${JSON.stringify(fields)}`);
-        if (message === "failed to detach a VM's volumes") this.#undetachedOwners.add(fields.owner);
+        if (message === "failed to detach a VM's volumes") this.#failedDetachAtMs.set(fields.owner, this.#nowMs);
         if (isProblem) this.#log(`    ${node} ${level}: ${message} ${JSON.stringify(fields)}`);
       },
       onRebuild: (...args) => {

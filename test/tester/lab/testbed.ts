@@ -211,7 +211,7 @@ export class LabTestbed implements Testbed {
 
   createForeignDisk({ node, pool }: PoolPlace, name: string): boolean {
     // A pool in Ceph has no directory to put a file into.
-    if (pool === "shared" && this.#findCephConfig() !== undefined) return false;
+    if (this.#isInCeph(pool)) return false;
     const dir = this.loop?.locate(pool === "local" ? node : SHARED, "devices") ?? this.#locate(node, this.#translate(PATHS[pool]));
     writeFileSync(join(dir, name), DISK_FILE.content);
     return true;
@@ -275,15 +275,18 @@ export class LabTestbed implements Testbed {
   listPoolFiles(node: string, pool: "local" | "shared"): string[] {
     // A block pool's catalog is its marker.
     if (this.loop !== null) return [MARKER_NAME, ...this.loop.listFiles(pool === "local" ? node : SHARED).keys()];
-    const config = this.#findCephConfig();
-    if (pool === "local" || config === undefined) return listFiles(this.#locate(node, this.#translate(PATHS[pool])));
-    return String(execFileSync("rbd", ["-c", config, "ls", "roost"], READ_LIMIT)).match(/\S+/g) ?? [];
+    if (!this.#isInCeph(pool)) return listFiles(this.#locate(node, this.#translate(PATHS[pool])));
+    return String(execFileSync("rbd", ["-c", this.#findCephConfig()!, "ls", "roost"], READ_LIMIT)).match(/\S+/g) ?? [];
   }
 
   async close(): Promise<void> {
     this.#judge.onLog("lab", "warn", "closing", { guestWrites: this.#guests.writes, checkedVolumes: this.#checkedVolumes });
     await Promise.all([this.#lab.down(), this.#ceph?.stop()]);
     this.loop?.remove();
+  }
+
+  #isInCeph(pool: "local" | "shared"): boolean {
+    return pool === "shared" && this.#findCephConfig() !== undefined;
   }
 
   #catchUp(): void {
