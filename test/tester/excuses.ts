@@ -9,6 +9,8 @@ export const EXCUSES = {
   "failure over a lost file": "A task may fail because a fault has destroyed a file that it needs. Only its node can know that.",
   "failure over a damaged chunk":
     "Nobody can know of a damaged chunk before it is read. Once it has been, the backup must be called damaged.",
+  "backup of a cloud-only VM with a volume":
+    "`volume attach` should have refused the VM. Until it does, only `backup attach` reads the data (docs/known-limitations.md).",
   "start after a failed detach":
     "On shared LVM, no other node may take the volume until the previous one has released it at its next check (docs/known-limitations.md).",
   "failure in a broken pool":

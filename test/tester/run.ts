@@ -491,8 +491,14 @@ export class Run {
 
   /** True for an error that names a disk's source whose import never succeeded. */
   isAboutUnimportedFile(message: string): boolean {
-    const [, file] = /source: (?:volume|file) "(file\d+\.raw|image-[\w.-]+)" in pool "\w+" (?:\(\S+\) )?not found/.exec(message) ?? [];
+    const [, file] =
+      /(?:volume|file) "(?:\w+\/)?(file\d+\.raw|image-[\w.-]+)" (?:in pool "\w+" )?(?:\(\S+\) )?not found/.exec(message) ?? [];
     return isExcused("VM whose source never existed", file !== undefined && !this.#completedFiles.has(file));
+  }
+
+  /** True for the error of a restore that refuses a VM with `target-image` because of its disks. */
+  isAboutCloudOnlyVm(err: string): boolean {
+    return isExcused("backup of a cloud-only VM with a volume", err.startsWith("error: target-image:"));
   }
 
   /** Those whose node may not have checked its pools again since the detach failed, or since the faults ended. */
