@@ -2,6 +2,7 @@
  * How every run ends. Once the faults are over, every task ends. The newest backups that pass a verification restore. After everything is
  * deleted, nothing is left, and `roost doctor` has no findings.
  */
+import { basename } from "node:path";
 import { seededRandom } from "../../src/base/random.ts";
 import { EXIT } from "../../src/cli/exit.ts";
 import { isInternalVolume } from "../../src/model/volume/volume.ts";
@@ -377,13 +378,17 @@ async function checkLeftovers(run: Run): Promise<void> {
     await deleteEverything(run);
     for (const { code, message } of await listFindings(run)) run.fail(`finding ${code}: it outlives what it was about: ${message}`);
   }
+  const isRecovered = view.cluster?.recoveredAtMs !== undefined;
+  // The name of a device has dots for the dashes in that of its volume.
+  const isOfLostFile = (file: string): boolean => [...testbed.lostFiles].some((lost) => file.includes(basename(lost).replaceAll("-", ".")));
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
     file === TAGS_NAME ||
     FOREIGN_DISK.test(file) ||
     isExcused("interrupted upload", UPLOAD.test(file)) ||
     isExcused("checkpoint from before a recovery", file.includes("/checkpoint/") && run.filesAtRecovery.has(file)) ||
-    isExcused("generation mark after a recovery", view.cluster?.recoveredAtMs !== undefined && file.includes(".generation-"));
+    isExcused("checkpoint of a disk lost after a recovery", isRecovered && file.includes("/checkpoint/") && isOfLostFile(file)) ||
+    isExcused("generation mark after a recovery", isRecovered && file.includes(".generation-"));
   const listLeftFiles = (): string[] =>
     listHosts(run.view).flatMap((node) =>
       (["local", "shared"] as const).flatMap((pool) =>

@@ -109,6 +109,8 @@ export const EXCUSES = {
   "interrupted upload": "It can be resumed for a day, and is then deleted.",
   "checkpoint from before a recovery":
     "The checkpoints of a lost disk may be all that is left of data that the state does not know of, so they stay (docs/known-limitations.md).",
+  "checkpoint of a disk lost after a recovery":
+    "A node that had not yet seen the volume in the state cannot tell it from one that the recovery has forgotten (docs/known-limitations.md).",
   "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;
 
