@@ -37,6 +37,8 @@ const REMEDY_WAITS = 2;
 const MAX_REMEDY_ROUNDS = 40;
 /** A finding may clear by itself, at a controller's next attempt. */
 const RETRY_MS = 60_000;
+/** The lab's guest does not boot with the 32 MiB of a canary. */
+const MIN_GUEST_MIB = 64;
 const DISK_START_MS = 20_000;
 /** Each attempt may itself take seconds. */
 const READ_LIMIT_MS = 10_000;
@@ -172,7 +174,9 @@ async function requireGuestIo(run: Run): Promise<void> {
   const listBlocked = (): string[] =>
     run.testbed.listGuests().flatMap(({ vmId, reads = Infinity, isFrozen = false }) => {
       const vm = run.view.vms.get(vmId);
-      return vm?.state === "running" && (isFrozen || reads < (before.get(vmId) ?? 0) + 2) ? vm.definition.name : [];
+      if (vm?.state !== "running" || (!isFrozen && reads >= (before.get(vmId) ?? 0) + 2)) return [];
+      const { name, memoryMib } = vm.definition;
+      return isExcused("guest with too little memory", reads === 0 && memoryMib < MIN_GUEST_MIB) ? [] : name;
     });
   if (!(await run.waitUntil(() => listBlocked().length === 0, RETRY_MS))) run.fail(`stuck: the I/O of ${listBlocked().join()} is blocked`);
 }

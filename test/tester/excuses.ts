@@ -16,6 +16,7 @@ export const EXCUSES = {
   "failure in a broken pool":
     "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
+  "guest with too little memory": "The clone of a self-test's canary has too little memory for the Linux that the lab boots in every VM.",
   "task that waits for a user":
     "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/known-limitations.md). A service waits for a member that it may not touch. Both say so.",
   "rebalance from a failed node":
