@@ -48,6 +48,8 @@ const LOCAL_DIR = "/var/lib/libvirt/fast";
 /** The lab has no LAN and one clock, cannot break a file system or run out of memory, and would take too long to boot UEFI. It has no service manager, BMC, vCenter or chat server. */
 const UNSUPPORTED =
   /^(jump-clock|guest-shutdown|fail-call|fill|stall|foreign-backup|hide-store|hide-manifests) |\blan\b|--firmware|--s3 |--memory 4G|roost (down|cloud|pool|receiver|node fencing|cluster (address|rotate-ca))\b/;
+/** A self-test's canary has too little memory for the Linux that checks the disks here, and so would a copy of it. */
+const CANARY_VM = /\bcanary-\w+-\d/;
 
 const SHARED_POOLS = ["dir", "ceph", "cluster", "block"] as const;
 /** What the pool `shared` is: a directory, a pool of an existing Ceph cluster, the cluster storage, or a block pool, as `fast` then is too. */
@@ -168,7 +170,8 @@ export class LabTestbed implements Testbed {
 
   canRun(line: string): boolean {
     const [step = ""] = line.split(" ");
-    return !UNSUPPORTED.test(line) && !isProcedure(step) && (step !== "fail-disk" || this.#storage !== null);
+    if (UNSUPPORTED.test(line) || CANARY_VM.test(line)) return false;
+    return !isProcedure(step) && (step !== "fail-disk" || this.#storage !== null);
   }
 
   async runUntil(done: () => boolean, limitMs: number): Promise<boolean> {
