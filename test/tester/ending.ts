@@ -37,8 +37,6 @@ const REMEDY_WAITS = 2;
 const MAX_REMEDY_ROUNDS = 40;
 /** A finding may clear by itself, at a controller's next attempt. */
 const RETRY_MS = 60_000;
-/** The lab's guest does not boot with the 32 MiB of a canary. */
-const MIN_GUEST_MIB = 64;
 const DISK_START_MS = 20_000;
 /** Each attempt may itself take seconds. */
 const READ_LIMIT_MS = 10_000;
@@ -174,9 +172,7 @@ async function requireGuestIo(run: Run): Promise<void> {
   const listBlocked = (): string[] =>
     run.testbed.listGuests().flatMap(({ vmId, reads = Infinity, isFrozen = false }) => {
       const vm = run.view.vms.get(vmId);
-      if (vm?.state !== "running" || (!isFrozen && reads >= (before.get(vmId) ?? 0) + 2)) return [];
-      const { name, memoryMib } = vm.definition;
-      return isExcused("guest with too little memory", reads === 0 && memoryMib < MIN_GUEST_MIB) ? [] : name;
+      return vm?.state === "running" && (isFrozen || reads < (before.get(vmId) ?? 0) + 2) ? vm.definition.name : [];
     });
   if (!(await run.waitUntil(() => listBlocked().length === 0, RETRY_MS))) run.fail(`stuck: the I/O of ${listBlocked().join()} is blocked`);
 }
@@ -233,7 +229,7 @@ async function restoreBackups(run: Run): Promise<void> {
       `restore ${run.view.vms.get(vmId)?.definition.name ?? vmName} --backup ${id} --name restored${i} --pool shared --skip-missing --wait`,
     );
     if (code === EXIT.ok || isExcused("failure over a damaged chunk", run.retention.hasDamage && !isVerified && !isOk(id))) continue;
-    if (!run.isAboutCloudOnlyVm(err)) run.fail(`backup: ${id} is called ok, but does not restore: ${err}`);
+    run.fail(`backup: ${id} is called ok, but does not restore: ${err}`);
   }
   await settle(run);
 }
@@ -385,13 +381,13 @@ async function checkLeftovers(run: Run): Promise<void> {
   const isRecovered = view.cluster?.recoveredAtMs !== undefined;
   // The name of a device has dots for the dashes in that of its volume.
   const isOfLostFile = (file: string): boolean => [...testbed.lostFiles].some((lost) => file.includes(basename(lost).replaceAll("-", ".")));
+  const mayBeForgotten = (file: string): boolean => run.filesAtRecovery.has(file) || (isRecovered && isOfLostFile(file));
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
     file === TAGS_NAME ||
     FOREIGN_DISK.test(file) ||
     isExcused("interrupted upload", UPLOAD.test(file)) ||
-    isExcused("checkpoint from before a recovery", file.includes("/checkpoint/") && run.filesAtRecovery.has(file)) ||
-    isExcused("checkpoint of a disk lost after a recovery", isRecovered && file.includes("/checkpoint/") && isOfLostFile(file)) ||
+    isExcused("checkpoint after a recovery", file.includes("/checkpoint/") && mayBeForgotten(file)) ||
     isExcused("generation mark after a recovery", isRecovered && file.includes(".generation-"));
   const listLeftFiles = (): string[] =>
     listHosts(run.view).flatMap((node) =>

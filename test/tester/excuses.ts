@@ -9,14 +9,11 @@ export const EXCUSES = {
   "failure over a lost file": "A task may fail because a fault has destroyed a file that it needs. Only its node can know that.",
   "failure over a damaged chunk":
     "Nobody can know of a damaged chunk before it is read. Once it has been, the backup must be called damaged.",
-  "backup of a cloud-only VM with a volume":
-    "`volume attach` should have refused the VM. Until it does, only `backup attach` reads the data (docs/known-limitations.md).",
   "start after a failed detach":
     "On shared LVM, no other node may take the volume until the previous one has released it at its next check (docs/known-limitations.md).",
   "failure in a broken pool":
     "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
-  "guest with too little memory": "The clone of a self-test's canary has too little memory for the Linux that the lab boots in every VM.",
   "task that waits for a user":
     "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/known-limitations.md). A service waits for a member that it may not touch. Both say so.",
   "rebalance from a failed node":
@@ -108,10 +105,8 @@ export const EXCUSES = {
   "VM whose source never existed":
     "The operator went on after a failed import. The finding names the missing file, which only they can supply.",
   "interrupted upload": "It can be resumed for a day, and is then deleted.",
-  "checkpoint from before a recovery":
-    "The checkpoints of a lost disk may be all that is left of data that the state does not know of, so they stay (docs/known-limitations.md).",
-  "checkpoint of a disk lost after a recovery":
-    "A node that had not yet seen the volume in the state cannot tell it from one that the recovery has forgotten (docs/known-limitations.md).",
+  "checkpoint after a recovery":
+    "A node that never saw a lost disk in the state cannot tell it from one that the recovery has forgotten. Its checkpoints may be the last copy, so they stay (docs/known-limitations.md).",
   "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;
 

@@ -1,4 +1,5 @@
 /** Promises that hold after every command. The data itself is judged by data-model.ts. */
+import { validateStoredDefinition } from "../../src/controllers/backup/restore-config.ts";
 import { getVdcName } from "../../src/model/access/vdc.ts";
 import { isDeepStrictEqual } from "node:util";
 import type { Policy } from "../../src/model/placement/policy.ts";
@@ -6,7 +7,7 @@ import { isStaying, listMembers } from "../../src/model/service/service.ts";
 import { findOwnerId, isInternalVolume, parseCaptureSource, type Volume, diskVolumeId } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import { shouldStayPaused } from "../../src/model/vm/lifecycle.ts";
-import type { Vm } from "../../src/model/vm/vm.ts";
+import type { Vm, VmDefinition } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { watchEvictions, watchGroups, watchReplicas, watchRequestedRestarts, watchRestarts } from "./disruptions.ts";
@@ -387,7 +388,25 @@ function watchLastCopies(view: View, fail: Fail): Watcher {
   };
 }
 
+/** A backup stores the VM's definition, and a restore validates it. So no command may leave one that `vm create` would refuse. */
+function watchDefinitions(_view: View, fail: Fail): Watcher {
+  const checked = new WeakSet<VmDefinition>();
+  return ({ command }) =>
+    ({ changes }) => {
+      for (const { table, row: vm } of changes) {
+        if (table !== "vms" || vm === null) continue;
+        for (const definition of [vm.definition, vm.nextDefinition ?? vm.definition]) {
+          if (checked.has(definition)) continue;
+          checked.add(definition);
+          const result = validateStoredDefinition(definition, vm.id);
+          if (!result.ok) fail(`invalid: ${command.type} left ${definition.name} with ${JSON.stringify(result.violations)}`);
+        }
+      }
+    };
+}
+
 export const INVARIANTS = [
+  watchDefinitions,
   watchRollbacks,
   watchPrivateFiles,
   watchWrittenFiles,

@@ -187,7 +187,7 @@ async function loseDisksAndRestore(run: Run, { id: vmId, definition: { name } }:
   for (const tenant of TENANTS) await run.roost(`vdc set ${tenant} --max-vms 99 --max-cpus 99 --max-disk 1T`);
   const copy = `survivor${run.view.index}`;
   const { code, err } = await run.roost(`restore ${name} --backup ${id} --name ${copy} --pool shared --skip-missing --wait`);
-  if (code === EXIT.ok || run.isAboutCloudOnlyVm(err)) return;
+  if (code === EXIT.ok) return;
   if (!isExcused("failure over a damaged chunk", run.retention.hasDamage && run.view.vmBackups.get(id)?.damaged !== undefined))
     run.fail(`false green: ${aspect} of VM ${name} was ok, but backup ${id} does not restore: ${err}`);
 }

@@ -251,6 +251,8 @@ export class Run {
       if (name === "guest-shutdown" || name === "kill-qemu") this.#lastTaskChangeMs = this.#nowMs;
       this.retention.hasDamage ||= name === "damage-chunk";
       this.mayHaveLeftovers ||= FAULTS[name].leavesNothing !== true;
+      // A detach that has had its time to be retried is not excused again by a later fault.
+      if (!this.hasFaults) this.#forgetRetriedDetaches();
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);
     this.testbed.checkIdleVolumes();
@@ -343,9 +345,10 @@ export class Run {
 
   async #repair(): Promise<void> {
     await this.testbed.repair();
+    if (this.hasFaults) this.#repairedAtMs = this.#nowMs;
     this.hasFaults = false;
     this.#restoreChoices.noteRepair();
-    this.#lastTaskChangeMs = this.#repairedAtMs = this.#nowMs;
+    this.#lastTaskChangeMs = this.#nowMs;
   }
 
   async #runLine({ user, node, commands, mode }: CommandLine): Promise<void> {
@@ -470,11 +473,12 @@ export class Run {
 
   /** For a cluster without faults. Returns a function that checks the tasks that have been created since. */
   expectTasksToSucceed(): (cause: string) => void {
+    this.#forgetRetriedDetaches();
     const oldTasks = new Set(this.view.tasks.keys());
     const before: Aftermath = {
       brokenPools: listBrokenPools(this.view),
       lostFileUsers: listLostFileUsers(this.view, this.testbed.lostFiles),
-      undetachedOwners: this.#listUndetachedOwners(),
+      undetachedOwners: [...this.#failedDetachAtMs.keys()],
     };
     return (cause) => {
       for (const task of this.view.tasks.values())
@@ -496,15 +500,10 @@ export class Run {
     return isExcused("VM whose source never existed", file !== undefined && !this.#completedFiles.has(file));
   }
 
-  /** True for the error of a restore that refuses a VM with `target-image` because of its disks. */
-  isAboutCloudOnlyVm(err: string): boolean {
-    return isExcused("backup of a cloud-only VM with a volume", err.startsWith("error: target-image:"));
-  }
-
-  /** Those whose node may not have checked its pools again since the detach failed, or since the faults ended. */
-  #listUndetachedOwners(): unknown[] {
-    const isRecent = (atMs: number): boolean => this.#nowMs - Math.max(atMs, this.#repairedAtMs) < POOL_CHECK_LIMIT_MS;
-    return [...this.#failedDetachAtMs].filter(([, atMs]) => isRecent(atMs)).map(([owner]) => owner);
+  /** Leaves those whose node may not have checked its pools again since the detach failed, or since the faults ended. */
+  #forgetRetriedDetaches(): void {
+    for (const [owner, atMs] of this.#failedDetachAtMs)
+      if (this.#nowMs - Math.max(atMs, this.#repairedAtMs) >= POOL_CHECK_LIMIT_MS) this.#failedDetachAtMs.delete(owner);
   }
 
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */

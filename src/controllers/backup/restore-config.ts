@@ -14,7 +14,7 @@ import { findDefaultNetwork } from "../../model/network/tenancy.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
-import { validateDefinition } from "../../model/vm/validate.ts";
+import { type DefinitionResult, validateDefinition } from "../../model/vm/validate.ts";
 import {
   getSystemUuid,
   DEFAULT_VDC,
@@ -76,11 +76,15 @@ export function adaptConfig(view: View, request: ConfigRequest): { config: VmCon
 }
 
 /** Applies the rules of `vm create`, which are written for a definition as it arrives over the API. */
-function requireValid(definition: VmDefinition, { backup, vmId }: ConfigRequest): VmDefinition {
+export function validateStoredDefinition(definition: VmDefinition, vmId: string): DefinitionResult {
   const method = serviceDefinition("roost.v1.VmService")["CreateVm"]!;
   const sent = method.requestSerialize({ definitions: [toDefinition(definition, true)] });
   const [received] = (method.requestDeserialize(sent) as { definitions: [ReceivedDefinition] }).definitions;
-  const checked = validateDefinition(received, { vmId, arch: definition.arch });
+  return validateDefinition(received, { vmId, arch: definition.arch });
+}
+
+function requireValid(definition: VmDefinition, { backup, vmId }: ConfigRequest): VmDefinition {
+  const checked = validateStoredDefinition(definition, vmId);
   if (checked.ok) return checked.definition;
   throw new RoostError(
     { kind: "invalid", violations: checked.violations },

@@ -137,12 +137,7 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   }
   // RULES has a rule for each field, which returns what the row has there.
   const definition = row as unknown as VmDefinition;
-  validateHardware(definition, errors);
-  validateMachine(definition, errors);
-  if (definition.startDelay !== undefined && definition.startOrder === undefined) errors.add("start-delay", "requires `start-order`");
-  if (definition.targetImage !== undefined && (definition.target === undefined || definition.disks.length > 0))
-    errors.add("target-image", "requires `target`, and cannot be combined with disks");
-  validateRoot(definition, errors);
+  validateCombination(definition, errors);
   const userData = definition.context?.userData ?? "";
   const bytes = definitionBytes(
     userData.length > MAX_INLINE_USER_DATA ? { ...definition, context: { ...definition.context, userData: "" } } : definition,
@@ -153,6 +148,17 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
       `the definition is too large (${formatBytes(bytes)}; the limit is ${formatBytes(VM_LIMITS.definitionBytes)}); shorten its labels, expressions or cmdline`,
     );
   return errors.all.length === 0 ? { ok: true, definition } : { ok: false, violations: errors.all, partial: definition };
+}
+
+/** Checks the rules that involve more than one field. Returns all violations in `errors`. */
+export function validateCombination(definition: VmDefinition, errors = new Validator()): Violation[] {
+  validateHardware(definition, errors);
+  validateMachine(definition, errors);
+  if (definition.startDelay !== undefined && definition.startOrder === undefined) errors.add("start-delay", "requires `start-order`");
+  if (definition.targetImage !== undefined && (definition.target === undefined || definition.disks.length > 0))
+    errors.add("target-image", "requires `target`, and cannot be combined with disks");
+  validateRoot(definition, errors);
+  return errors.all;
 }
 
 /** The running VM's definition after a change: new values for live fields, and old ones for fields that need a restart. */

@@ -60,6 +60,23 @@ t.test("create, attach, resize, clone, detach, delete and undelete", async (t) =
   golden(t, "volumes", text);
 });
 
+t.test("a volume is refused if the VM could not have been created with it", async (t) => {
+  const { host, type } = await setUp(t);
+  host.files.set("old.yaml", "name: old\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: vms, size: 1GiB, bus: pvscsi}]\n");
+  await type("vm create -f old.yaml --wait", "volume create data --size 1GiB --pool vms --wait");
+  t.match(await type("volume attach data old --bus scsi"), /pvscsi cannot be combined with scsi/);
+  t.notMatch(await type("volume attach data old --bus sata"), /error/, "the refusal has left the volume unused");
+});
+
+t.test("a volume stays attached if the VM could not boot without it", async (t) => {
+  const { host, type } = await setUp(t);
+  const disks = "[{pool: vms, size: 1GiB, bus: sata}, {pool: vms, size: 1GiB, bus: pvscsi}]";
+  host.files.set("old.yaml", `name: old\ncpus: 1\nmemory: 64MiB\nfirmware: uefi\ndisks: ${disks}\n`);
+  await type("vm create -f old.yaml --stopped", "volume create boot --size 1GiB --pool vms --wait");
+  await type("volume attach boot old --bus sata", "vm set old --remove-disk sda --yes");
+  t.match(await type("volume detach boot"), /UEFI firmware cannot boot from pvscsi/);
+});
+
 t.test("a detached disk is kept, and counts toward the quota", async (t) => {
   const { host, type } = await setUp(t);
   const { volumes } = host.cluster.store.state;
