@@ -9,6 +9,7 @@ import { guestDiskPath } from "../../model/volume/disk.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
+import { MIN_MEMORY_MIB } from "../../model/vm/fields.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
@@ -24,6 +25,17 @@ import { planTest } from "../../controllers/backup/test-plan.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 
 type Methods = "RestoreBackup" | "ResumeRestore" | "TestBackup" | "AttachBackup" | "DetachBackup";
+
+const BARE_MACHINE: Omit<VmDefinition, "name" | "arch"> = {
+  cpus: 1,
+  memoryMib: MIN_MEMORY_MIB,
+  boot: null,
+  disks: [],
+  nics: [],
+  labels: {},
+  restart: "never",
+  ha: { enabled: null, priority: 0, onQuorumLoss: "stop" },
+};
 
 export const restoreMethods: ApiHandlers<"BackupService", Methods> = {
   async RestoreBackup(request, context) {
@@ -159,13 +171,15 @@ function warnOfFullRestore(view: View, vm: Vm | undefined, { definition }: VmCon
     .map((name) => `pool ${name} does not support live restores, so its disks are restored completely before the VM starts`);
 }
 
+/** Names what it keeps, so that no other field, present or future, can make the definition invalid. */
 function withOnlyDisks(definition: VmDefinition, manifest: BackupManifest, targets: readonly string[]): VmDefinition {
+  const { name, arch, hypervisor, firmware, tpm } = definition;
+  const bare: VmDefinition = { ...BARE_MACHINE, name, arch, ...(hypervisor !== undefined && { hypervisor }) };
   const stored = definition.disks.filter(({ target }) => manifest.disks.some((disk) => disk.target === target));
   const chosen = stored.filter(({ target }) => targets.includes(target));
+  if (chosen.length === targets.length) return { ...bare, disks: chosen };
   // UEFI and TPM state follows from the other disks, and the error for an unknown target lists them.
-  if (chosen.length < targets.length) return { ...definition, boot: null, nics: [], disks: stored };
-  const { firmware: _firmware, tpm: _tpm, ...rest } = definition;
-  return { ...rest, boot: null, nics: [], disks: chosen };
+  return { ...bare, disks: stored, ...(firmware !== undefined && { firmware }), ...(tpm !== undefined && { tpm }) };
 }
 
 async function planRequestedTest(
