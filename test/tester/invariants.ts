@@ -5,6 +5,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
 import { findOwnerId, isInternalVolume, parseCaptureSource, type Volume, diskVolumeId } from "../../src/model/volume/volume.ts";
+import { isOwnDisk } from "../../src/model/volume/own-disk.ts";
 import type { View } from "../../src/model/view.ts";
 import { shouldStayPaused } from "../../src/model/vm/lifecycle.ts";
 import type { Vm, VmDefinition } from "../../src/model/vm/vm.ts";
@@ -396,7 +397,8 @@ function watchDefinitions(_view: View, fail: Fail): Watcher {
       for (const { table, row: vm } of changes) {
         if (table !== "vms" || vm === null) continue;
         for (const definition of [vm.definition, vm.nextDefinition ?? vm.definition]) {
-          if (checked.has(definition)) continue;
+          // Without a disk there is nothing to back up. A clone or a restored VM has none until its copy is complete.
+          if (checked.has(definition) || !definition.disks.some(isOwnDisk)) continue;
           checked.add(definition);
           const result = validateStoredDefinition(definition, vm.id);
           if (!result.ok) fail(`invalid: ${command.type} left ${definition.name} with ${JSON.stringify(result.violations)}`);
