@@ -11,6 +11,7 @@ import { shouldStayPaused } from "../../src/model/vm/lifecycle.ts";
 import type { Vm, VmDefinition } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
+import { withDisks } from "../../src/state/volume/copy-into-vm.ts";
 import { watchEvictions, watchGroups, watchReplicas, watchRequestedRestarts, watchRestarts } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
@@ -400,7 +401,8 @@ function watchDefinitions(_view: View, fail: Fail): Watcher {
           // Without a disk there is nothing to back up. A clone or a restored VM has none until its copy is complete.
           if (checked.has(definition) || !definition.disks.some(isOwnDisk)) continue;
           checked.add(definition);
-          const result = validateStoredDefinition(definition, vm.id);
+          // The boot order may name a disk that has been unplugged. A restore removes it too.
+          const result = validateStoredDefinition(withDisks(definition, definition.disks), { vmId: vm.id });
           if (!result.ok) fail(`invalid: ${command.type} left ${definition.name} with ${JSON.stringify(result.violations)}`);
         }
       }

@@ -144,7 +144,7 @@ async function planRestore(
     pool: placement.pool,
     isAdmin: isAdmin(context),
     // Nothing else in the configuration is used, so it must not get in the way.
-    ...(targets.length > 0 && { isIsolated: true, edit: (definition) => withOnlyDisks(definition, manifest, targets) }),
+    ...(targets.length > 0 && { isIsolated: true, isDiskList: true, edit: (definition) => withOnlyDisks(definition, manifest, targets) }),
   });
   const { live } = request;
   if (live) warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, config, placement.pool));

@@ -15,6 +15,7 @@ import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
 import { type DefinitionResult, validateDefinition } from "../../model/vm/validate.ts";
+import type { DefinitionContext } from "../../model/vm/validator.ts";
 import {
   getSystemUuid,
   DEFAULT_VDC,
@@ -50,6 +51,8 @@ export interface ConfigRequest {
   isIsolated?: boolean;
   /** The original may be running in another cluster, where nothing here can see its identity. */
   isSecondMachine?: boolean;
+  /** Only the disks of the configuration are used. */
+  isDiskList?: boolean;
   /** Applied before anything else. */
   edit?: (definition: VmDefinition) => VmDefinition;
 }
@@ -76,15 +79,15 @@ export function adaptConfig(view: View, request: ConfigRequest): { config: VmCon
 }
 
 /** Applies the rules of `vm create`, which are written for a definition as it arrives over the API. */
-export function validateStoredDefinition(definition: VmDefinition, vmId: string): DefinitionResult {
+export function validateStoredDefinition(definition: VmDefinition, context: Omit<DefinitionContext, "arch">): DefinitionResult {
   const method = serviceDefinition("roost.v1.VmService")["CreateVm"]!;
   const sent = method.requestSerialize({ definitions: [toDefinition(definition, true)] });
   const [received] = (method.requestDeserialize(sent) as { definitions: [ReceivedDefinition] }).definitions;
-  return validateDefinition(received, { vmId, arch: definition.arch });
+  return validateDefinition(received, { ...context, arch: definition.arch });
 }
 
-function requireValid(definition: VmDefinition, { backup, vmId }: ConfigRequest): VmDefinition {
-  const checked = validateStoredDefinition(definition, vmId);
+function requireValid(definition: VmDefinition, { backup, vmId, isDiskList = false }: ConfigRequest): VmDefinition {
+  const checked = validateStoredDefinition(definition, { vmId, isDiskList });
   if (checked.ok) return checked.definition;
   throw new RoostError(
     { kind: "invalid", violations: checked.violations },

@@ -21,18 +21,23 @@ export function applyDiskType(disk: DiskInput, field: string, errors: Validator)
   return { ...typed, bus: disk.bus || "fdc", format: disk.format || "raw", sizeBytes: disk.sizeBytes || (isBlank ? FLOPPY_BYTES : 0) };
 }
 
+/** Checked with the whole definition, because `roost volume` changes sizes too. */
+export function validateDiskSize({ device, type, sizeBytes }: DiskDefinition, field: string, errors: Validator): void {
+  if (sizeBytes === null) return;
+  if (device === "floppy" && sizeBytes > 2 * FLOPPY_BYTES) errors.add(`${field}.size`, "expected at most 2880 KiB for a floppy");
+  if (type === "swap" && sizeBytes < MIN_SWAP_BYTES) errors.add(`${field}.size`, "expected at least 1 MiB for swap");
+}
+
 /** Returns the disk with the keys that only some types have. */
 export function validateDiskType(disk: DiskDefinition, { type, save }: DiskInput, field: string, errors: Validator): DiskDefinition {
   const expect = (isValid: boolean, key: string, message: string): void => void (isValid || errors.add(`${field}.${key}`, message));
-  const { source, clone, device, bus, target, readonly, sizeBytes } = disk;
+  const { source, clone, device, bus, target, readonly } = disk;
   if (device === "floppy") {
     expect(bus === "fdc", "bus", "expected fdc for a floppy");
     expect(target === "fda" || target === "fdb", "target", "expected fda or fdb; a VM has at most two floppy drives");
-    expect((sizeBytes ?? 0) <= 2 * FLOPPY_BYTES, "size", "expected at most 2880 KiB for a floppy");
   } else expect(bus !== "fdc" && !target.startsWith("fd"), "type", "expected floppy, because of the disk's bus or target");
   if (type === "swap") {
     expect(source === null, "source", "cannot be set for swap, which is created empty");
-    expect((sizeBytes ?? MIN_SWAP_BYTES) >= MIN_SWAP_BYTES, "size", "expected at least 1 MiB for swap");
     expect(!readonly, "readonly", "cannot be set for swap");
   }
   if (source !== null && isHostDisk(disk)) {

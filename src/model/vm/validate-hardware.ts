@@ -3,6 +3,7 @@ import type { Violation } from "../../base/errors.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatMib } from "../../base/units.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
+import { validateDiskSize } from "./disk-types.ts";
 import { DEFAULT_HYPERVISOR, MAX_HOTPLUG_CPUS } from "./fields.ts";
 import { isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
 import { quote, type Validator } from "./validator.ts";
@@ -121,6 +122,7 @@ function validateDrives(definition: VmDefinition, errors: Validator): void {
   const { disks, context } = definition;
   for (const [i, disk] of disks.entries()) {
     const { bus, device, target, serial } = disk;
+    validateDiskSize(disk, `disks[${i}]`, errors);
     const notReadonly = checkReadonly(definition, disk);
     if (notReadonly !== null) errors.add(`disks[${i}].readonly`, notReadonly);
     if (bus === "ide" && /[e-z]$/.test(target))

@@ -3,7 +3,7 @@
  * nodes are checked in validate-in-cluster.ts.
  */
 import type { ReceivedDefinition } from "./definition-format.ts";
-import { invalid, type Violation } from "../../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -137,7 +137,7 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   }
   // RULES has a rule for each field, which returns what the row has there.
   const definition = row as unknown as VmDefinition;
-  validateCombination(definition, errors);
+  if (context.isDiskList !== true) validateCombination(definition, errors);
   const userData = definition.context?.userData ?? "";
   const bytes = definitionBytes(
     userData.length > MAX_INLINE_USER_DATA ? { ...definition, context: { ...definition.context, userData: "" } } : definition,
@@ -150,8 +150,17 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   return errors.all.length === 0 ? { ok: true, definition } : { ok: false, violations: errors.all, partial: definition };
 }
 
+/**
+ * For commands that change a definition themselves, such as `volume.attach`. A backup of a VM with an invalid definition could not be restored.
+ * One that is invalid already may be changed, so that it can be corrected.
+ * @throws RoostError `invalid`
+ */
+export function requireValidityKept(before: VmDefinition, after: VmDefinition): void {
+  if (validateCombination(before).length === 0) throwIfInvalid(validateCombination(after), "nothing was changed");
+}
+
 /** Checks the rules that involve more than one field. Returns all violations in `errors`. */
-export function validateCombination(definition: VmDefinition, errors = new Validator()): Violation[] {
+function validateCombination(definition: VmDefinition, errors = new Validator()): Violation[] {
   validateHardware(definition, errors);
   validateMachine(definition, errors);
   if (definition.startDelay !== undefined && definition.startOrder === undefined) errors.add("start-delay", "requires `start-order`");

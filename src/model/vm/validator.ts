@@ -20,6 +20,8 @@ export interface DefinitionContext {
   findPool?: (name: string) => Pool | undefined;
   /** The VM is for a compute plugin, which gets only raw disks from shared pools. Set by `validateDefinition`. */
   isForPlugin?: boolean;
+  /** The definition only describes disks to copy, and no VM gets it. So its fields need not suit each other. */
+  isDiskList?: boolean;
   /** Image name → `POOL/FILE` to copy disks from. */
   images?: ReadonlyMap<string, string>;
   /** Targets of removed disks whose data still exists. They are not assigned to new disks. */

@@ -2,7 +2,7 @@
 import { alreadyExists, conflict, invalid, precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { formatCauses, formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
-import { diffDefinitions, applyLiveFields, validateCombination } from "../../model/vm/validate.ts";
+import { diffDefinitions, applyLiveFields, requireValidityKept } from "../../model/vm/validate.ts";
 import { validateMachineLimits } from "../../model/vm/validate-hardware.ts";
 import { countCpus } from "../../model/vm/cpu-share.ts";
 import { findHotAdd, listHotplugKeys } from "../../model/vm/hardware.ts";
@@ -49,7 +49,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   requireTargetKept(tx, vm, requested);
   requireDisksKept(tx, vm, requested);
   requireNvramKept(vm, requested);
-  requireValidityKept(vm, requested);
+  requireValidityKept(vm.nextDefinition ?? vm.definition, requested);
   const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, requested));
   const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
   // Retry the hot plug: the guest may now release a device that it held on to before.
@@ -187,15 +187,6 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
     `the VM's firmware or TPM state is stored in pool ${moved.pool}, so the first disk that it owns must be in that pool, not in ${wish[0]?.pool ?? ""}`,
     "nothing was changed; list the disks in a different order",
   );
-}
-
-/**
- * Commands such as `volume.attach` build the definition themselves, so the API has not validated it. A backup of a VM with an invalid one could
- * not be restored. A VM that is invalid already may be changed, so that it can be corrected.
- */
-function requireValidityKept(vm: Vm, wanted: VmDefinition): void {
-  if (validateCombination(vm.nextDefinition ?? vm.definition).length > 0) return;
-  throwIfInvalid(validateCombination(wanted), "nothing was changed");
 }
 
 /** The VM's next start may be a failover. A host that is already running it beyond a limit does not have that limit. */

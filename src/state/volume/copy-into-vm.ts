@@ -11,6 +11,7 @@ import { toMachine } from "../../model/snapshot/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/volume/copy.ts";
 import { diskVolumeId, findAttachedVolume, parseCaptureSource, type Volume } from "../../model/volume/volume.ts";
 import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { requireValidityKept } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -244,10 +245,10 @@ function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: r
   if (clash !== undefined)
     throw precondition("target-taken", `${clash.target} of VM ${definition.name} is now ${clash.source ?? ""}`, "remove that disk first");
   const isGone = (disk: DiskDefinition): boolean => !definition.disks.some(({ target }) => target === disk.target);
-  return {
-    ...definition,
-    disks: [...definition.disks, ...(config?.definition.disks.filter((disk) => isWanted(disk) && isGone(disk)) ?? [])],
-  };
+  const returning = config?.definition.disks.filter((disk) => isWanted(disk) && isGone(disk)) ?? [];
+  const result = { ...definition, disks: [...definition.disks, ...returning] };
+  requireValidityKept(definition, result);
+  return result;
 }
 
 /** Another tenant may have reused the name of a deleted image. */

@@ -5,6 +5,7 @@ import { isTpmState } from "../../model/volume/nvram.ts";
 import { findAttachedVolume, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import { listDataDisks } from "../../model/volume/written-disks.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { requireValidityKept } from "../../model/vm/validate.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -53,6 +54,7 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
       ? { ...rest, format: file.format ?? one.format, sizeBytes: file.sizeBytes, ...(file.policy && { policy: file.policy }) }
       : one;
   });
+  requireValidityKept(vm.definition, { ...moved, disks: changed });
   const place = { homeNodeId: volume.nodeId ?? vm.homeNodeId, definitionRevision: tx.index, retryAtMs: 0, rewoundAtMs: tx.atMs };
   const redefined = redefineVm(tx, { ...vm, ...place }, { definition: { ...moved, disks: changed } });
   // A missing file must never be replaced with an empty disk.

@@ -83,4 +83,19 @@ t.test("restore", async (t) => {
   manifests.push(storeBackup(state, broken, { id: "222222222222", atMs: 100_000 }));
   t.match(await transcript(host, ["restore broken --yes"]), /restore its disks one by one with `--disk`/);
   t.notMatch(await transcript(host, ["restore broken --disk vda --name rescued --wait"]), /error/, "only the disk has to be valid");
+
+  const scsi = { ...disk!, target: "sdb", bus: "scsi", volumeId: "old-sdb" } as const;
+  const conflicting = {
+    ...web.definition,
+    tpm: true as const,
+    disks: [scsi, { ...scsi, target: "sdc", bus: "pvscsi" as const, volumeId: "old-sdc" }],
+  };
+  manifests.push(storeBackup(state, { ...web, definition: conflicting }, { id: "333333333333", atMs: 100_000 }));
+  t.match(await transcript(host, ["restore web1 --backup 3333 --disk sdx --name lost"]), /sdb, sdc/, "nor must the disks suit each other");
+  await host.run("vm stop web1 --wait".split(" "));
+  t.match(
+    await transcript(host, ["restore web1 --backup 3333 --disk sdb --disk sdc --yes"]),
+    /pvscsi cannot be combined with scsi.*nothing was changed/s,
+    "unless they are added to a VM",
+  );
 });

@@ -77,6 +77,16 @@ t.test("a volume stays attached if the VM could not boot without it", async (t) 
   t.match(await type("volume detach boot"), /UEFI firmware cannot boot from pvscsi/);
 });
 
+t.test("a floppy gets no larger than one that a VM can be created with", async (t) => {
+  const { host, type } = await setUp(t);
+  host.files.set("dos.yaml", "name: dos\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: vms, type: floppy}]\n");
+  await type("vm create -f dos.yaml --wait", "vm stop dos --wait", "volume create big --size 10MiB --pool vms --wait");
+  const { state } = host.cluster.store;
+  const [floppy] = state.vms.get(state.vmIdByName.get("dos")!)!.definition.disks;
+  t.match(await type(`volume resize ${floppy!.volumeId} 10MiB`), /at most 2880 KiB for a floppy/);
+  t.match(await type("volume attach big dos --instead-of fda"), /at most 2880 KiB for a floppy/);
+});
+
 t.test("a detached disk is kept, and counts toward the quota", async (t) => {
   const { host, type } = await setUp(t);
   const { volumes } = host.cluster.store.state;

@@ -194,7 +194,8 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   log.ok(to("shared"));
   copy(log, ["vda", "nvram"]);
   const { definition } = log.vm("v");
-  log.ok({ type: "vm.set", vmId: "v", definition: { ...definition, disks: [] } });
+  const { firmware: _, ...withBios } = definition;
+  log.ok({ type: "vm.set", vmId: "v", definition: { ...withBios, disks: [] } });
   const again: Command = { type: "vm.set", vmId: "v", definition: { ...definition, disks: [diskIn("local")] } };
   log.ok(again);
   t.match(diskFileName(log.state, "v", listNvramDisks(log.vm("v").definition)[0]!), /^vol-/);
