@@ -46,5 +46,10 @@ t.test("turn it on, see its age, and fail over", async (t) => {
   t.match(await run("vm failover web --accept-loss --yes"), { code: 0, out: /failing over to its replica on n1/ });
   await propose({ type: "replica.promote", vmId, revision: getRevision() });
   t.match((await run("ha show web")).out, /lost up to 1m40s of writes/);
+  t.match(
+    (await run("settings set trash.keepMs 1m --yes")).err,
+    /permanently delete volume web-vda-before-failover/,
+    "the old disk was promised a day, although that begins only when its node is back",
+  );
   t.match(await run("volume undelete web-vda-before-failover --name old"), { code: 0 });
 });

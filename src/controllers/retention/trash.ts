@@ -6,7 +6,7 @@ import type { Store } from "../../cluster/store.ts";
 import { MAX_BATCH } from "../../model/backup/backup.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { MAX_CLOCK_ERROR_MS } from "../../model/retention/hold.ts";
-import { findTimeLeftMs, hasExpired, listTrash, type TrashRef } from "../../model/retention/trash.ts";
+import { findTimeLeftMs, hasExpired, listTimedTrash, listTrash, type TrashRef } from "../../model/retention/trash.ts";
 import { listUnusedDeletedTemplates } from "../../model/snapshot/template.ts";
 import type { View } from "../../model/view.ts";
 
@@ -48,7 +48,7 @@ export function createTrashController(store: Store, { clock }: { clock: Clock })
 function isTickDue(view: View, passedMs: number, nowMs: number): boolean {
   const last = view.trashClock.get("self");
   if (last === undefined || passedMs >= TICK_INTERVAL_MS || Math.abs(nowMs - last.wallMs - passedMs) > MAX_CLOCK_ERROR_MS) return true;
-  return listTrash(view).some((item) => {
+  return listTimedTrash(view).some((item) => {
     const leftMs = findTimeLeftMs(view, item);
     return leftMs === undefined || (leftMs > 0 && leftMs <= passedMs);
   });

@@ -50,8 +50,10 @@ export interface TrashItem extends TrashRef {
 
 interface TrashSource {
   listIds(view: View): Iterable<string>;
-  /** Undefined if the row is not in the trash, or its time there has not begun. */
+  /** Undefined if the row is not in the trash. */
   findEntryTime(view: View, id: string): number | undefined;
+  /** True while its time in the trash has not begun. */
+  isWaiting?(view: View, id: string): boolean;
   /** True while it must stay, although it has expired. */
   isNeeded(view: View, id: string): boolean;
   describe(view: View, id: string): string;
@@ -73,8 +75,9 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
     listIds: ({ volumes }) => volumes.keys(),
     findEntryTime(view, id) {
       const volume = view.volumes.get(id);
-      return volume?.state === "ready" && !isAwaitingNode(view, volume) ? volume.removed?.atMs : undefined;
+      return volume?.state === "ready" ? volume.removed?.atMs : undefined;
     },
+    isWaiting: (view, id) => isAwaitingNode(view, view.volumes.get(id)!),
     isNeeded(view, id) {
       const volume = view.volumes.get(id)!;
       return !isReachable(view, volume) || listVolumeUsers(view, volume).length > 0;
@@ -128,7 +131,16 @@ export function findTrashItem(view: View, { kind, id }: TrashRef): TrashItem | u
   return enteredAtMs === undefined || predatesRecovery(view.cluster, enteredAtMs) ? undefined : { kind, id, enteredAtMs };
 }
 
-/** Everything in the trash that expires, in no particular order. */
+function isTimeRunning(view: View, { kind, id }: TrashItem): boolean {
+  return SOURCES[kind].isWaiting?.(view, id) !== true;
+}
+
+/** Those that have, or need, a timer. */
+export function listTimedTrash(view: View): TrashItem[] {
+  return listTrash(view).filter((item) => isTimeRunning(view, item));
+}
+
+/** Everything in the trash that expires, even if its time has not begun, in no particular order. */
 export function listTrash(view: View): TrashItem[] {
   return TRASH_KINDS.flatMap((kind) => [...SOURCES[kind].listIds(view)].flatMap((id) => findTrashItem(view, { kind, id }) ?? []));
 }
@@ -152,13 +164,13 @@ export function findTimeLeftMs(view: View, item: TrashItem): number | undefined 
 
 /** True if its time is up, and nothing keeps it from being deleted. */
 export function hasExpired(view: View, item: TrashItem): boolean {
-  return (findTimeLeftMs(view, item) ?? Infinity) <= 0 && !SOURCES[item.kind].isNeeded(view, item.id);
+  return isTimeRunning(view, item) && (findTimeLeftMs(view, item) ?? Infinity) <= 0 && !SOURCES[item.kind].isNeeded(view, item.id);
 }
 
-/** When it is expected to expire, by the wall clock. 0 if it is not in the trash, or does not expire. */
+/** When it is expected to expire, by the wall clock. 0 if it is not in the trash, does not expire, or its time has not begun. */
 export function estimateExpiryMs(view: View, ref: TrashRef): number {
   const item = findTrashItem(view, ref);
-  if (item === undefined) return 0;
+  if (item === undefined || !isTimeRunning(view, item)) return 0;
   const leftMs = findTimeLeftMs(view, item);
   return leftMs === undefined ? item.enteredAtMs + getSettings(view)["trash.keepMs"] : view.trashClock.get("self")!.wallMs + leftMs;
 }

@@ -3,7 +3,7 @@ import { conflict } from "../../base/errors.ts";
 import { msg } from "../../model/messages/message.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { MAX_CLOCK_ERROR_MS, STEADY_CLOCK_MS } from "../../model/retention/hold.ts";
-import { findTrashItem, hasExpired, listTrash, toTimerKey, type TrashKind } from "../../model/retention/trash.ts";
+import { findTrashItem, hasExpired, listTimedTrash, toTimerKey, type TrashKind } from "../../model/retention/trash.ts";
 import { purgeBackup } from "../backup/trash.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -39,7 +39,7 @@ export function tick(tx: Transaction, { lastRevision, passedMs }: Command<"trash
 
 /** Starts the timers of what has entered the trash, and drops those of what has left it. */
 function updateTimers(tx: Transaction, elapsedMs: number): void {
-  const entryTimes = new Map(listTrash(tx.state).map((item) => [toTimerKey(item), item.enteredAtMs]));
+  const entryTimes = new Map(listTimedTrash(tx.state).map((item) => [toTimerKey(item), item.enteredAtMs]));
   const stale = [...tx.state.trashTimers.keys()].filter((key) => !entryTimes.has(key));
   for (const key of stale.toSorted()) tx.put("trashTimers", key, null);
   const unstarted = [...entryTimes.keys()].filter((key) => tx.get("trashTimers", key)?.enteredAtMs !== entryTimes.get(key));
