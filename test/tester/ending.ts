@@ -243,7 +243,11 @@ interface Finding {
 
 async function listFindings(run: Run): Promise<Finding[]> {
   const { findings } = JSON.parse((await run.roost("doctor -o json")).out) as { findings: Finding[] };
-  return findings.filter(({ code }) => !isExcused("unconfirmed key", code === "key-unconfirmed"));
+  return findings.filter(
+    ({ code, subject }) =>
+      !isExcused("unconfirmed key", code === "key-unconfirmed") &&
+      !isExcused("slow storage heartbeats", subject.startsWith("Ceph check OSD_SLOW_PING_TIME_")),
+  );
 }
 
 /** Failed attempts may have made the node wait for up to ten minutes. */

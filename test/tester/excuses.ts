@@ -96,6 +96,8 @@ export const EXCUSES = {
 
   // The ending.
   "unconfirmed key": "The remedy is to store the key outside the cluster, which is not a command.",
+  "slow storage heartbeats":
+    "Ceph reports their average over the last 15 minutes, so the finding outlasts a partition, and no command clears it (docs/known-limitations.md).",
   "finding about the outside world":
     "Simulated networks carry no packets and hosts have no devices, so no command helps. It must clear with its subject.",
   "leftover of a fault": "What a crash has left is the doctor's to find, and `roost doctor --fix` must then move it to the trash.",
