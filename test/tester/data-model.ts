@@ -56,6 +56,8 @@ export class DataModel {
   readonly #sinceSync = new Map<string, Expected>();
   /** What its replica holds. */
   readonly #replicas = new Map<string, Expected>();
+  /** The volumes in the last sync, by the VM's id. */
+  readonly #syncedIds = new Map<string, string[]>();
   readonly #backups = new Map<string, Disks<Expected>>();
   /** The volumes that each backup's VM had when the backup began or ended. */
   readonly #backedUpVolumes = new Map<string, string[]>();
@@ -314,8 +316,14 @@ export class DataModel {
 
   #followSync({ type, vmId }: Command<"replica.assign" | "replica.report">): void {
     const { disks = [], isCurrent } = this.#view.diskReplicas.get(vmId)?.point ?? {};
-    if (type === "replica.report")
-      for (const { sourceId } of disks) this.#replicas.set(sourceId, (isCurrent ? this.#expected : this.#sinceSync).get(sourceId));
+    if (type === "replica.report") {
+      const syncedIds = disks.map(({ sourceId }) => sourceId);
+      const keptIds = [...syncedIds, ...this.#listDisks(vmId).values()];
+      // A disk that has left the VM loses its replica at the next sync. It has none if a rollback brings it back.
+      for (const id of this.#syncedIds.get(vmId) ?? []) if (!keptIds.includes(id)) this.#replicas.delete(id);
+      this.#syncedIds.set(vmId, syncedIds);
+      for (const id of syncedIds) this.#replicas.set(id, (isCurrent ? this.#expected : this.#sinceSync).get(id));
+    }
     for (const id of this.#listDisks(vmId).values()) this.#sinceSync.set(id, this.#expected.get(id));
   }
 
