@@ -261,7 +261,9 @@ export class LabTestbed implements Testbed {
     const taskChanges = this.#taskChanges;
     if (taskChanges === this.#checkedAtTaskChanges || [...view.tasksByNode.values()].some(({ size }) => size > 0)) return true;
     // A suspended guest may be in the middle of a write, which it finishes when it is resumed.
-    const volumes = listIdleVolumes(view).filter(({ vmId }) => view.vms.get(vmId ?? "")?.memoryImage === undefined);
+    const idle = listIdleVolumes(view).filter(({ vmId }) => view.vms.get(vmId ?? "")?.memoryImage === undefined);
+    // The row of a local file that is used in place names no node. The ending checks that the file exists.
+    const volumes = idle.filter((volume) => volume.role.kind !== "in-place" || findVolumeNode(view, volume) !== undefined);
     if (this.#storage?.isServing === false) return false;
     const contents = this.#readVolumes(volumes);
     this.#catchUp();
