@@ -92,6 +92,7 @@ t.test("restore", async (t) => {
   };
   manifests.push(storeBackup(state, { ...web, definition: conflicting }, { id: "333333333333", atMs: 100_000 }));
   t.match(await transcript(host, ["restore web1 --backup 3333 --disk sdx --name lost"]), /sdb, sdc/, "nor must the disks suit each other");
+  t.notMatch(await transcript(host, ["restore web1 --backup 3333 --disk tpm --name keys --wait"]), /error/, "also for the TPM's state");
   await host.run("vm stop web1 --wait".split(" "));
   t.match(
     await transcript(host, ["restore web1 --backup 3333 --disk sdb --disk sdc --yes"]),

@@ -87,6 +87,13 @@ t.test("a floppy gets no larger than one that a VM can be created with", async (
   t.match(await type("volume attach big dos --instead-of fda"), /at most 2880 KiB for a floppy/);
 });
 
+t.test("swap gets no smaller than what a VM can be created with", async (t) => {
+  const { host, type } = await setUp(t);
+  host.files.set("tight.yaml", "name: tight\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: vms, type: swap, size: 8MiB}]\n");
+  await type("vm create -f tight.yaml --wait", "vm stop tight --wait", "volume create tiny --size 512KiB --pool vms --wait");
+  t.match(await type("volume attach tiny tight --instead-of vda"), /at least 1 MiB for swap/);
+});
+
 t.test("a detached disk is kept, and counts toward the quota", async (t) => {
   const { host, type } = await setUp(t);
   const { volumes } = host.cluster.store.state;
