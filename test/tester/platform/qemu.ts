@@ -140,6 +140,8 @@ export class Drive {
     mirror?.image.inode.locks.delete(this.#qemu);
     mirror?.image.inode.openers.delete(this.#qemu);
     if (mirror === null || how === "abort" || this.#qemu.simulation.nowMs < mirror.readyAtMs) return;
+    // QEMU flushes the copy first. If that fails, the job ends and the guest stays on the source.
+    if (mirror.image.inode.filesystem.fault === "failed") return;
     this.close();
     [this.path, this.image] = [mirror.path, mirror.image];
     this.activate();
