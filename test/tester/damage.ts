@@ -10,7 +10,7 @@ export function listBrokenPools({ nodes, pools }: View): string[] {
   return reports.flatMap((report) => (report.available && getSpaceLevel(report) !== "full" ? [] : (pools.get(report.poolId)?.name ?? "")));
 }
 
-/** The IDs of the volumes whose files a fault has destroyed, and of the VMs and snapshots that have them. */
+/** The IDs of the volumes whose files a fault has destroyed, and of the VMs, snapshots and services that have them. */
 export function listLostFileUsers({ volumes, vms, trash }: View, lostFiles: ReadonlySet<string>): string[] {
   const isLost = (name: string): boolean => [...lostFiles].some((path) => path.includes(name));
   const lost = [...volumes.values()].filter(({ file }) => isLost(file));
@@ -20,7 +20,8 @@ export function listLostFileUsers({ volumes, vms, trash }: View, lostFiles: Read
     // UEFI and TPM state may have no row, and is named after its VM.
     (vm) => isLost(vm.id) || listDefinitions(vm).some(({ disks }) => disks.some(({ source }) => references.includes(source ?? ""))),
   );
-  return [...owners, ...users.map(({ id }) => id)];
+  const ids = [...owners, ...users.map(({ id }) => id)];
+  return [...ids, ...ids.flatMap((id) => vms.get(id)?.member?.serviceId ?? [])];
 }
 
 /** The IDs of what the task changes or reads. */
