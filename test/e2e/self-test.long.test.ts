@@ -3,10 +3,18 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
-import { waitFor } from "../../scripts/lab/lab.ts";
+import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
+import { ipToMac } from "../../src/model/network/network.ts";
 import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { debianSkipReason } from "../support/real/lab.ts";
 import { listFailures, type Report, runSelfTest, takeInventory } from "./self-test.ts";
+
+/** Makes the node believe that the first addresses of the network are elsewhere, as it does for five minutes after their VMs were deleted. */
+async function addStaleMacs(node: LabNode): Promise<void> {
+  const [, vxlan, own] = /^\d+: ([^:]+):.* local (\S+)/.exec(await node.must("ip -oneline -details link show type vxlan"))!;
+  for (let host = 2; host < 10; host++)
+    await node.must(`bridge fdb replace ${ipToMac(`10.200.0.${host}`)} dev ${vxlan} dst ${own} self dynamic`);
+}
 
 t.setTimeout(900_000);
 t.test("roost cluster test", { skip: await debianSkipReason("13") }, async (t) => {
@@ -21,6 +29,7 @@ t.test("roost cluster test", { skip: await debianSkipReason("13") }, async (t) =
   await t.test("a healthy cluster passes, also on a drained node, and is left as it was", async (t) => {
     const drained = cluster.lab.nodes.find((node) => node.qemuProcesses().length === 0)!.name;
     await cluster.must(["node", "drain", drained, "--wait"]);
+    for (const node of cluster.lab.nodes) await addStaleMacs(node);
     const report = await runSelfTest(cluster);
     t.comment(await cluster.roost(["cluster", "test", "--last"]).then(({ stdout }) => stdout));
     t.same(listFailures(report), []);

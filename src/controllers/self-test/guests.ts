@@ -23,7 +23,10 @@ import { DEFAULT_HYPERVISOR } from "../../model/vm/fields.ts";
 /** Long enough for three attempts. */
 const ECHO_TIMEOUT_MS = 3_000;
 const BUSY_TIMEOUT_MS = 15_000;
+/** Long enough for two attempts. */
+const ANNOUNCE_MS = 1_000;
 const SMALL_PACKET_BYTES = 64;
+const BROADCAST: Endpoint = { mac: "ff:ff:ff:ff:ff:ff", ip: "255.255.255.255" };
 
 /** The pools in which roost can create disks, shared ones first. */
 export function listTestedPools(view: View): Pool[] {
@@ -75,6 +78,8 @@ export async function checkGuests(run: TestRun, nodes: readonly Node[]): Promise
   });
   booted.sort((a, b) => hosts.indexOf(a.node) - hosts.indexOf(b.node));
   if (hosts.length === 1) return;
+  // A canary that cannot be reached fails the check of its own node.
+  await Promise.allSettled(booted.map(announce));
   await forEachConcurrently(usable, CONCURRENT_NODES, (node) =>
     run.check({ check: "network", node }, () =>
       network === null ? skip("there is no network") : checkTraffic(run, node, network, booted),
@@ -142,6 +147,18 @@ function findEndpoint({ row }: Canary): Endpoint | undefined {
   return nic?.ip === undefined ? undefined : { mac: nic.mac, ip: nic.ip };
 }
 
+/**
+ * MAC addresses are reused, and for five minutes the other nodes expect one where its last VM ran. A real guest corrects that with its first DHCP
+ * or ARP request.
+ */
+async function announce(canary: Canary): Promise<void> {
+  const from = findEndpoint(canary);
+  if (from === undefined) return;
+  await canary.tryAsk({ operation: "send", packet: { from, to: BROADCAST, bytes: SMALL_PACKET_BYTES } }, ANNOUNCE_MS);
+  // Nobody echoes a broadcast, but the guest handles its requests in order.
+  await canary.tryAsk({ operation: "identify" }, BUSY_TIMEOUT_MS);
+}
+
 /** Sends the largest packet that the network allows from this node's canary to that of every other node, which returns it. */
 export async function checkTraffic(run: TestRun, node: Node, network: Network, booted: readonly Canary[]): Promise<Verdict> {
   const obstacle = checkNetwork(node, network);
@@ -180,6 +197,8 @@ export async function checkTraffic(run: TestRun, node: Node, network: Network, b
     if (await isEchoed(first, bytes)) passing = bytes;
     else lost = bytes;
   }
+  if (lost === mtu && (await isEchoed(first, mtu)))
+    return fail(`packets were lost for several seconds ${where}`, "check the hosts' links for errors, and run the test again");
   const needed = `raise the MTU of the hosts' interfaces and the switches to ${mtu + (lan === undefined ? VXLAN_OVERHEAD_BYTES : 0)}`;
   const hint = passing < MTU.min ? needed : `${needed}, or give the network an MTU of ${passing}`;
   return fail(`packets of more than ${passing} bytes are lost ${where}, whose MTU is ${mtu}`, hint);
