@@ -21,16 +21,24 @@ def refused(method, *params):
     return code, message
 
 
-def wait_for(vm, state, host=None):
+def poll(method, id, is_done):
     for _ in range(600):
-        info = call("vm.info", vm)
-        if (info.findtext("STATE"), info.findtext("LCM_STATE")) == state and host in (None, info.findtext(".//HOSTNAME")):
+        info = call(method, id)
+        if is_done(info):
             return info
         time.sleep(0.05)
     raise TimeoutError(ElementTree.tostring(info))
 
 
+def wait_for(vm, state, host=None):
+    def has_arrived(info):
+        return (info.findtext("STATE"), info.findtext("LCM_STATE")) == state and host in (None, info.findtext(".//HOSTNAME"))
+
+    return poll("vm.info", vm, has_arrived)
+
+
 RUNNING, OFF = ("3", "3"), ("8", "0")
+IMAGE_READY = "1"
 assert call("system.version") == "6.8.0"
 assert call("clusterpool.info").findtext("CLUSTER/NAME") == "default"
 hosts = [int(host.findtext("ID")) for host in call("hostpool.info")]
@@ -45,7 +53,7 @@ call("vn.delete", network)
 assert refused("vn.info", network)[0] == 0x400
 
 image = call("image.allocate", f'NAME = "My Image"\nPATH = "https://example.org/a.qcow2"\nSHA256 = {"a" * 64}', 1)
-assert call("image.info", image).findtext("NAME") == "my-image"
+assert poll("image.info", image, lambda info: info.findtext("STATE") == IMAGE_READY).findtext("NAME") == "my-image"
 images = {one.findtext("NAME"): one.findtext("ID") for one in call("imagepool.info", -2, -1, -1)}
 call("image.delete", image)
 
