@@ -6,9 +6,9 @@ import { formatDuration } from "../base/units.ts";
 import type { Node } from "../model/node/node.ts";
 import { findRole, type Service } from "../model/service/service.ts";
 import { listRoleStatus } from "../model/service/status.ts";
-import type { CephDisk } from "../model/ceph/ceph.ts";
+import { type CephDisk, findCeph } from "../model/ceph/ceph.ts";
 import { formatDisk } from "../model/ceph/progress.ts";
-import { checkLastCopy } from "../model/ceph/safety.ts";
+import { checkLastCopy, STILL_CHECKING } from "../model/ceph/safety.ts";
 import { type Closing, describeDisk, type Loss, requireConsent } from "../model/volume/data-loss.ts";
 import { computeLossMs, type DiskReplica } from "../model/replica/replica.ts";
 import { isCopiedByMigration, listLocalDisks } from "../model/volume/disk-transfer.ts";
@@ -392,9 +392,10 @@ function listCephLosses(tx: Transaction, before: CephDisk, after: CephDisk | nul
     const action = `give up ${formatDisk(tx.state, before)}, which was kept when its node was removed`;
     return [{ id: before.id, kind: "unknown", action, rescue: "join the host that has the disk" }];
   }
-  const risk = checkLastCopy(tx.get("ceph", "self")?.status ?? null) ?? "no monitor can be reached";
+  const risk = checkLastCopy(findCeph(tx.state)?.status ?? null) ?? "no monitor can be reached";
   const action = `give up ${formatDisk(tx.state, before)}, which may hold the last copy of some data, because ${risk}`;
-  return [{ id: before.id, kind: "unknown", action, rescue: "bring the failed disks or nodes back (see `roost storage show`)" }];
+  const rescue = risk === STILL_CHECKING ? "try again in a few seconds" : "bring the failed disks or nodes back (see `roost storage show`)";
+  return [{ id: before.id, kind: "unknown", action, rescue }];
 }
 
 /** Nobody knows yet whether the new members will become ready, so the last ready ones leave first only with consent. */

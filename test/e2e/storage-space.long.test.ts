@@ -4,6 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
 import type { GetStorageResponse__Output, Storage__Output } from "../../src/gen/roost/v1/cluster_storage.ts";
+import { STILL_CHECKING } from "../../src/model/ceph/safety.ts";
 import { blockWriterDisk, countBlocks } from "../support/real/block-writer.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { getCephDir, storageClusterForTest } from "../support/real/cluster-storage.ts";
@@ -70,7 +71,17 @@ t.test("the cluster storage runs out of space", { skip: cephMissing || (await la
   killOsd(n3, dead.id);
   await untilFinding("storage-disk-down", /another disk would be \d+% full/);
   await waitForWrites("without the disk");
-  t.match(await cluster.roost(["storage", "disk", "delete", "n3", dead.osd, "--yes"]), { stderr: /would make another disk \d+% full/ });
+  const refusal = await waitFor(
+    "Ceph to have checked the replicas",
+    async () => {
+      const { stderr } = await cluster.roost(["storage", "disk", "delete", "n3", dead.osd, "--yes"]);
+      t.comment(stderr);
+      return stderr.includes(STILL_CHECKING) ? null : { stderr };
+    },
+    STEP_MS,
+    { everyMs: 1_000 },
+  );
+  t.match(refusal, { stderr: /would make another disk \d+% full/ });
 
   await storage.run("rbd", ["create", "--size", "1300M", "roost/filler"]);
   const filling = storage.run(

@@ -74,10 +74,13 @@ export function requireCapacity(view: View, remaining: readonly Pick<CephDisk, "
 /** The problem that a node reports for such a disk. */
 export const TOO_FULL_TO_START = "it is full, and its daemon needs free space to start";
 
+/** A reason that passes within seconds: after a disk fails, its groups are inactive until the other disks have taken over. */
+export const STILL_CHECKING = "Ceph is still checking the replicas after a change";
+
 /** Why a disk that is down might hold the last copy of some data, or null if it cannot. */
 export function checkLastCopy(status: CephStatus | null): string | null {
   if (status === null || status.problem !== undefined) return "the cluster storage is not responding";
-  if (status.groups.inactive > 0) return "some data is unavailable";
+  if (status.groups.inactive > 0) return status.unsettled === true ? STILL_CHECKING : "some data is unavailable";
   return status.checks.some(({ code }) => code === "OBJECT_UNFOUND") ? "some recent writes are missing from the other disks" : null;
 }
 

@@ -102,3 +102,15 @@ await t.test("a dead node's disks are not given up while the statistics are outd
   await report({ down: [disk("n4")!.id] });
   await t.resolves(remove());
 });
+
+await t.test("right after a disk has failed, its removal is refused without calling the data unavailable", async (t) => {
+  const { ask, report, disk } = await storageCluster(4);
+  await report();
+  const { id } = disk("n4")!;
+  const remove = () => ask({ type: "ceph.delete-disks", diskIds: [id], replacement: null });
+  const groups = { total: 8, clean: 4, degraded: 0, inactive: 4 };
+  await report({ down: [id], groups, unsettled: true });
+  await t.rejects(remove(), { message: /because Ceph is still checking the replicas/, hint: /try again in a few seconds/ });
+  await report({ down: [id], groups });
+  await t.rejects(remove(), { message: /because some data is unavailable/, hint: /bring the failed disks or nodes back/ });
+});
