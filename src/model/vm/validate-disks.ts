@@ -31,18 +31,7 @@ export function validateDisks(
   context: DefinitionContext,
 ): DiskDefinition[] {
   const disks = errors.list(key, input, VM_LIMITS.disks, "disks").map((disk, i) => applyDiskType(disk, `${key}[${i}]`, errors));
-  const taken = new Map<string, number>();
-  disks.forEach((disk, i) => {
-    if (disk.target === "") return;
-    const bus = VM_CHOICES.diskBus.find((one) => one === disk.bus) ?? (disk.device === "cdrom" ? "sata" : "virtio");
-    for (const name of new Set([disk.target, targetOnBus(bus, disk.target)])) {
-      const other = taken.get(name);
-      if (other === undefined) taken.set(name, i);
-      else if (disks[other]?.target === disk.target)
-        errors.add(`${key}[${i}].target`, `${quote(disk.target)} is already used by ${key}[${other}]`);
-      else errors.add(`${key}[${i}].target`, `${key}[${other}] already uses this position on the ${bus} bus; choose another letter`);
-    }
-  });
+  const taken = validateDiskTargets(disks, key, errors);
   for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
   return disks.map((disk, i) => {
     const from = resolveDiskSource(resolveDiskVolume(disk, `${key}[${i}]`, errors, context), `${key}[${i}]`, errors, context);
@@ -55,6 +44,27 @@ export function validateDisks(
     const format = ["", "qcow2"].includes(wanted) ? chooseFormat(storage, wanted) : wanted;
     return validateDiskType(validateDisk({ ...from, pool, format }, `${key}[${i}]`, taken, errors), disk, `${key}[${i}]`, errors);
   });
+}
+
+/** No two disks may have the same target, or the same position on a bus. Returns the index of the disk that has each name. */
+export function validateDiskTargets(
+  disks: readonly { target: string; bus: string; device?: string }[],
+  key: string,
+  errors: Validator,
+): Map<string, number> {
+  const taken = new Map<string, number>();
+  disks.forEach((disk, i) => {
+    if (disk.target === "") return;
+    const bus = VM_CHOICES.diskBus.find((one) => one === disk.bus) ?? (disk.device === "cdrom" ? "sata" : "virtio");
+    for (const name of new Set([disk.target, targetOnBus(bus, disk.target)])) {
+      const other = taken.get(name);
+      if (other === undefined) taken.set(name, i);
+      else if (disks[other]?.target === disk.target)
+        errors.add(`${key}[${i}].target`, `${quote(disk.target)} is already used by ${key}[${other}]`);
+      else errors.add(`${key}[${i}].target`, `${key}[${other}] already uses this position on the ${bus} bus; choose another letter`);
+    }
+  });
+  return taken;
 }
 
 export function isImageCopy({ image, device, type, clone }: DiskInput): boolean {

@@ -15,7 +15,7 @@ import { listNvramDisks } from "../volume/nvram.ts";
 import { applyAllowedAddresses, DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, HaDefinition, VmDefinition } from "./vm.ts";
 import { CPU_SHARE_RULE, isValidShare } from "./cpu-share.ts";
-import { validateDisks } from "./validate-disks.ts";
+import { validateDisks, validateDiskTargets } from "./validate-disks.ts";
 import { validateHardware } from "./validate-hardware.ts";
 import { nicsOrDefault, validateNics } from "./validate-nics.ts";
 import { type DefinitionContext, quote, Validator } from "./validator.ts";
@@ -156,18 +156,25 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
  * @throws RoostError `invalid`
  */
 export function requireValidityKept(before: VmDefinition, after: VmDefinition): void {
-  if (validateCombination(before).length === 0) throwIfInvalid(validateCombination(after), "nothing was changed");
+  if (listConflicts(before).length === 0) throwIfInvalid(listConflicts(after), "nothing was changed");
 }
 
-/** Checks the rules that involve more than one field. Returns all violations in `errors`. */
-function validateCombination(definition: VmDefinition, errors = new Validator()): Violation[] {
+/** The violations that can arise although each field and each disk is valid by itself. */
+function listConflicts(definition: VmDefinition): Violation[] {
+  const errors = new Validator();
+  validateDiskTargets(definition.disks, "disks", errors);
+  validateCombination(definition, errors);
+  return errors.all;
+}
+
+/** Checks the rules that involve more than one field. */
+function validateCombination(definition: VmDefinition, errors: Validator): void {
   validateHardware(definition, errors);
   validateMachine(definition, errors);
   if (definition.startDelay !== undefined && definition.startOrder === undefined) errors.add("start-delay", "requires `start-order`");
   if (definition.targetImage !== undefined && (definition.target === undefined || definition.disks.length > 0))
     errors.add("target-image", "requires `target`, and cannot be combined with disks");
   validateRoot(definition, errors);
-  return errors.all;
 }
 
 /** The running VM's definition after a change: new values for live fields, and old ones for fields that need a restart. */

@@ -99,4 +99,13 @@ t.test("restore", async (t) => {
     /pvscsi cannot be combined with scsi.*nothing was changed/s,
     "unless they are added to a VM",
   );
+
+  const misnamed = { ...web.definition, disks: [{ ...scsi, target: "vdb", volumeId: "old-vdb" }] };
+  manifests.push(storeBackup(state, { ...web, definition: misnamed }, { id: "444444444444", atMs: 100_000 }));
+  t.notMatch(await transcript(host, ["restore web1 --backup 3333 --disk sdb --yes --wait"]), /error/);
+  t.match(
+    await transcript(host, ["restore web1 --backup 4444 --disk vdb --yes"]),
+    /already uses this position on the scsi bus.*nothing was changed/s,
+    "a disk does not return to a position that another has taken",
+  );
 });
