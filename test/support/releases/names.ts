@@ -24,7 +24,8 @@ export async function listPublicNames(): Promise<string[]> {
 }
 
 function listCommands(command: Command, path: string): string[] {
-  const flags = command.options.filter(({ hidden }) => !hidden).flatMap(({ long, short }) => [long ?? [], short ?? []].flat());
+  // Hidden flags count too: the help leaves out those that many commands share, such as `--data`.
+  const flags = command.options.flatMap(({ long, short }) => [long ?? [], short ?? []].flat());
   return [
     path,
     ...flags.map((flag) => `${path} ${flag}`),
