@@ -112,9 +112,15 @@ export function setVolumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): 
   for (const disk of vm.definition.disks) {
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
     if (volume === undefined || volume.vmId !== vm.id || volume.role.kind === "standalone") continue;
-    const state = areThere || isWritten(vm, disk.target) ? "ready" : "planned";
+    const state = areThere || isWritten(vm, disk.target) || canFailoverRegain(tx, vm, disk, volume) ? "ready" : "planned";
     if (state !== volume.state) tx.put("volumes", volume.id, { ...volume, state, revision: tx.index });
   }
+}
+
+/** True for a disk that was given up, and that the replica still has. A failover would pass over its volume if that were only planned. */
+function canFailoverRegain(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): boolean {
+  const synced = tx.get("diskReplicas", vm.id)?.point?.disks ?? [];
+  return volume.state === "ready" && vm.givenUp?.includes(target) === true && synced.some(({ sourceId }) => sourceId === volume.id);
 }
 
 /** Removes a deleted VM's volumes. Files that it used in place are forgotten unless another VM uses them. */
