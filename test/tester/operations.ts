@@ -69,7 +69,11 @@ function moveDisks(pick: Picker): string | string[] {
 /** Each file has a new name, because a VM may have taken an earlier one out of the trash. */
 function repairStrayFile(pick: Picker): string[] {
   const id = `00000000-0000-4000-8000-${pick.newName("").padStart(12, "0")}`;
-  return [`write ${PATHS.shared}/vol-${id}.raw stray`, "doctor --fix --yes"];
+  const repair = [`write ${PATHS.shared}/vol-${id}.raw stray`, "doctor --fix --yes"];
+  if (pick.chance(50)) return repair;
+  // No other file has a size that is not a multiple of 512.
+  const name = pick.newName("vol");
+  return [...repair, `volume undelete shared/vol-${id}.raw --name ${name}`, `volume attach ${name} ${pick.vm()}`];
 }
 
 /** A VM uses a file in place, as an adopted one does, and then gets its own copy. */

@@ -206,6 +206,11 @@ export function findLastVmId({ lastVmId, file }: Volume): string | undefined {
   return lastVmId ?? parseVmFileName(file);
 }
 
+/** The size of a disk whose file has this size. A raw file can have any length, but a guest sees whole sectors. */
+export function toDiskSize(fileBytes: number | null): number | null {
+  return fileBytes && Math.ceil(fileBytes / 512) * 512;
+}
+
 /** True if the disk's file may hold the only copy of some data, so that a missing file must not be replaced with a new one. */
 export function mayHoldData(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
   return isWritten(vm, disk.target) || findAttachedVolume(view, vm.id, disk)?.role.kind === "standalone";

@@ -16,7 +16,7 @@ import { isLocalPool, listLocalDisks, findPoolWithoutSpace, resolveTransfers, wi
 import { chooseFormat, type Pool } from "../../model/pool/pool.ts";
 import { successorFileName } from "../../model/volume/names.ts";
 import { isNvram, listPossibleNvramDisks } from "../../model/volume/nvram.ts";
-import { diskVolumeId, type Volume } from "../../model/volume/volume.ts";
+import { diskVolumeId, toDiskSize, type Volume } from "../../model/volume/volume.ts";
 import type { ResourceUse, Task, StoredError } from "../../model/task/task.ts";
 import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { DiskMove, DiskTransfer } from "../../model/vm/records.ts";
@@ -126,7 +126,7 @@ export function switchToCopies(tx: Transaction, vm: Vm, copies: readonly DiskTra
     const old = { ...volume, nodeId: isLocalPool(tx.state, volume.pool) ? fromNodeId : null };
     if (!isOwnDisk(disk)) {
       keepOriginal(tx, vm, old);
-      moved = takeOverCopy(tx, moved, disk.target, copy, findCopiedSize(tx, vm, disk) ?? copy.sizeBytes);
+      moved = takeOverCopy(tx, moved, disk.target, copy, toDiskSize(findCopiedSize(tx, vm, disk) ?? copy.sizeBytes));
       continue;
     }
     // The trash would delete whatever somebody has put at the path of a lost file.

@@ -5,7 +5,7 @@ import { formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
-import { isInternalVolume, listNodesWithPool, type Volume, volumeName } from "../../model/volume/volume.ts";
+import { isInternalVolume, listNodesWithPool, toDiskSize, type Volume, volumeName } from "../../model/volume/volume.ts";
 import { findFreeTarget, MAX_DISK_BYTES } from "../../model/vm/validate-disks.ts";
 import { checkReadonly } from "../../model/vm/validate-hardware.ts";
 import { type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -115,13 +115,13 @@ export function attach(tx: Transaction, { volumeId, vmId, bus, readonly, instead
   // Repeating the request retries the hot plug.
   if (disks.some((disk) => disk.volumeId === volume.id)) return changeVm(tx, vm, volume, {});
   const present = listDefinitions(vm).flatMap((definition) => definition.disks);
-  const { pool, sizeBytes, format } = volume;
+  const { pool, format } = volume;
   // If the guest has not released it yet, this withdraws its removal.
   const disk: DiskDefinition = present.find((one) => one.volumeId === volume.id) ?? {
     volumeId,
     pool,
     source: null,
-    sizeBytes,
+    sizeBytes: toDiskSize(volume.sizeBytes),
     clone: true,
     format: format ?? "raw",
     target: findFreeTarget(present, bus),

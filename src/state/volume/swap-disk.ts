@@ -2,7 +2,7 @@
 import { invalid, precondition } from "../../base/errors.ts";
 import { listLocalDisks, withMovedDisks } from "../../model/volume/disk-transfer.ts";
 import { isTpmState } from "../../model/volume/nvram.ts";
-import { findAttachedVolume, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
+import { findAttachedVolume, toDiskSize, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import { listDataDisks } from "../../model/volume/written-disks.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { requireValidityKept } from "../../model/vm/validate.ts";
@@ -45,7 +45,8 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
 
   const keptName = `${name.slice(0, MAX_NAME_PREFIX)}-${target}-replaced`;
   const previous = isNameTaken(tx, old.vdc, keptName) ? `${keptName}-${tx.index % 10_000}` : keptName;
-  const file = { ...volume, nodeId: old.role.kind === "standalone" ? volume.nodeId : null };
+  const sizeBytes = isTpmState({ target }) ? volume.sizeBytes : toDiskSize(volume.sizeBytes);
+  const file = { ...volume, sizeBytes, nodeId: old.role.kind === "standalone" ? volume.nodeId : null };
   swapFile(tx, { ...old, nodeId: volumeNodeId(tx.state, old) }, file, { ...volume, name: previous, vdc: old.vdc, lastVmId: vm.id });
   const moved = withMovedDisks(vm.definition, new Map([[target, file.pool]]));
   const changed = moved.disks.map((one) => {
