@@ -72,7 +72,7 @@ export const guestService: ApiHandlers<"GuestService"> = {
       throw precondition("quiesced-by-other", `VM ${name} was quiesced by ${owner}, who may be copying its disks`, hint);
     }
     // A real call leaves that to the VM's node, which may know of a freeze that it could not report.
-    if (context.isDryRun === true && owner === undefined) throw notQuiescedError(place.vm);
+    if (context.isDryRun === true && quiescedUntilMs(getGuest(place.vm)) <= context.nowMs()) throw notQuiescedError(place.vm);
     const done = callGuest(context, place, {
       local: (guest) => guest.unquiesce(),
       remote: (call, vm, limits) => call("GuestService", "UnquiesceVm", { vm }, limits),
