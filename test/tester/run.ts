@@ -509,7 +509,10 @@ export class Run {
   /** Once the faults have ended, a task may fail only over what one of them has left behind, and must name that. */
   #isFailureExcused(task: Task, { brokenPools, lostFileUsers, undetachedOwners }: Aftermath): boolean {
     const message = describeError(task);
-    const namesLostFile = [...this.testbed.lostFiles].some((lost) => message.includes(`"${basename(lost)}"`));
+    const lostNames = [...this.testbed.lostFiles].map((lost) => basename(lost));
+    // A VM is not yet among the users of a volume that it could not attach.
+    const isAttach = message.includes("was not added");
+    const namesLostFile = lostNames.some((name) => message.includes(isAttach ? name : `"${name}"`));
     const saysMissing =
       task.error?.code === "not-found" || /is missing|No such file|no longer exists|was deleted or replaced|\bEIO\b/.test(message);
     const namesBrokenPool = [...brokenPools, ...listBrokenPools(this.view)].some((name) => message.split(/[^\w-]+/).includes(name));
