@@ -458,6 +458,7 @@ export class Run {
     if (!isSameState || this.#automaticCommands !== automaticCommands) return;
     this.checked.add("dry run");
     checkTasks(`roost ${command.words.join(" ")}`);
+    if (isExcused("failure in a broken pool", real.code === EXIT.timeout && listBrokenPools(this.view).length > 0)) return;
     const allEvents = asState(this.view).events.since(index + 1, Infinity);
     const isOutdated = isExcused("dry run with an outdated scan", command.words[0] === "restore" && allEvents.some(isBackupMissingOrBack));
     const events = allEvents.filter(({ actor }) => actor.startsWith("user:"));
