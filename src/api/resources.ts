@@ -5,7 +5,6 @@ import { sealSecret } from "../cluster/secrets/vault.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
 import { hasRole } from "../model/access/rbac.ts";
-import { MIN_LEVEL } from "../model/cluster/feature-level.ts";
 import { isUnset, listFields, type Values } from "../model/resource-fields.ts";
 import {
   apiNames,
@@ -13,7 +12,6 @@ import {
   getResourceVdc,
   isTenantKind,
   kindNoun,
-  kindPluralNoun,
   listResources,
   listSecrets,
   qualifiedName,
@@ -26,7 +24,6 @@ import {
 } from "../model/resource.ts";
 import { listResourceUsers, RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
-import { checkFeatureLevel } from "../state/feature-levels.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "./context.ts";
 import { findNetwork, findNode, findResource, findVm, paginateByKey, type Purpose } from "./lookup.ts";
 import { getHooks } from "./resource-hooks.ts";
@@ -83,7 +80,7 @@ async function get(kind: ResourceKind, { name, consistency }: ReadRequest, conte
 }
 
 async function create(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
-  const view = await readForWrite(kind, context);
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context, request);
   const input = isTenantKind(kind) ? { ...request, vdc: chooseVdc(kind, request, view, context) } : request;
@@ -100,7 +97,7 @@ function chooseVdc(kind: ResourceKind, request: WriteRequest, view: View, { iden
 }
 
 async function update(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
-  const view = await readForWrite(kind, context);
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
   const before = findVisible(kind, request.name, view, context);
@@ -118,7 +115,7 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
 }
 
 async function remove(kind: ResourceKind, { name, ifRevision, requestId }: WriteRequest, context: CallContext): Promise<object> {
-  const view = await readForWrite(kind, context);
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   if (findCachedResult(context, view, requestId) !== null) return {};
   const row = findVisible(kind, name, view, context, "destroy");
   getHooks(kind).authorize?.(row, row, view, context);
@@ -131,13 +128,6 @@ async function remove(kind: ResourceKind, { name, ifRevision, requestId }: Write
   // Its addresses stay leased until its node has withdrawn them, and the caller may want to use them again.
   if (view.edges.has(key)) await waitForNodes(context, ({ id }) => context.store.view().edges.get(key)?.nodeId !== id);
   return {};
-}
-
-async function readForWrite(kind: ResourceKind, context: CallContext): Promise<View> {
-  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const tooEarly = checkFeatureLevel(view, kind.table.level ?? MIN_LEVEL, `changing ${kindPluralNoun(kind)}`);
-  if (tooEarly !== null) throw tooEarly;
-  return view;
 }
 
 /** Returns the fields that an update sets. Immutable fields may only repeat their value, so that an exported manifest can be applied again. */

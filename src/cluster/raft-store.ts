@@ -10,7 +10,6 @@ import type { View } from "../model/view.ts";
 import { decodeCheckpointHeader } from "../state/codec.ts";
 import type { Command, Envelope } from "../state/commands.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
-import { checkCommandLevel } from "../state/feature-levels.ts";
 import { findCachedOutcome, nodeIdSuffix, checkRequestAge } from "../state/requests/deduplication.ts";
 import { authorizeProposal } from "../state/authorization.ts";
 import { changedObjects, State, type Position } from "../state/state.ts";
@@ -190,8 +189,6 @@ export class RaftStore implements Store {
       term: options.term ?? 0,
       command,
     };
-    const notYet = checkCommandLevel(this.#state, command.type);
-    if (notYet !== null) return Promise.reject(notYet);
     const known = requestId === undefined ? undefined : findCachedOutcome(this.#state, envelope);
     if (known !== undefined) return replayOutcome(known);
     const refusal = authorizeProposal(this.#state, envelope) ?? this.#checkAvailable();

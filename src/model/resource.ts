@@ -89,8 +89,8 @@ export interface ResourceKind<
   command?: string;
   /** One sentence for help texts and the web UI. */
   description: string;
-  /** `prefix` starts the table's keys on disk and is never reused. `level` is the feature level that added the table. */
-  table: { prefix: string; level?: number; readByScheduler?: true };
+  /** `prefix` starts the table's keys on disk and is never reused. */
+  table: { prefix: string; readByScheduler?: true };
   /** The most that a cluster can have, or with the scope `owner`, a user. */
   limit: number;
   scope: Scope<Spec>;

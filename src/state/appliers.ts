@@ -92,7 +92,6 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "settings.profile": cluster.applyProfile,
   "claims.shorten": cluster.shortenClaims,
   "cluster.recover": recovery.recover,
-  "level.raise": cluster.raiseLevel,
   "secrets.seal": secrets.seal,
   "secrets.share": secrets.share,
   "secrets.tunnel-seed": secrets.setTunnelSeed,

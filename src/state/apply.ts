@@ -19,7 +19,7 @@ import { type Command, type Envelope, validateCommand } from "./commands.ts";
 import { recordHistory } from "./history.ts";
 import type { Event, Outcome } from "./outcome.ts";
 import { eventKey, isNotable } from "./events.ts";
-import { checkCommandLevel, isKnownCommand, requireSupportedLevel, unknownCommandError } from "./feature-levels.ts";
+import { isKnownCommand, requireSupportedLevel, unknownCommandError } from "./feature-levels.ts";
 import { recordAudit } from "./access/audit-log.ts";
 import { checkRequestAge, findCachedOutcome, recordOutcome } from "./requests/deduplication.ts";
 import { authorizeProposal, checkActorUnchanged, isRefusable } from "./authorization.ts";
@@ -84,8 +84,6 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
   const { type } = command;
   const rollBack = tx.savepoint();
   try {
-    const notYet = checkCommandLevel(state, type);
-    if (notYet !== null) throw notYet;
     const violation = validateCommand(command);
     if (violation !== null) throw new TypeError(violation);
     const result = runApplier(tx, command);

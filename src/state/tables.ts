@@ -44,8 +44,6 @@ interface TableSpec<Rows extends TableRows<unknown>> {
   prefix: string;
   /** What holds its rows in memory. */
   rows: () => Rows;
-  /** The feature level that introduced it. Below that level the table is empty and left out of digests. */
-  level?: number;
   /** True: its rows change with every command, so watchers of objects are not told about them. */
   bookkeeping?: boolean;
   /** What filters, scores and reasons read from it. The history stores these fields. */
@@ -90,7 +88,7 @@ const resources = Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind
   [T in ResourceTable]: TableSpec<Table<ResourceRows[T]>>;
 };
 
-/** Nodes compare their digests in this order, without the tables of a level that the cluster has not reached. */
+/** Nodes compare their digests in this order. */
 export const TABLES = {
   /** One row, `self`. */
   cluster: table({ prefix: "10", rows: () => new Table<Cluster>(), scheduler: { only: ["settings", "vdcSettings"] } }),
@@ -276,11 +274,6 @@ export type Rows = { [T in TableName]: RowType<Tables[T]> };
 export type IndexName<T extends TableName> = Tables[T] extends { indexes: infer Indexes } ? keyof Indexes & string : never;
 
 export const TABLE_NAMES = Object.keys(TABLES) as readonly TableName[];
-
-/** The tables that every node of a cluster at this level knows. */
-export function tablesAtLevel(level: number): readonly TableName[] {
-  return TABLE_NAMES.filter((name) => (TABLES[name].level ?? level) <= level);
-}
 
 export function emptyTables(): Tables {
   return Object.fromEntries(TABLE_NAMES.map((name) => [name, TABLES[name].rows()])) as unknown as Tables;

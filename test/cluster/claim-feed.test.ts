@@ -1,5 +1,5 @@
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { ClaimFeed } from "../../src/cluster/claim-feed.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
 import { CommandLog } from "../state/log.ts";
@@ -56,7 +56,7 @@ t.test("the feed reports changes of peers, and of the settings that the consensu
   t.same(feed.changes(log.state), { ...NOTHING, settings: { heartbeatMs: 500, claimMs: 6_000, checkpointMbps: 400 } });
 
   log.ok(createToken("t", { secretHash: "h", ttlMs: 1_000 }));
-  const node = { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: MIN_LEVEL };
+  const node = { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: PROGRAM_LEVEL };
   log.ok({ type: "node.join", tokenId: "t", secretHash: "h", node });
   t.equal(feed.changes(log.state).peers, null, "not confirmed: no peer yet");
   log.ok({ type: "node.join-confirm", nodeId: "n2" });

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { ManualClock } from "../support/fakes/manual-clock.ts";
-import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import {
   type CommittedEntry,
@@ -177,9 +177,9 @@ t.test("a read waits until the state has reached its read index", async (t) => {
 
 t.test("claims reach the consensus thread before their batch is reported as applied", async (t) => {
   const { raftStore, commit, proposed, posted, later } = await setUp(t);
-  const node = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "a:1", peerAddress: "a:2", level: MIN_LEVEL };
+  const node = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "a:1", peerAddress: "a:2", level: PROGRAM_LEVEL };
   const founding = raftStore.propose(
-    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node },
+    { type: "cluster.init", level: PROGRAM_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node },
     { actor },
   );
   const data = proposed().at(-1)!;

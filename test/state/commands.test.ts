@@ -1,6 +1,6 @@
 /** Every command that does not move VMs about: what it does, and each way it is refused. */
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { applyMembership } from "../../src/state/apply.ts";
 import { defaultSettings, SETTING_PROFILES, type Settings, findSettingsConflict } from "../../src/model/settings.ts";
 import { formatText } from "../../src/model/messages/format.ts";
@@ -40,7 +40,7 @@ t.test("cluster.init creates the cluster and its first voter, once", (t) => {
   const log = new CommandLog();
   const init: Command = {
     type: "cluster.init",
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     clusterId: "c",
     name: "lab",
     caCertificate: "cert",

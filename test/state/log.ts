@@ -1,5 +1,5 @@
 /** A replicated log without Raft: commands applied one by one, kept so that a test can apply them again elsewhere. */
-import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { apply, type ApplyResult } from "../../src/state/apply.ts";
 import { applyInAnyOrder } from "../support/checkers/row-order.ts";
 import {
@@ -134,7 +134,7 @@ export class CommandLog {
     log.ok(
       {
         type: "cluster.init",
-        level: MIN_LEVEL,
+        level: PROGRAM_LEVEL,
         clusterId: "c",
         name: "lab",
         caCertificate: "cert",
@@ -249,7 +249,7 @@ export class CommandLog {
 
 export const INFO: NodeInfo = {
   bootId: "boot",
-  level: MIN_LEVEL,
+  level: PROGRAM_LEVEL,
   version: "1",
   driver: "simulated",
   hypervisor: "",
@@ -265,7 +265,7 @@ export const INFO: NodeInfo = {
 };
 
 export function joining(id: string) {
-  return { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: MIN_LEVEL };
+  return { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: PROGRAM_LEVEL };
 }
 
 export function definition(name: string, changes: Partial<VmDefinition> = {}): VmDefinition {

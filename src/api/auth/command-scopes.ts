@@ -201,7 +201,6 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "guest.unquiesced": CLUSTER,
   "image.copy": CLUSTER,
   "image.export": CLUSTER,
-  "level.raise": CLUSTER,
   "member.report": CLUSTER,
   "metering.tick": CLUSTER,
   "node.alive": CLUSTER,

@@ -28,7 +28,7 @@ import {
 import { parseLimitKey, parseLimit } from "../../model/task/limit-settings.ts";
 import { describeShortfall, getToleranceGoal } from "../../model/placement/tolerance.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
-import { clusterLevel } from "../../state/feature-levels.ts";
+import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { findNodeProblem } from "../../model/node/node.ts";
 import { lacksVoters } from "../../model/cluster/membership.ts";
 import type { View } from "../../model/view.ts";
@@ -46,7 +46,7 @@ import { toEvent } from "../messages/events.ts";
 import { isEventVisible } from "../auth/vdc-scope.ts";
 import { watchEvents } from "../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
-import { QUORUM_TIMEOUT_MS, listOutdatedNodes, stateMethods } from "./state.ts";
+import { QUORUM_TIMEOUT_MS, stateMethods } from "./state.ts";
 import { nextUnackedRevision } from "./subscription.ts";
 import { VOTER_NAME } from "../../base/rpc/rpc.ts";
 import { formatProblemTitle } from "../../model/health/alert.ts";
@@ -147,8 +147,8 @@ export const clusterService: ApiHandlers<"ClusterService"> = {
       vms: [...withoutCanaries(view).vms.values()].filter((vm) => vm.state !== "deleted").length,
       hasQuorum: info.linearizable === true || leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
       read: info,
-      level: clusterLevel(view),
-      outdatedNodes: listOutdatedNodes(view),
+      level: PROGRAM_LEVEL,
+      outdatedNodes: [],
       alarms: [
         ...listAlarms(view, context.subsystems.consensus.excludedInGeneration()),
         ...certificateFindings(view, context.nowMs()),

@@ -5,7 +5,7 @@ import { conflict, unavailable } from "../../base/errors.ts";
 import { type DigestVerdict, getDigestVerdict } from "../../model/cluster/digest.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
-import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../state/feature-levels.ts";
+import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { type ApiHandlers, propose, readState, timeLeftMs } from "../context.ts";
 import { waitForChange } from "../watch.ts";
 
@@ -42,7 +42,7 @@ export const stateMethods: ApiHandlers<"ClusterService", "VerifyCluster" | "Down
       clusterId: cluster.id,
       name: cluster.name,
       generation: cluster.generation,
-      level: clusterLevel(view),
+      level: PROGRAM_LEVEL,
       index: view.index,
       term: view.term,
       createdAtMs: context.nowMs(),
@@ -87,9 +87,4 @@ function toVerifyResponse(view: View, { asked, tables, agreeing, differing, miss
     tables: tables.map(({ table, rows, hash }) => ({ table, rows, hash })),
     nodes: nodes.toSorted((a, b) => (a.node < b.node ? -1 : 1)),
   };
-}
-
-/** Names of the nodes that prevent the cluster from reaching the level of this program. */
-export function listOutdatedNodes(view: View): string[] {
-  return clusterLevel(view) >= PROGRAM_LEVEL ? [] : listNodesBelowLevel(view, clusterLevel(view) + 1).map(({ name }) => name);
 }

@@ -9,10 +9,9 @@ import type { Logger } from "../../base/log.ts";
 import type { TableDigest } from "../../model/cluster/digest.ts";
 import { ERROR_TEXT } from "../../model/messages/message.ts";
 import type { Store } from "../store.ts";
-import { clusterLevel } from "../../state/feature-levels.ts";
 import type { State } from "../../state/state.ts";
 import type { RowsSnapshot } from "../../state/table.ts";
-import { type TableName, tablesAtLevel } from "../../state/tables.ts";
+import { TABLE_NAMES, type TableName } from "../../state/tables.ts";
 
 /** Longest time that the main thread is held at once, ms. */
 const SLICE_MS = 4;
@@ -26,7 +25,7 @@ export interface TableSnapshot extends RowsSnapshot<unknown> {
 }
 
 export function snapshotTables(state: State): TableSnapshot[] {
-  return tablesAtLevel(clusterLevel(state)).map((table) => ({ table, ...state.table(table).snapshot() }));
+  return TABLE_NAMES.map((table) => ({ table, ...state.table(table).snapshot() }));
 }
 
 /** Answers `digest.ask` for this node. A newer request cancels an older one. */

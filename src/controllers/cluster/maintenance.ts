@@ -1,11 +1,9 @@
-/** Raises the cluster's level, and has the nodes compared. */
+/** Has the nodes compare their state at regular intervals. */
 import type { Clock } from "../../base/clock.ts";
-import { defaultSettings } from "../../model/settings.ts";
-import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 
-export function createMaintenanceController(store: Store, clock: Clock, programLevel = PROGRAM_LEVEL): Controller {
+export function createMaintenanceController(store: Store, clock: Clock): Controller {
   /** When this process last had the nodes compared, or when it started; monotonic ms. */
   let comparedMs = clock.monotonicMs();
   return {
@@ -15,11 +13,7 @@ export function createMaintenanceController(store: Store, clock: Clock, programL
     async reconcile({ term }) {
       const view = store.view();
       if (view.cluster === null) return;
-      const level = clusterLevel(view) + 1;
-      if (level <= programLevel && listNodesBelowLevel(view, level).length === 0)
-        await store.propose({ type: "level.raise", level }, { actor: "leader", term });
-
-      const everyMs = (view.cluster?.settings ?? defaultSettings())["state.verifyMs"];
+      const everyMs = view.cluster.settings["state.verifyMs"];
       const nowMs = clock.monotonicMs();
       if (everyMs === 0 || nowMs - comparedMs < everyMs) return;
       comparedMs = nowMs;

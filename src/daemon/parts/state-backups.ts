@@ -7,7 +7,6 @@ import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persist
 import type { RaftStore } from "../../cluster/raft-store.ts";
 import type { Requeue } from "../../cluster/controller.ts";
 import { isStateBackupDue } from "../../model/cluster/state-backup.ts";
-import { clusterLevel } from "../../state/feature-levels.ts";
 import type { PartContext } from "./context.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 
@@ -29,8 +28,8 @@ export function startStateBackups(
     const tables = store.snapshotTables();
     const { cluster, index, term } = view;
     if (cluster === null) return;
-    const { id: clusterId, name, generation } = cluster;
-    const head = { clusterId, name, generation, level: clusterLevel(view), index, term, createdAtMs: clock.wallMs(), version: VERSION };
+    const { id: clusterId, name, generation, level } = cluster;
+    const head = { clusterId, name, generation, level, index, term, createdAtMs: clock.wallMs(), version: VERSION };
     const bytes = await place.put(head, tables, { mayExpire: mayDelete(cluster, "expired state backups") });
     log.info("backed up the cluster state", { to: place.name, bytes, revision: index });
     await store.propose(

@@ -11,7 +11,7 @@ export interface Cluster {
   name: string;
   /** Raised by `cluster recover` and restores. It is the upper part of every VM's generation. */
   generation: number;
-  /** The feature level that all nodes support (src/state/feature-levels.ts). */
+  /** The feature level of the rows, and of every node that applies the log (src/state/feature-levels.ts). */
   level: number;
   createdAtMs: number;
   /** PEM. */

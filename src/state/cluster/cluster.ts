@@ -1,4 +1,4 @@
-/** Appliers for the cluster row: initialization, settings and feature level. */
+/** Appliers for the cluster row: initialization and settings. */
 import { alreadyExists, exhausted, invalid, precondition, RoostError } from "../../base/errors.ts";
 import { sortKeys } from "../../base/sort-keys.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -16,7 +16,6 @@ import {
   type VdcSettings,
 } from "../../model/settings.ts";
 import { joinMessages, type Message, msg } from "../../model/messages/message.ts";
-import { listNodesBelowLevel } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { newNode } from "../node/node.ts";
@@ -148,22 +147,6 @@ export function resetSetting(tx: Transaction, command: Command<"setting.reset">)
   tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys(Object.fromEntries(left)) });
   tx.emit("cluster.setting", cluster.id, command.key, msg("vdc-setting-reset", { key: command.key, vdc: command.vdc }));
   return { ids: [command.key] };
-}
-
-/** Enables the level's commands. Checks the nodes again, because one may have joined since the leader decided. */
-export function raiseLevel(tx: Transaction, command: Command<"level.raise">): CommandResult {
-  const cluster = tx.requireCluster();
-  const { level } = cluster;
-  if (command.level <= level) return { ids: [] };
-  const behind = listNodesBelowLevel(tx.state, command.level);
-  if (behind.length > 0)
-    throw precondition(
-      "level-unsupported",
-      `feature level ${command.level} is not supported by ${formatList(behind.map(({ name }) => name))}`,
-    );
-  tx.put("cluster", "self", { ...cluster, level: command.level });
-  tx.emit("cluster.level", cluster.id, cluster.name, msg("level-raised", { from: level, to: command.level }));
-  return { ids: [cluster.id] };
 }
 
 /** The leader confirms that all claims granted under an earlier, longer `ha.claimMs` have expired. */

@@ -25,7 +25,7 @@ import { acceptedSchema } from "../../model/disruption/cost.ts";
 import { command } from "../define-command.ts";
 import { joiningNodeSchema } from "../node/commands.ts";
 
-// The cluster itself: creation, feature level, settings, join tokens and node comparison.
+// The cluster itself: creation, settings, join tokens and node comparison.
 
 export const CLUSTER_COMMANDS = {
   "cluster.init": command({
@@ -36,7 +36,7 @@ export const CLUSTER_COMMANDS = {
     caKey: text,
     keyring: optional(keyringSchema),
     node: joiningNodeSchema,
-    /** The level of the new cluster, which its first node can apply. */
+    /** The feature level of the new cluster, which is that of its first node. */
     level: wholeNumber,
     /** The default network, if any. */
     network: optional(newNetworkSchema),
@@ -60,8 +60,6 @@ export const CLUSTER_COMMANDS = {
     },
     { byLeader: true },
   ),
-  /** All nodes support the level. */
-  "level.raise": command({ level: wholeNumber }, { byLeader: true }),
   /** Each node hashes its tables as they are at this command's index. */
   "digest.ask": command({
     /** Why: `verify`, `periodic`. */

@@ -61,9 +61,19 @@ export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, t
   };
 }
 
+/** Nodes of different levels would apply the log differently. */
+function requireClusterLevel(cluster: { level: number }, level: number, program: string, retry: string): void {
+  if (level === cluster.level) return;
+  const install = "install the version that the cluster's nodes are running";
+  throw precondition(
+    "level-unsupported",
+    `the cluster is at feature level ${cluster.level}, but ${program} only supports level ${level}`,
+    level < cluster.level ? `${install}, then ${retry}` : `upgrade the cluster with \`roost upgrade --all\` or ${install}, then ${retry}`,
+  );
+}
+
 export function join(tx: Transaction, command: Command<"node.join">): CommandResult {
   const cluster = tx.requireCluster();
-  const { level } = cluster;
   // The node id is derived from its key and the token's secret, so the same id means a retry after a lost response.
   const same = tx.get("nodes", command.node.id);
   if (same?.state === "joining" && same.tokenId === command.tokenId) {
@@ -71,13 +81,7 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
     return { ids: [same.id], peerId: same.peerId };
   }
   const token = consumeToken(tx, command);
-  if (command.node.level < level) {
-    throw precondition(
-      "level-unsupported",
-      `the cluster is at feature level ${level}, but this version of roost only supports level ${command.node.level}`,
-      "install the version that the cluster's nodes are running, then run `roost join` again",
-    );
-  }
+  requireClusterLevel(cluster, command.node.level, "this version of roost", "run `roost join` again");
   if (tx.state.nodes.has(command.node.id)) throw alreadyExists("node", command.node.id);
   const namesake = tx.get("nodes", tx.state.nodeIdByName.get(command.node.name) ?? "");
   if (namesake !== undefined && namesake.state !== "removed") {
@@ -156,14 +160,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   // A hello that was sent before the park may arrive after it. It does not name the park, so it does not end it.
   const parkedMs = command.parkRevision === node.parkRevision ? 0 : node.parkedMs;
   const cluster = tx.requireCluster();
-  const { level } = cluster;
-  if (command.info.level < level) {
-    throw precondition(
-      "level-unsupported",
-      `the cluster is at feature level ${level}, but roost ${command.info.version} on node ${node.name} only supports level ${command.info.level}`,
-      "install the version that the other nodes are running",
-    );
-  }
+  requireClusterLevel(cluster, command.info.level, `roost ${command.info.version} on node ${node.name}`, "restart its agent");
   // The node has destroyed everything without a claim, so it is known again what runs there.
   const { leftOut, ...known } = clearGiveUp(node, command.info);
   // The node may rely on earlier leaders' grants for this long, so expiry waits for it (never-twice.md, rule 7). No honest node

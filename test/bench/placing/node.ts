@@ -6,7 +6,7 @@
 import { createIdleDialer, createIdleSubsystems } from "../../support/api/idle-subsystems.ts";
 import { Session } from "node:inspector/promises";
 import type { Profiler } from "node:inspector";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { newId, newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -59,7 +59,7 @@ rows.write({
     id: "bench",
     name: "bench",
     generation: 1,
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     createdAtMs: 0,
     caCertificate: "",
     caKey: "",

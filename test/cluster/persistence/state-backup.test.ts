@@ -10,7 +10,7 @@ import { asRoostError } from "../../../src/base/errors.ts";
 import { encodeStateBackup, readStateBackup } from "../../../src/cluster/persistence/state-backup.ts";
 import { computeDigests, snapshotTables } from "../../../src/cluster/persistence/digest.ts";
 import { systemClock } from "../../../src/base/clock.ts";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { checkpointText, CommandLog } from "../../state/log.ts";
 import { createToken } from "../../support/cluster/commands.ts";
 
@@ -25,7 +25,7 @@ const head = {
   clusterId: "c",
   name: "lab",
   generation: 1,
-  level: MIN_LEVEL,
+  level: PROGRAM_LEVEL,
   index: state.index,
   term: state.term,
   createdAtMs: 1,
@@ -49,7 +49,7 @@ t.test("a state backup round-trips", async (t) => {
 
 t.test("a backup from an older build is refused, and not reported as damaged", async (t) => {
   const path = join(root, "older");
-  await writeFile(path, Buffer.concat([...encodeStateBackup({ ...head, level: MIN_LEVEL - 1 }, snapshotTables(state))]));
+  await writeFile(path, Buffer.concat([...encodeStateBackup({ ...head, level: PROGRAM_LEVEL - 1 }, snapshotTables(state))]));
   await t.rejects(readStateBackup(path), /backup .*older was written by an older build/);
 });
 

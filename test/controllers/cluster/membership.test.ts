@@ -1,7 +1,7 @@
 /** The leader undoes joins that nobody confirms, and promotes voters. */
 import t from "tap";
 import { precondition } from "../../../src/base/errors.ts";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { initialMembership } from "../../../src/model/cluster/membership.ts";
 import type { MembershipChange } from "../../../src/cluster/consensus/thread/protocol.ts";
@@ -20,7 +20,7 @@ const token = (id: string) => createToken(id, { secretHash: "h", ttlMs: 600_000 
 async function founded(): Promise<MemoryStore> {
   const store = new MemoryStore("n1");
   await store.propose(
-    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") },
+    { type: "cluster.init", level: PROGRAM_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") },
     actor,
   );
   return store;

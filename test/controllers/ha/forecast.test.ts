@@ -1,6 +1,6 @@
 /** `roost ha forecast` says what what-if, which plays the death with the production's commands, then brings about. */
 import t from "tap";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { PoolMount } from "../../../src/model/node/node.ts";
 import { checkExpirable } from "../../../src/model/ha/proof.ts";
@@ -59,7 +59,7 @@ t.test("the forecast says why a VM would not recover: capacity, guardian, keep, 
     type: "node.join",
     tokenId: "t",
     secretHash: "h",
-    node: { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: MIN_LEVEL },
+    node: { id: "n2", name: "n2", zone: "", labels: {}, apiAddress: "n2:1", peerAddress: "n2:2", level: PROGRAM_LEVEL },
   });
   // Its vote does not count: the quorum is elsewhere.
   state.write({ table: "nodes", key: "n1", row: { ...state.nodes.get("n1")!, role: "non-voter" } });

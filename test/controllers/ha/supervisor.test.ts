@@ -1,5 +1,5 @@
 import t from "tap";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { Clock } from "../../../src/base/clock.ts";
 import { exhausted, RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -16,10 +16,18 @@ import { MAX_PARK_MS } from "../../../src/model/node/node.ts";
 /** A store with n1 (leader) and n2, which holds `vm`; time stands still until told. */
 async function setUp() {
   const store = new MemoryStore("n1");
-  const joining = (id: string) => ({ id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: MIN_LEVEL });
+  const joining = (id: string) => ({
+    id,
+    name: id,
+    zone: "",
+    labels: {},
+    apiAddress: `${id}:1`,
+    peerAddress: `${id}:2`,
+    level: PROGRAM_LEVEL,
+  });
   const actor = { actor: "test" };
   await store.propose(
-    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") },
+    { type: "cluster.init", level: PROGRAM_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") },
     actor,
   );
   await store.propose(createToken("t", { secretHash: "h", uses: 9 }), actor);

@@ -2,7 +2,6 @@
 import { planEdges } from "../../../src/controllers/edge/controller.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { createBalancer } from "../../support/cluster/edges.ts";
-import { NEXT_LEVEL } from "./node-info.ts";
 import { FAULT_PHASE_MS, heal, injectFaults } from "./faults.ts";
 import type { Mutation } from "./mutations.ts";
 import { Operator } from "./operator.ts";
@@ -50,8 +49,7 @@ function lead(history: History): void {
     const commands: Command[] = planEdges(state, world.nowMs);
     const edges = [...state.edges.values()];
     const edge = edges[world.random.below(ADDRESSES)];
-    if (state.cluster?.level !== NEXT_LEVEL) commands.push({ type: "level.raise", level: NEXT_LEVEL });
-    else if (world.nowMs < FAULT_PHASE_MS && world.chance(0.1)) {
+    if (world.nowMs < FAULT_PHASE_MS && world.chance(0.1)) {
       if (edge === undefined) commands.push(createBalancer(`lb${Math.round(world.nowMs)}`));
       else if (world.chance(0.2)) commands.push({ type: "resource.delete", kind: "load-balancer", key: edge.id });
       else if (world.chance(0.4)) commands.push({ type: "edge.evict", edgeId: edge.id, generation: edge.generation, why: "of a drain" });

@@ -13,10 +13,8 @@ import { PendingQueue } from "../../../src/controllers/placement/pending-vms.ts"
 import { orchestrate, RoundRobin } from "../../../src/controllers/task/orchestrate.ts";
 import type { Beat } from "../../../src/agent/keeper/protocol.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import { clusterLevel } from "../../../src/state/feature-levels.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
-import { NEXT_LEVEL } from "./node-info.ts";
 import { CLAIM_MS, type SimHost } from "./node.ts";
 import type { Shared } from "./shared.ts";
 import { heldClaims } from "./ack-invariants.ts";
@@ -243,10 +241,6 @@ export class Leader {
     if (!this.#shared.moving || world.nowMs > FAULT_PHASE_MS || world.nowMs < this.#migrateMs) return;
     this.#migrateMs = world.nowMs + world.between(500, 2_500);
     const { state } = peer;
-    if (clusterLevel(state) < NEXT_LEVEL) {
-      consensus.propose(peer, { type: "level.raise", level: NEXT_LEVEL }, { term: this.#term }, () => {});
-      return;
-    }
     const vms = [...state.vms.values()].filter((vm) => vm.state === "running" || vm.migration !== undefined);
     const nodes = [...state.nodes.values()].filter((node) => node.state === "ready" && node.witness !== true);
     const vm = vms[world.random.below(Math.max(1, vms.length))];

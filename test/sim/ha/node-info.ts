@@ -7,9 +7,6 @@ import type { Mutation } from "./mutations.ts";
 import type { SimHost } from "./node.ts";
 import type { Command } from "../../../src/state/commands.ts";
 
-/** The nodes announce a future level, so that a raise happens among the faults too. */
-export const NEXT_LEVEL = PROGRAM_LEVEL + 1;
-
 /** As agent/node/registration.ts. */
 export function hostHello(host: SimHost, run: string, mutation: Mutation): Command<"node.hello"> {
   const { bootId, guarded, keeper, peer } = host;
@@ -32,7 +29,7 @@ export function hostHello(host: SimHost, run: string, mutation: Mutation): Comma
 export function nodeInfo(bootId: string, guarded = true): NodeInfo {
   return {
     bootId,
-    level: NEXT_LEVEL,
+    level: PROGRAM_LEVEL,
     version: "sim",
     driver: "simulated",
     hypervisor: "sim",

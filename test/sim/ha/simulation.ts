@@ -2,7 +2,7 @@
  * Never twice, simulated: keepers, guardians, agents and leaders with real clocks' faults, until a seed finds two copies
  * of a VM (or proves that a mutation would make two). `runHaSeed(seed)` is one history; the same seed is the same history.
  */
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { EMPTY_MEMBERSHIP } from "../../../src/model/cluster/membership.ts";
 import { formatText } from "../../../src/model/messages/format.ts";
@@ -211,7 +211,7 @@ export function runHaSeed(seed: number, mutation: Mutation = null): HaResult {
 /** The cluster, its nodes (the last perhaps a witness) and its VMs, as every node has them to begin with. */
 function found(consensus: Consensus, witness: boolean, { keep, commands: more }: Wish): void {
   const joining = (peer: Peer) => ({
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     ...(witness && peer.id === consensus.peers.length ? { witness: true } : {}),
     id: peer.nodeId,
     name: peer.nodeId,
@@ -225,7 +225,7 @@ function found(consensus: Consensus, witness: boolean, { keep, commands: more }:
     if (i === 0)
       commands.push({
         type: "cluster.init",
-        level: MIN_LEVEL,
+        level: PROGRAM_LEVEL,
         clusterId: "c",
         name: "sim",
         caCertificate: "",

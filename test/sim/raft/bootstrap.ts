@@ -1,6 +1,6 @@
 /** The disks of a cluster that was founded before the run begins: every voter has the same state, and a log that begins after it. */
 import type { JoiningNode } from "../../../src/state/node/commands.ts";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
@@ -22,7 +22,7 @@ export function simPeer(number: number): Peer {
 
 export function joiningNode(peer: Peer): JoiningNode {
   return {
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     id: peer.nodeId,
     name: `n${peer.peerId}`,
     zone: "",
@@ -34,7 +34,7 @@ export function joiningNode(peer: Peer): JoiningNode {
 
 const NODE_INFO: NodeInfo = {
   bootId: "boot",
-  level: MIN_LEVEL,
+  level: PROGRAM_LEVEL,
   version: "sim",
   driver: "simulated",
   hypervisor: "",
@@ -82,7 +82,7 @@ async function found(voters: number): Promise<SimDisk> {
   const first = peers[0]!;
   run({
     type: "cluster.init",
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     clusterId: "cluster",
     name: "sim",
     caCertificate: "",

@@ -1,5 +1,5 @@
 /** A cluster in memory with one or more ready nodes, and the API's context over it. */
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { newId, newSecret } from "../../../src/base/ids.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -26,7 +26,7 @@ import type { FenceDevices } from "../../../src/api/subsystems.ts";
 export function nodeInfo(changes: Partial<NodeInfo> = {}): NodeInfo {
   return {
     bootId: "boot-1",
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     version: "0.1.0",
     driver: "simulated",
     hypervisor: "simulated 1.0",
@@ -88,12 +88,12 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
     labels: {},
     apiAddress: `10.0.0.${i + 1}:7710`,
     peerAddress: `10.0.0.${i + 1}:7711`,
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
   });
   await store.propose(
     {
       type: "cluster.init",
-      level: MIN_LEVEL,
+      level: PROGRAM_LEVEL,
       clusterId,
       name: "lab",
       caCertificate: ca.certificatePem,

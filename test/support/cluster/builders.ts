@@ -1,6 +1,6 @@
 /** Small nodes, VMs and views for tests of pure code; a test names only what it is about. */
 import { listClaims } from "../../../src/model/ha/claim.ts";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { Node, NodeInfo, NodeState } from "../../../src/model/node/node.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
 import { defaultSettings, type Settings } from "../../../src/model/settings.ts";
@@ -30,7 +30,7 @@ export function testNode(id: string, { state, ...info }: TestNodeOptions): Node 
     tokenId: null,
     info: {
       bootId: "b",
-      level: MIN_LEVEL,
+      level: PROGRAM_LEVEL,
       version: "",
       driver: "simulated",
       hypervisor: "",
@@ -120,7 +120,7 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
       id: "c",
       name: "c",
       generation: 1,
-      level: MIN_LEVEL,
+      level: PROGRAM_LEVEL,
       createdAtMs: 0,
       caCertificate: "",
       caKey: "",

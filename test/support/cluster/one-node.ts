@@ -1,5 +1,5 @@
 /** One node of one process: the real agent, keeper machine, state and orchestrator on a simulated hypervisor. */
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { Agent } from "../../../src/agent/agent.ts";
 import type { Keeper, KeeperReply } from "../../../src/agent/keeper/client.ts";
 import { initialKeeperState, type KeeperState, keeperStatus, step } from "../../../src/agent/keeper/machine.ts";
@@ -79,9 +79,9 @@ export interface OneNodeOptions {
 export async function oneNode(t: { teardown: (end: () => Promise<void>) => void }, options: OneNodeOptions = {}) {
   const speed = options.driver === undefined ? AGENT_SPEED : 1;
   const store = new MemoryStore("n1");
-  const joining = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "n1:1", peerAddress: "n1:2", level: MIN_LEVEL };
+  const joining = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "n1:1", peerAddress: "n1:2", level: PROGRAM_LEVEL };
   await store.propose(
-    { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining },
+    { type: "cluster.init", level: PROGRAM_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining },
     { actor: "test" },
   );
   /** What runs on the host, whoever started it. */

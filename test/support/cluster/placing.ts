@@ -1,5 +1,5 @@
 /** The scheduler's loop over a store in memory, and the life of a small cluster around it. */
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { Clock } from "../../../src/base/clock.ts";
 import type { Random } from "../../../src/base/random.ts";
 import { RoostError } from "../../../src/base/errors.ts";
@@ -37,7 +37,15 @@ export async function placementCluster(nodes = 1) {
   };
   const hello = (id: string, info: Partial<NodeInfo> = {}): Promise<void> =>
     as(id, { type: "node.hello", nodeId: id, info: { ...INFO, ...info }, parkRevision: 0, apiAddress: `${id}:1`, peerAddress: `${id}:2` });
-  await as("n1", { type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") });
+  await as("n1", {
+    type: "cluster.init",
+    level: PROGRAM_LEVEL,
+    clusterId: "c",
+    name: "c",
+    caCertificate: "",
+    caKey: "",
+    node: joining("n1"),
+  });
   await hello("n1");
   const addNode = async (id: string, info: Partial<NodeInfo> = {}): Promise<void> => {
     await as("n1", createToken(id, { secretHash: "h" }));

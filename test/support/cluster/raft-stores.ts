@@ -3,7 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { newId, newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -78,12 +78,12 @@ export class TestCluster {
     await node.raftStore.propose(
       {
         type: "cluster.init",
-        level: MIN_LEVEL,
+        level: PROGRAM_LEVEL,
         clusterId: this.#clusterId,
         name: "test",
         caCertificate: this.#ca.certificatePem,
         caKey: this.#ca.keyPem,
-        node: { id: node.id, name: "n1", zone: "", labels: {}, apiAddress: "127.0.0.1:1", peerAddress: node.address, level: MIN_LEVEL },
+        node: { id: node.id, name: "n1", zone: "", labels: {}, apiAddress: "127.0.0.1:1", peerAddress: node.address, level: PROGRAM_LEVEL },
       },
       { actor: "test" },
     );
@@ -103,7 +103,7 @@ export class TestCluster {
         type: "node.join",
         tokenId: token,
         secretHash: "hash",
-        node: { level: MIN_LEVEL, id, name, zone: "", labels: {}, apiAddress: `127.0.0.1:${peerlessPort(name)}`, peerAddress: address },
+        node: { level: PROGRAM_LEVEL, id, name, zone: "", labels: {}, apiAddress: `127.0.0.1:${peerlessPort(name)}`, peerAddress: address },
       },
       { actor: "test" },
     );
@@ -264,7 +264,7 @@ export function until(raftStore: RaftStore, condition: () => boolean, limitMs = 
 function nodeInfo(): NodeInfo {
   return {
     bootId: "boot",
-    level: MIN_LEVEL,
+    level: PROGRAM_LEVEL,
     version: "test",
     driver: "simulated",
     hypervisor: "",

@@ -2,7 +2,7 @@
  * The task engine over a store in memory, with workers that take as long as they are told, in virtual time: state, appliers and the
  * orchestrator's loop are the product's own; nothing is random and nothing waits.
  */
-import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { JOBS } from "../../../src/model/task/definitions.ts";
 import { isDispatched, type JobName, type SlotKind, type Task, type TaskAction, type TaskError } from "../../../src/model/task/task.ts";
@@ -63,7 +63,7 @@ export class Factory {
     const [first] = names;
     if (first === undefined) throw new Error("a factory needs a node");
     this.#voter = first;
-    this.do({ type: "cluster.init", level: MIN_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining(first) });
+    this.do({ type: "cluster.init", level: PROGRAM_LEVEL, clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining(first) });
     for (const name of names.slice(1)) {
       this.do(createToken(name, { secretHash: "h" }));
       this.do({ type: "node.join", tokenId: name, secretHash: "h", node: joining(name) });
