@@ -236,7 +236,7 @@ const FORBIDDEN: readonly { pattern: RegExp; what: string; only?: RegExp }[] = [
     only: /^src\/(?:model|state|controllers|agent|api)\/(?!node\/(?:choose|node)\.ts|network\/network\.ts)/,
   },
   {
-    pattern: /^(?!import \{ (?:mirrorMembership|recordAudit) \}).* from "\.\/(?!requests\/)[\w-]+\//,
+    pattern: /^(?!import \{ (?:mirrorMembership|recordAudit|requireSupportedLevel) \}).* from "\.\/(?!requests\/)[\w-]+\//,
     what: "a feature that could reject any command: add an applier, a reaction or a limit instead",
     only: /^src\/state\/apply\.ts$/,
   },

@@ -2,11 +2,12 @@
  * Encodes replicated and stored values (src/base/value-codec.ts) as JSON, which any tool can read and which tolerates new fields, plus raw byte
  * arrays (docs/design/state.md). Checksums are left to the log.
  */
-import { damaged, invalid, RoostError } from "../base/errors.ts";
+import { damaged, invalid } from "../base/errors.ts";
 import { decodeValue, encodeValue, exceedsDepth } from "../base/value-codec.ts";
 import { formatBytes } from "../base/units.ts";
 import { validateCommand, type Envelope } from "./commands.ts";
-import { newerVersionError } from "./feature-levels.ts";
+import { newerVersionError, PROGRAM_LEVEL } from "./feature-levels.ts";
+import { requireSupportedLevel } from "./migrations/migrations.ts";
 import { type PackedResult, unpackResult } from "./requests/deduplication.ts";
 import type { Position, RowChange } from "./state.ts";
 import { type TableName, TABLES } from "./tables.ts";
@@ -89,22 +90,17 @@ function isEnvelope(value: unknown): value is Envelope {
   return typeof (command as { type?: unknown }).type === "string";
 }
 
-/** Increment this when older versions can no longer read a checkpoint. */
-const CHECKPOINT_FORMAT = 1;
-
 /** A checkpoint's first chunk is its header. The others contain rows. */
 export function encodeCheckpointHeader(position: Position): Uint8Array<ArrayBuffer> {
   // It is transferred between threads, so it must not share memory with other values.
-  return new Uint8Array(encodeValue({ format: CHECKPOINT_FORMAT, ...position }));
+  return new Uint8Array(encodeValue({ level: PROGRAM_LEVEL, ...position }));
 }
 
-/** @throws RoostError `damaged`, or `unsupported` for a checkpoint of a newer program */
+/** @throws RoostError `damaged`, or as `requireSupportedLevel` */
 export function decodeCheckpointHeader(bytes: Uint8Array): Position {
-  const head = decodeOrThrow(() => decodeValue(bytes) as Position & { format: number });
-  if (typeof head.format !== "number" || typeof head.index !== "number" || typeof head.term !== "number") throw damaged("a checkpoint");
-  const { format, ...position } = head;
-  if (format !== CHECKPOINT_FORMAT)
-    throw new RoostError({ kind: "unsupported", what: `checkpoint format ${format}` }, "use the newer version of roost that wrote it");
+  const { level, ...position } = decodeOrThrow(() => ({ ...(decodeValue(bytes) as Position & { level: number }) }));
+  if (typeof level !== "number" || typeof position.index !== "number" || typeof position.term !== "number") throw damaged("a checkpoint");
+  requireSupportedLevel({ level }, "a checkpoint");
   return position;
 }
 
@@ -150,30 +146,25 @@ export class RowsWriter {
   }
 }
 
-/**
- * Reads what `RowsWriter` wrote.
- * @throws Error with the table's name if it is not known here
- */
-export function decodeRows(bytes: Uint8Array): RowChange[] {
-  const rows: RowChange[] = [];
+/** Reads what `RowsWriter` wrote, in any format. */
+export function* decodeStoredRows(bytes: Uint8Array): Generator<{ table: string; key: string; stored: unknown }> {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   for (let at = 0; at < bytes.length;) {
-    const name = at + ROW_HEADER_BYTES;
-    const begin = name + view.getUint32(at);
+    const nameBegin = at + ROW_HEADER_BYTES;
+    const begin = nameBegin + view.getUint32(at);
     const end = begin + view.getUint32(at + 4);
     if (end > bytes.length) throw new Error(`a row ends at byte ${end}, but there are only ${bytes.length} bytes`);
-    const [table, key] = parseRowName(decoder.decode(bytes.subarray(name, begin)));
-    rows.push(...readRows(table, key, decodeValue(bytes.subarray(begin, end))));
+    const name = decoder.decode(bytes.subarray(nameBegin, begin));
+    const slash = name.indexOf("/");
+    yield { table: name.slice(0, Math.max(slash, 0)), key: name.slice(slash + 1), stored: decodeValue(bytes.subarray(begin, end)) };
     at = end;
   }
-  return rows;
 }
 
-function parseRowName(name: string): [TableName, string] {
-  const slash = name.indexOf("/");
-  const table = name.slice(0, slash) as TableName;
-  if (slash < 0 || !Object.hasOwn(TABLES, table)) throw new UnknownTableError(name.slice(0, Math.max(slash, 0)));
-  return [table, name.slice(slash + 1)];
+/** @throws UnknownTableError */
+export function parseTableName(table: string): TableName {
+  if (!Object.hasOwn(TABLES, table)) throw new UnknownTableError(table);
+  return table as TableName;
 }
 
 /** Its message is the table's name. */
@@ -184,7 +175,9 @@ export class UnknownTableError extends Error {}
  * @throws RoostError `damaged`, or `unsupported` for rows of a newer program
  */
 export function decodeCheckpointRows(bytes: Uint8Array): RowChange[] {
-  return decodeOrThrow(() => decodeRows(bytes));
+  return decodeOrThrow(() =>
+    [...decodeStoredRows(bytes)].flatMap(({ table, key, stored }) => readRows(parseTableName(table), key, stored)),
+  );
 }
 
 function decodeOrThrow<T>(read: () => T): T {

@@ -2,7 +2,7 @@
  * The feature level numbers the shape of the rows and the behavior of the appliers. A release has exactly one level, and all nodes that apply
  * a log have the same one. A cluster's level changes only through an offline migration, when all nodes switch to another release together.
  */
-import { precondition, RoostError } from "../base/errors.ts";
+import { RoostError } from "../base/errors.ts";
 import { COMMANDS, type CommandType } from "./commands.ts";
 
 /** The level of this version. While an agent is running, it is also the level of its cluster. */
@@ -26,25 +26,6 @@ export function checkProgramLevel(programLevel: number, level: number): { reason
       hint: `first upgrade all nodes to a version with feature level ${level + 1}`,
     };
   return null;
-}
-
-/**
- * Rejects data that this version might misinterpret.
- * @throws RoostError if the level is not `PROGRAM_LEVEL`
- */
-export function requireSupportedLevel(data: { level: number } | null, what: string): void {
-  if (data === null) return;
-  if (data.level > PROGRAM_LEVEL) throw newerVersionError(`${what} at feature level ${data.level}`);
-  if (data.level !== PROGRAM_LEVEL) throw olderBuildError(what);
-}
-
-export function olderBuildError(what: string): RoostError {
-  return precondition(
-    "older-build",
-    `${what} was written by an older build of roost, and this version cannot read or upgrade it`,
-    "nothing was changed; back up your VMs with that build (`roost backup create`), move the data directory aside on every host, " +
-      "create a new cluster with `roost up`, and restore the VMs from their backup store (`roost restore --all`)",
-  );
 }
 
 /** Must not be reported as damage, because the advice for damaged data is to delete it. */

@@ -3,7 +3,8 @@ import t from "tap";
 import { errorWith } from "../support/messages.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { apply } from "../../src/state/apply.ts";
-import { checkProgramLevel, PROGRAM_LEVEL, requireSupportedLevel } from "../../src/state/feature-levels.ts";
+import { checkProgramLevel, PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { requireSupportedLevel } from "../../src/state/migrations/migrations.ts";
 import { State } from "../../src/state/state.ts";
 import { CommandLog, faultOf, joining } from "./log.ts";
 
@@ -25,7 +26,7 @@ t.test("an upgrade neither goes back nor skips a level", async (t) => {
 
 t.test("a log or a state at an unsupported level is refused", async (t) => {
   const founding = { type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") };
-  for (const command of [founding, { ...founding, level: PROGRAM_LEVEL - 1 }]) {
+  for (const command of [founding, { ...founding, level: 6 }]) {
     const envelope = { requestId: "#0.x", origin: "n1", atMs: 1, actor: "", term: 0, command: command as Command };
     t.throws(() => apply(new State(), envelope, { index: 1, term: 1 }), errorWith("older-build", "the log"));
   }

@@ -7,7 +7,8 @@ import { damaged, precondition } from "../../base/errors.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Keyring } from "../../model/cluster/keyring.ts";
 import type { Peer } from "../../raft/transport/links.ts";
-import { newerVersionError, olderBuildError } from "../../state/feature-levels.ts";
+import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
+import { migrateIdentity, requireCurrentFormat, requireMigrations } from "../../state/migrations/migrations.ts";
 import type { AddressOverride } from "../consensus/address-book.ts";
 import { removeTree } from "../../base/files/runtime-dirs.ts";
 
@@ -46,14 +47,24 @@ export interface Identity {
 }
 
 const FILE = "identity.json";
-/** The format of the whole data directory. It is stored here because opening a database, even to read it, changes its files. */
-const FORMAT = 4;
 
 /**
  * Returns null if the data directory has no identity, which means that the node is in no cluster.
- * @throws RoostError `precondition` if the file cannot be read or an older build wrote it, `damaged` if it is not a valid identity.
+ * @throws RoostError as `readIdentity`, and `precondition` if the directory has not been upgraded yet.
  */
 export async function loadIdentity(dataDir: string): Promise<Identity | null> {
+  const found = await readIdentity(dataDir);
+  if (found === null) return null;
+  requireCurrentFormat(found.format, `the data directory ${dataDir}`);
+  return found.identity;
+}
+
+/**
+ * Reads an identity of any known format, and migrates it in memory. `format` is that of the whole data directory. It is stored in this file
+ * because opening a database, even to read it, changes its files.
+ * @throws RoostError `precondition` if the file cannot be read or is too old, `unsupported` if it is newer, `damaged` if it is not an identity.
+ */
+export async function readIdentity(dataDir: string): Promise<{ format: number; identity: Identity } | null> {
   const path = join(dataDir, FILE);
   let text: string;
   try {
@@ -62,10 +73,9 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw precondition("read-failed", `cannot read ${path}: ${(thrown as Error).message}`, "run as the user that owns the data directory");
   }
-  const { format = 0, ...identity } = parseIdentity(path, text);
-  if (format < FORMAT) throw olderBuildError(`the data directory ${dataDir}`);
-  if (format > FORMAT) throw newerVersionError(`the data directory ${dataDir}`);
-  return identity;
+  const { format = 0, ...stored } = parseIdentity(path, text);
+  const migrations = requireMigrations(format, `the data directory ${dataDir}`);
+  return { format, identity: migrateIdentity(stored, migrations) as unknown as Identity };
 }
 
 function parseIdentity(path: string, text: string): Identity & { format?: number } {
@@ -95,9 +105,9 @@ export async function saveIdentity(dataDir: string, identity: Identity): Promise
   await writeIdentity(dataDir, identity);
 }
 
-/** Writes the file whole or not at all. Resolves when it is on disk. */
-async function writeIdentity(dataDir: string, identity: Identity): Promise<void> {
-  await writeDurably(join(dataDir, FILE), JSON.stringify({ format: FORMAT, ...identity }, null, 2));
+/** Writes the file whole or not at all, which marks the directory as being in the current format. Resolves when it is on disk. */
+export async function writeIdentity(dataDir: string, identity: Identity): Promise<void> {
+  await writeDurably(join(dataDir, FILE), JSON.stringify({ format: PROGRAM_LEVEL, ...identity }, null, 2));
 }
 
 const updates = new SerialQueue();

@@ -3,7 +3,7 @@ import { type Clock, delay } from "../../base/clock.ts";
 import { BandwidthLimiter } from "../../base/async/transfer-rate.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { decodeCheckpointRows } from "../../state/codec.ts";
-import { requireSupportedLevel } from "../../state/feature-levels.ts";
+import { requireSupportedLevel } from "../../state/migrations/migrations.ts";
 import type { RowChange, State } from "../../state/state.ts";
 
 /**

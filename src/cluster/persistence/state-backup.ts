@@ -1,13 +1,16 @@
 /** A backup: the whole state at one index, as rows, in a checked file (framing in src/base/files/framed-file.ts). */
-import { open } from "node:fs/promises";
-import { damaged, precondition } from "../../base/errors.ts";
+import { createReadStream } from "node:fs";
+import type { KeyPair } from "../../base/crypto/sealed-box.ts";
+import { asRoostError, damaged, precondition } from "../../base/errors.ts";
 import { STATE_BACKUP_MAGIC, FrameReader, FrameWriter } from "../../base/files/framed-file.ts";
 import { decodeValue, encodeValue } from "../../base/value-codec.ts";
-import { decodeRows, RowsWriter, UnknownTableError } from "../../state/codec.ts";
-import { newerVersionError, requireSupportedLevel } from "../../state/feature-levels.ts";
+import { decodeStoredRows, RowsWriter, UnknownTableError } from "../../state/codec.ts";
+import { newerVersionError } from "../../state/feature-levels.ts";
+import { findFormatOfLevel, requireMigrations } from "../../state/migrations/migrations.ts";
 import { type AppliedRequest, packResult } from "../../state/requests/deduplication.ts";
-import { type RowChange, State } from "../../state/state.ts";
+import type { State } from "../../state/state.ts";
 import type { TableSnapshot } from "./digest.ts";
+import { buildMigratedState, StoredRows } from "./migrate.ts";
 
 const FRAME_BYTES = 256 * 1024;
 const READ_BYTES = 1 << 20;
@@ -16,7 +19,7 @@ export interface StateBackupHeader {
   clusterId: string;
   name: string;
   generation: number;
-  /** The cluster's feature level. A version with a lower level does not understand everything in the state. */
+  /** The cluster's feature level, which is also the format of the rows. */
   level: number;
   index: number;
   term: number;
@@ -41,49 +44,57 @@ export function* encodeStateBackup(head: StateBackupHeader, tables: readonly Tab
   yield writer.end();
 }
 
-/**
- * Reads a backup. Returns only after the whole file was checked.
- * @throws RoostError `precondition` if it cannot be read or an older build wrote it, `damaged` with the place, `unsupported` if it is of a newer roost.
- */
-export async function readStateBackup(path: string): Promise<{ head: StateBackupHeader; state: State }> {
-  const reader = new FrameReader(`backup ${path}`, STATE_BACKUP_MAGIC);
-  const payloads: Uint8Array[] = [];
-  const file = await open(path, "r").catch((thrown: Error) => {
-    throw precondition("read-failed", `cannot read ${path}: ${thrown.message}`);
-  });
+export interface StateBackup {
+  /** As it was written, also if the state was migrated. */
+  head: StateBackupHeader;
+  state: State;
+}
+
+/** @throws RoostError `precondition` if the file cannot be read, or as `decodeStateBackup` */
+export async function readStateBackup(path: string, holders: readonly KeyPair[] = []): Promise<StateBackup> {
+  return await decodeStateBackup(readChunks(path), `backup ${path}`, holders);
+}
+
+async function* readChunks(path: string): AsyncGenerator<Uint8Array> {
   try {
-    const buffer = Buffer.alloc(READ_BYTES);
-    for (;;) {
-      const { bytesRead } = await file.read(buffer, 0, READ_BYTES);
-      if (bytesRead === 0) break;
-      payloads.push(...reader.push(buffer.subarray(0, bytesRead)).map((payload) => Buffer.from(payload)));
-    }
-  } finally {
-    await file.close();
+    yield* createReadStream(path, { highWaterMark: READ_BYTES }) as AsyncIterable<Buffer>;
+  } catch (thrown) {
+    throw precondition("read-failed", `cannot read ${path}: ${asRoostError(thrown).message}`);
   }
+}
+
+/**
+ * Decodes a backup of any known format, and migrates it in memory. Returns only after all of it was checked.
+ * @param what names the backup in errors
+ * @param holders the node key or recovery key, for a migration that encrypts secrets again
+ * @throws RoostError `precondition` if it is too old, `damaged` with the place, `unsupported` if it is of a newer roost.
+ */
+export async function decodeStateBackup(
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  what: string,
+  holders: readonly KeyPair[] = [],
+): Promise<StateBackup> {
+  const reader = new FrameReader(what, STATE_BACKUP_MAGIC);
+  const payloads: Uint8Array[] = [];
+  for await (const chunk of chunks) payloads.push(...reader.push(chunk));
   reader.finish();
-  const [first, ...rest] = payloads;
-  const head = parseHeader(path, first ?? new Uint8Array());
-  requireSupportedLevel(head, `backup ${path}`);
-  const state = new State();
-  for (const payload of rest) for (const row of parseRows(path, payload)) state.write(row);
+  const [first = new Uint8Array(), ...rest] = payloads;
+  const head = decodeOrThrow(what, () => ({ ...(decodeValue(first) as StateBackupHeader) }));
+  const migrations = requireMigrations(findFormatOfLevel(head.level), what);
+  const state = decodeOrThrow(what, () => {
+    const rows = new StoredRows();
+    for (const payload of rest) for (const { table, key, stored } of decodeStoredRows(payload)) rows.add(table, key, stored);
+    return buildMigratedState(rows.tables, migrations, holders);
+  });
   state.setPosition(head);
   return { head, state };
 }
 
-function parseHeader(path: string, payload: Uint8Array): StateBackupHeader {
+function decodeOrThrow<T>(what: string, decode: () => T): T {
   try {
-    return decodeValue(payload) as StateBackupHeader;
+    return decode();
   } catch (thrown) {
-    throw damaged(`backup ${path}`, undefined, { cause: thrown });
-  }
-}
-
-function parseRows(path: string, payload: Uint8Array): RowChange[] {
-  try {
-    return decodeRows(payload);
-  } catch (thrown) {
-    if (thrown instanceof UnknownTableError) throw newerVersionError(`backup ${path} (table ${thrown.message})`);
-    throw damaged(`backup ${path}`, undefined, { cause: thrown });
+    if (thrown instanceof UnknownTableError) throw newerVersionError(`${what} (table ${thrown.message})`);
+    throw damaged(what, undefined, { cause: thrown });
   }
 }

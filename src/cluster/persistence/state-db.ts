@@ -13,9 +13,11 @@ import { levelErrorCode, levelErrorMessage } from "../../base/files/leveldb.ts";
 import { decodeValue } from "../../base/value-codec.ts";
 import { EMPTY_MEMBERSHIP } from "../../model/cluster/membership.ts";
 import { readRows, UnknownTableError } from "../../state/codec.ts";
-import { newerVersionError, requireSupportedLevel } from "../../state/feature-levels.ts";
+import { newerVersionError } from "../../state/feature-levels.ts";
+import { listTablesByPrefix, requireMigrations, requireSupportedLevel } from "../../state/migrations/migrations.ts";
 import { packResult, type PackedResult } from "../../state/requests/deduplication.ts";
 import { State, type Position, type RowChange } from "../../state/state.ts";
+import { loadNodeKey } from "../secrets/node-key.ts";
 import { StateSnapshot } from "./checkpoint.ts";
 import {
   type Digest,
@@ -26,10 +28,13 @@ import {
   POSITION_KEY,
   halfRange,
   parseRowKey,
+  splitRowKey,
   addChecksum,
+  addToDigest,
   stripChecksum,
 } from "./state-rows.ts";
 import { corruptStateError, type Operation, wrapLevelDb, type StateDatabase } from "./database.ts";
+import { buildMigratedState, StoredRows } from "./migrate.ts";
 
 /** Limit of unwritten data. Above it, the store stops reporting batches as applied until the disk catches up. */
 const MAX_BACKLOG_BYTES = 64 * 2 ** 20;
@@ -39,6 +44,8 @@ const BLOCK_CACHE_BYTES = 256 * 1024;
 
 /** Slices of a checkpoint, 256 KiB each, after which the disk is synced. */
 const SLICES_PER_SYNC = 8;
+
+const NO_POSITION: Position = { index: 0, term: 0, membership: EMPTY_MEMBERSHIP };
 
 export class StateDb {
   readonly #db: StateDatabase;
@@ -94,42 +101,56 @@ export class StateDb {
    */
   async load(): Promise<{ state: State; position: Position }> {
     const state = new State();
-    let position: Position = { index: 0, term: 0, membership: EMPTY_MEMBERSHIP };
-    try {
+    return await this.#read(async () => {
       const half = await this.#activeHalf();
-      if (half === null) return { state, position };
+      if (half === null) {
+        await this.#discardPartial();
+        return { state, position: NO_POSITION };
+      }
       this.#marked = true;
-      let digest: Digest | null = null;
-      for await (const [key, value] of this.#db.iterator(halfRange(half))) {
-        const name = key.slice(2);
-        const stored = decodeValue(stripChecksum(name, value));
-        if (name === POSITION_KEY) {
-          const { rows, sum, ...found } = stored as Position & Digest;
-          position = found;
-          digest = { rows, sum };
-          // The position is the first key.
-          this.#rows = new HalfRows(half);
-          continue;
-        }
+      this.#rows = new HalfRows(half);
+      const position = await this.#readRows(half, (name, stored, value) => {
         const { table, id } = parseRowKey(name);
+        // The cluster's row comes first. Rows of another level might not fit their tables.
+        if (table === "cluster") requireSupportedLevel(stored as { level: number }, `the state in ${this.#path}`);
         this.#rows.addExisting(table, id, value);
         for (const row of readRows(table, id, stored)) state.write(row);
-      }
-      const { rows, sum } = this.#rows.digest;
-      // LevelDB silently skips what it cannot read in its journal, and does not check the checksums of its tables.
-      if (digest === null) throw new Error("its position is missing");
-      if (digest.rows !== rows || digest.sum !== sum) {
-        throw new Error(`the row count or checksum does not match at index ${position.index}: found ${rows} rows, expected ${digest.rows}`);
-      }
-      requireSupportedLevel(state.cluster, `the state in ${this.#path}`);
+      });
       this.#clear(otherHalf(half));
-    } catch (thrown) {
-      if (thrown instanceof UnknownTableError) throw newerVersionError(`the state in ${this.#path} (table ${thrown.message})`);
-      if (thrown instanceof RoostError) throw thrown;
-      throw levelErrorCode(thrown) === "LEVEL_IO_ERROR"
-        ? openError(this.#path, thrown)
-        : corruptStateError(this.#path, levelErrorMessage(thrown), thrown);
-    }
+      state.setPosition(position);
+      return { state, position };
+    });
+  }
+
+  /** The position of a database of any known format. Changes no row. @throws RoostError `damaged` */
+  async readPosition(): Promise<Position> {
+    return await this.#read(async () => {
+      const half = await this.#activeHalf();
+      return half === null ? NO_POSITION : (await this.#readPositionRow(half)).position;
+    });
+  }
+
+  /**
+   * Reads a database of an older format, and migrates it in memory. Changes no row, so write the result to another database.
+   * `LevelLog` reads the log of every known format, but the commands in its entries must not be applied.
+   * @param format from `readIdentity`
+   * @param nodeId its node key is used, if this host has it, to encrypt secrets again
+   * @throws RoostError as `load`, and as `loadNodeKey`
+   */
+  async loadMigrated(format: number, nodeId: string, env = process.env): Promise<{ state: State; position: Position }> {
+    const migrations = requireMigrations(format, `the state in ${this.#path}`);
+    const tableByPrefix = listTablesByPrefix(migrations);
+    const stored = new StoredRows();
+    const position = await this.#read(async () => {
+      const half = await this.#activeHalf();
+      if (half === null) return NO_POSITION;
+      return await this.#readRows(half, (name, row) => {
+        const { table, id } = splitRowKey(name, tableByPrefix);
+        stored.add(table, id, row);
+      });
+    });
+    const key = await loadNodeKey(nodeId, env);
+    const state = buildMigratedState(stored.tables, migrations, key === null ? [] : [key]);
     state.setPosition(position);
     return { state, position };
   }
@@ -247,21 +268,62 @@ export class StateDb {
       if (half !== "a" && half !== "b") throw new Error(`unknown active half ${JSON.stringify(half)}`);
       return half;
     }
-    return await this.#discardPartial();
-  }
-
-  /** Deletes rows without a valid half: slices of a new node's first checkpoint, whose install was interrupted. */
-  async #discardPartial(): Promise<null> {
     for (const half of ["a", "b"] as const) {
       const position = `${half}!${POSITION_KEY}`;
       for await (const [key] of this.#db.iterator({ gte: position, lt: `${position}\0` }))
         throw new Error(`found key ${JSON.stringify(key)}, but no record of the active half`);
+    }
+    return null;
+  }
+
+  async #readPositionRow(half: Half): Promise<{ position: Position; digest: Digest }> {
+    const key = `${half}!${POSITION_KEY}`;
+    for await (const [, value] of this.#db.iterator({ gte: key, lt: `${key}\0` })) {
+      const { rows, sum, ...position } = decodeValue(stripChecksum(POSITION_KEY, value)) as Position & Digest;
+      return { position, digest: { rows, sum } };
+    }
+    throw new Error("its position is missing");
+  }
+
+  /** Visits each row in order of the keys, and checks that all of them are there. */
+  async #readRows(half: Half, visit: (name: string, stored: unknown, value: Uint8Array) => void): Promise<Position> {
+    const { position, digest } = await this.#readPositionRow(half);
+    let found: Digest = { rows: 0, sum: 0 };
+    for await (const [key, value] of this.#db.iterator(halfRange(half))) {
+      const name = key.slice(2);
+      if (name === POSITION_KEY) continue;
+      visit(name, decodeValue(stripChecksum(name, value)), value);
+      found = addToDigest(found, value);
+    }
+    // LevelDB silently skips what it cannot read in its journal, and does not check the checksums of its tables.
+    if (digest.rows !== found.rows || digest.sum !== found.sum)
+      throw new Error(
+        `the row count or checksum does not match at index ${position.index}: found ${found.rows} rows, expected ${digest.rows}`,
+      );
+    return position;
+  }
+
+  /** Turns whatever `read` throws into an error that says what to do. */
+  async #read<T>(read: () => Promise<T>): Promise<T> {
+    try {
+      return await read();
+    } catch (thrown) {
+      if (thrown instanceof UnknownTableError) throw newerVersionError(`the state in ${this.#path} (table ${thrown.message})`);
+      if (thrown instanceof RoostError) throw thrown;
+      throw levelErrorCode(thrown) === "LEVEL_IO_ERROR"
+        ? openError(this.#path, thrown)
+        : corruptStateError(this.#path, levelErrorMessage(thrown), thrown);
+    }
+  }
+
+  /** Deletes rows without a valid half: slices of a new node's first checkpoint, whose install was interrupted. */
+  async #discardPartial(): Promise<void> {
+    for (const half of ["a", "b"] as const) {
       await this.#db.clear(halfRange(half)).catch((thrown: unknown) => {
         // This is not corruption: the disk may just be full.
         throw writeError(this.#path, thrown);
       });
     }
-    return null;
   }
 
   #clear(half: Half): void {

@@ -69,7 +69,12 @@ export function addToDigest({ rows, sum }: Digest, sealed: Uint8Array): Digest {
  * @throws UnknownTableError
  */
 export function parseRowKey(key: string): { table: TableName; id: string } {
-  const table = TABLE_BY_PREFIX.get(key.slice(0, 2));
+  return splitRowKey(key, TABLE_BY_PREFIX);
+}
+
+/** Like `parseRowKey`, for the tables of any format. */
+export function splitRowKey<Name>(key: string, tableByPrefix: ReadonlyMap<string, Name>): { table: Name; id: string } {
+  const table = tableByPrefix.get(key.slice(0, 2));
   if (table === undefined) throw new UnknownTableError(JSON.stringify(key.slice(0, 2)));
   return { table, id: key.slice(3) };
 }

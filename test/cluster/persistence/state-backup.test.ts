@@ -49,7 +49,7 @@ t.test("a state backup round-trips", async (t) => {
 
 t.test("a backup from an older build is refused, and not reported as damaged", async (t) => {
   const path = join(root, "older");
-  await writeFile(path, Buffer.concat([...encodeStateBackup({ ...head, level: PROGRAM_LEVEL - 1 }, snapshotTables(state))]));
+  await writeFile(path, Buffer.concat([...encodeStateBackup({ ...head, level: 6 }, snapshotTables(state))]));
   await t.rejects(readStateBackup(path), /backup .*older was written by an older build/);
 });
 

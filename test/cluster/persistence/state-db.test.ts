@@ -282,6 +282,7 @@ t.test("a database from a newer roost is refused, but not reported as damaged", 
   // No table of this program has this prefix.
   const level = new Level<string, Uint8Array>(path, { valueEncoding: "view" });
   await level.put("a!79!x", addChecksum("79!x", { new: true }));
+  await level.del("a!10!self");
   await level.close();
   db = await StateDb.open(path);
   t.match(await db.load().catch((error: unknown) => error), expected(/\(table /));

@@ -158,7 +158,7 @@ t.test("a data directory from an older build is refused before anything in it is
   for (const run of starts)
     t.match(await refusal(run()), {
       fault: { kind: "precondition", reason: `the data directory ${data} was written by an older build` },
-      hint: /back up your VMs with that build.*move the data directory aside.*roost restore --all/,
+      hint: /back up your VMs with that build.*store outside the data directory.*encryption key.*move the data directory aside.*roost restore --all/,
     });
   t.same(await listFiles(), before);
 });
