@@ -49,6 +49,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "abort-just-before-the-handover.txt",
     isFast: true,
   },
+  "a call to a guest agent does not wait for a capture's pause": {
+    edits: [["agent/guest-agents/guest.ts", "this.#pauseEnd !== null", "!MUTATED && $&"]],
+    causes: "refused",
+    script: "guest-agent-during-a-capture.txt",
+  },
   "a node sends all its VMs at once": {
     edits: [["agent/vm/reconcile.ts", "input.queuedMigrations?.has(vm.id) === true", "!MUTATED && $&"]],
     causes: "bug",

@@ -127,7 +127,7 @@ export class RunningCapture {
   }
 
   async #copyInstantly(live: readonly LiveDisk[], nvram: readonly Source[]): Promise<Instant> {
-    const { clock, request, vm } = this.#context;
+    const { clock, guests, request, vm } = this.#context;
     const copies: InstantCopy[] = [];
     for (const source of [...live, ...nvram]) copies.push((await planSnapshot(this.#context, source)) ?? (await this.#planReflink(source)));
     const method = live.some(hasSnapshots) ? "by storage snapshot" : "by reflink";
@@ -135,7 +135,7 @@ export class RunningCapture {
     const needsPause = copies.length !== 1 || !live.some(hasSnapshots);
     // Otherwise the page cache would be written back during the pause. If this is slow, the pause is merely longer.
     await Promise.allSettled(live.map(async ({ pool, name }) => await pool.files?.flush(name)));
-    const instant = await this.#atOneInstant(async (hold, status) => {
+    const takeCopies = async (hold: VmHold, status: DomainStatus): Promise<void> => {
       if (hasIoError(status)) throw interruptedError(vm, "an I/O error paused its guest");
       const startMs = clock.monotonicMs();
       const mustPause = needsPause && status.state !== "paused";
@@ -151,7 +151,10 @@ export class RunningCapture {
         if (mustPause) await hold.resume();
       }
       request.step("disks captured", mustPause ? `${method}, in a pause of ${formatDuration(clock.monotonicMs() - startMs)}` : method);
-    });
+    };
+    const instant = await this.#atOneInstant((hold, status) =>
+      needsPause && guests !== null ? guests.get(vm).deferCallsDuring(() => takeCopies(hold, status)) : takeCopies(hold, status),
+    );
     if (!(await this.#inspect(live)).every(({ isInSource }) => isInSource)) throw interruptedError(vm, "a disk was moved");
     const disks: InstantDisk[] = [];
     for (const copy of copies) disks.push(await copy.open());

@@ -1,6 +1,6 @@
 /** Manages the guest agent of one running VM. Calls to the guest agent are serialized. */
 import { SerialQueue } from "../../base/async/concurrency.ts";
-import type { Clock } from "../../base/clock.ts";
+import { type Clock, delay } from "../../base/clock.ts";
 import { asRoostError, exhausted, getErrorCode, precondition, type RoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
@@ -24,6 +24,8 @@ const MAX_QUEUED = 3;
 /** A capture needs less than a second. After this time the guest is thawed, even if the agent was killed. */
 const CAPTURE_QUIESCE_MS = 15_000;
 const THAW_GRACE_MS = 5_000;
+/** How long a call waits for the end of a capture's pause. It must still fit into its caller's timeout. */
+const PAUSE_WAIT_MS = 5_000;
 
 export interface GuestDeps {
   agents: GuestAgents;
@@ -63,6 +65,8 @@ export class Guest {
   #unquiesceMs = -Infinity;
   /** A guest agent rejects most requests while its file systems are frozen. */
   #wasPollRefused = false;
+  /** Aborted when the present pause for a capture ends. */
+  #pauseEnd: AbortSignal | null = null;
 
   constructor(vm: Vm, generation: number, deps: GuestDeps) {
     this.ref = { vmId: vm.id, generation };
@@ -158,6 +162,18 @@ export class Guest {
     return { value, problem };
   }
 
+  /** Runs `work`, which pauses the guest briefly. The hypervisor refuses calls to a paused guest, so they wait. */
+  async deferCallsDuring(work: () => Promise<void>): Promise<void> {
+    const pause = new AbortController();
+    this.#pauseEnd = pause.signal;
+    try {
+      await work();
+    } finally {
+      this.#pauseEnd = null;
+      pause.abort();
+    }
+  }
+
   /** True if a thaw is overdue, or if something other than roost froze the guest's file systems. */
   async isLeftQuiesced(vm: Vm): Promise<boolean> {
     const { quiesced } = getGuest(vm);
@@ -198,10 +214,11 @@ export class Guest {
     if (this.#queued >= MAX_QUEUED)
       throw exhausted("guest-agent-busy", `${MAX_QUEUED} requests are already queued for this guest agent`, "try again in a moment");
     this.#queued++;
-    const done = this.#queue.run(() => {
+    const done = this.#queue.run(async () => {
+      if (this.#pauseEnd !== null) await delay(this.#deps.clock, PAUSE_WAIT_MS, this.#pauseEnd);
       const vm = this.#deps.view().vms.get(this.ref.vmId);
       if (vm?.claim?.generation !== this.ref.generation) throw vmGoneError();
-      return work(vm);
+      return await work(vm);
     });
     return await done.finally(() => this.#queued--);
   }

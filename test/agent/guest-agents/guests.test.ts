@@ -2,6 +2,7 @@
 import { setImmediate } from "node:timers/promises";
 import t from "tap";
 import { GuestManager } from "../../../src/agent/guest-agents/guests.ts";
+import { delay } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { Controllers } from "../../../src/cluster/controller.ts";
 import { GuestAgentError, type GuestAgents } from "../../../src/hypervisor/guest-agents.ts";
@@ -201,4 +202,17 @@ t.test("the number of calls that wait for a guest is limited", async (t) => {
   const { guest } = new World();
   for (let i = 0; i < 3; i++) void guest.setPassword("root", "x");
   await t.rejects(guest.setPassword("root", "x"), errorWith("guest-agent-busy", "3"));
+});
+
+t.test("a call waits for the end of a capture's pause, but not for ever", async (t) => {
+  const world = new World();
+  const changeKeys = (): Promise<void> => world.guest.changeKeys("root", { keys: [], remove: false });
+  const pauseFor = (durationMs: number): Promise<void> =>
+    world.guest.deferCallsDuring(async () => {
+      world.trouble = "silent";
+      await delay(world.clock, durationMs);
+      world.trouble = null;
+    });
+  await t.resolves(Promise.all([pauseFor(2_000), changeKeys(), world.pass(3)]));
+  await t.rejects(Promise.all([pauseFor(60_000), changeKeys(), world.pass(15)]), /is not responding/);
 });

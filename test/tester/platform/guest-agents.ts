@@ -7,16 +7,22 @@ import { currentProcess, takeTime } from "./kernel.ts";
 import { findQemu, type Qemu } from "./qemu.ts";
 
 const CALL_MS = 50;
+const RESPONSE_TIMEOUT_MS = 3_000;
+
+const isPaused = ({ domain }: Qemu): boolean => domain.state === "paused";
 
 async function callAgent<T>(ref: DomainRef, act: (qemu: Qemu) => T): Promise<T> {
   const { machine, simulation } = currentProcess();
   const qemu = findQemu(machine, ref);
   if (qemu === undefined) throw noSuchDomain(ref);
   if (!simulation.guestAccounts.has(ref.vmId)) throw new GuestAgentError("absent");
+  // libvirt refuses to call a paused guest. A call that it has already sent is answered after a short pause.
+  if (isPaused(qemu)) throw new GuestAgentError("silent");
   await takeTime(CALL_MS);
+  for (let waitedMs = 0; isPaused(qemu) && waitedMs < RESPONSE_TIMEOUT_MS; waitedMs += CALL_MS) await takeTime(CALL_MS);
   const failure = takeCallFailure("hypervisor.guestAgent");
   if (failure === "refused") throw new GuestAgentError("refused");
-  if (failure === "unreachable" || qemu.dead || qemu.domain.state === "paused") throw new GuestAgentError("silent");
+  if (failure === "unreachable" || qemu.dead || isPaused(qemu)) throw new GuestAgentError("silent");
   const result = act(qemu);
   await takeTime(CALL_MS);
   if (failure === "lost") throw new GuestAgentError("silent");
