@@ -236,9 +236,17 @@ function usageError(io: Io, program: Command, argv: readonly string[], error: Co
     ours.length === 0 ? didYouMean(wrong, known) : ` (did you mean ${ours.map((words) => JSON.stringify(words)).join(" or ")}?)`;
   const message = error.message.replace(/^error: /, "").split("\n")[0] ?? "";
   const line = ["roost", ...commandPath(at)].join(" ");
-  const isOfGuest = error.code === "commander.unknownOption" && at.registeredArguments.some((argument) => argument.name() === "command");
-  const hint = isOfGuest ? `put \`--\` before the guest command, as in \`${line} VM -- ping -c1 web2\`` : `see \`${line} --help\``;
-  return printError(io, invalid("", `${message}${meant}`, hint));
+  const hint = error.code === "commander.unknownOption" ? findOptionHint(at, wrong, line) : null;
+  return printError(io, invalid("", `${message}${meant}`, hint ?? `see \`${line} --help\``));
+}
+
+/** @param line the command as the user would type it */
+function findOptionHint({ registeredArguments, options }: Command, unknown: string, line: string): string | null {
+  if (registeredArguments.some((argument) => argument.name() === "command"))
+    return `put \`--\` before the guest command, as in \`${line} VM -- ping -c1 web2\``;
+  if (unknown === "--force" && options.some(({ long }) => long === "--accept"))
+    return `name each cost that you accept with \`--accept\`, as in \`${line} --accept storage\`; see \`${line} --help\``;
+  return null;
 }
 
 function commandPath(command: Command): string[] {

@@ -37,6 +37,8 @@ t.test("a command in another tool's style works, or the error says what to type"
     "vm apply -f web.yaml --yes",
     "vm migrate www n1",
     "vm ssh www ping -c1 db",
+    "down --force",
+    "upgrade --force",
     "network create back --subnet 10.20.0.0/24 --size 100",
     "join 10.0.0.1",
   ]);
