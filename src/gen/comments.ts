@@ -978,7 +978,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetClusterResponse.hasRecoveryKey": "A recovery key exists, so the secrets in a state backup can be decrypted even if all voters are lost.",
   "GetClusterResponse.leader": "The name of the leader; empty if there is none.",
   "GetClusterResponse.leaderNodeId": "The id of the leader, as far as this node knows. Empty if there is none.",
-  "GetClusterResponse.level": "The feature level that all nodes support.",
+  "GetClusterResponse.level": "The feature level of the cluster state, and of all running agents.",
   "GetClusterResponse.outdatedNodes": "Nodes that must be upgraded before the feature level can rise to this node's.",
   "GetClusterResponse.recoveryKeyConfirmed": "Someone has proved that they have the recovery key.",
   "GetClusterResponse.shutdown": "Absent unless the cluster is shutting down, off, or starting.",

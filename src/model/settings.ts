@@ -9,7 +9,7 @@ export type Settings = { -readonly [Key in SettingKey]: SettingValue<(typeof RUL
 export type SettingKey = keyof typeof RULES;
 type SettingValue<Rule> = Rule extends { kind: "number" } ? number : Rule extends { choices: readonly (infer Choice)[] } ? Choice : string;
 
-/** Accepts any keys and values, because a newer version may have more. `parseSetting` validates them. */
+/** Accepts any keys and values. `parseSetting` validates them. */
 export const partialSettingsSchema = record(either(text, number)) as unknown as Schema<Partial<Settings>>;
 
 /** The settings that a vdc can override. */

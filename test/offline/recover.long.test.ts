@@ -8,7 +8,7 @@ import { newSecret } from "../../src/base/ids.ts";
 import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
 import { expiresAtMs } from "../../src/cluster/certificates/ca.ts";
 import { loadIdentity, saveIdentity } from "../../src/cluster/joining/identity.ts";
-import { newIdentity, nodeCertificateTtlMs } from "../../src/cluster/certificates/signing.ts";
+import { newIdentity } from "../../src/cluster/certificates/signing.ts";
 import { loadOrCreateNodeKey } from "../../src/cluster/secrets/node-key.ts";
 import { Vault } from "../../src/cluster/secrets/vault.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
@@ -47,7 +47,7 @@ async function endCertificate({ data }: Host): Promise<TlsIdentity> {
   const cluster = state.cluster!;
   const vault = new Vault(identity.nodeId, await loadOrCreateNodeKey(identity.nodeId, { ROOST_ETC: `${data}-etc` }));
   await db.close();
-  const nowMs = Date.now() - nodeCertificateTtlMs(cluster) - 60_000;
+  const nowMs = Date.now() - cluster.settings["node.certificateMs"] - 60_000;
   const me = state.nodes.get(identity.nodeId)!;
   const tls = await newIdentity({ view: state, cluster, vault, own: identity.tls }, me, { nowMs, serial: newSecret(16) });
   await saveIdentity(data, { ...identity, tls });

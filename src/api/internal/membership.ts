@@ -2,7 +2,7 @@
 import { denied, unavailable, throwIfInvalid, type Violation, invalid } from "../../base/errors.ts";
 import { pick } from "../../base/pick.ts";
 import { issueCertificate, fingerprints } from "../../cluster/certificates/ca.ts";
-import { nodeCertificateTtlMs, signNodeCertificate, handleSigningRequest } from "../../cluster/certificates/signing.ts";
+import { signNodeCertificate, handleSigningRequest } from "../../cluster/certificates/signing.ts";
 import { deriveNodeId } from "../../cluster/joining/tokens.ts";
 import { trustedCas, type Cluster } from "../../model/cluster/cluster.ts";
 import { hashSecret } from "../../base/ids.ts";
@@ -39,7 +39,7 @@ export const membershipService: ApiHandlers<"InternalMembershipService"> = {
     const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {
       subject: { kind: "node", nodeId },
       nowMs: context.nowMs(),
-      ttlMs: nodeCertificateTtlMs(cluster),
+      ttlMs: cluster.settings["node.certificateMs"],
       serial: context.newSecret(16),
     });
     const result = await propose(

@@ -16,7 +16,7 @@ import { listClusterHosts } from "../../model/edge/cluster-address.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { expiresAtMs } from "./ca.ts";
-import { newIdentity, nodeCertificateTtlMs } from "./signing.ts";
+import { newIdentity } from "./signing.ts";
 import type { Vault } from "../secrets/vault.ts";
 import type { Change, Store } from "../store.ts";
 import type { Controller, Requeue } from "../controller.ts";
@@ -93,7 +93,7 @@ export class CertificateRenewer implements Controller {
     if (cluster === null || me === undefined || me.state === "removed" || me.lapsed !== undefined) return CHECK_INTERVAL_MS;
     const nowMs = clock.wallMs();
     const endsMs = expiresAtMs(identity().cert);
-    const lifeMs = nodeCertificateTtlMs(cluster);
+    const lifeMs = cluster.settings["node.certificateMs"];
     // Renew a voter's certificate if it lacks the node's or the cluster's address. Other nodes need only the id in it, but operators' tools check the
     // address.
     const hosts =
@@ -158,7 +158,7 @@ export function certificateFindings(view: View, nowMs: number): Finding[] {
         `${when}, while the node was offline`,
         `create a token with \`roost token create\`; then run \`roost join\` on ${name}`,
       );
-    else if (leftMs < nodeCertificateTtlMs(cluster) * OVERDUE_RATIO && endsMs < nowMs + caLeftMs)
+    else if (leftMs < cluster.settings["node.certificateMs"] * OVERDUE_RATIO && endsMs < nowMs + caLeftMs)
       add(
         leftMs > 0 ? "warning" : "error",
         name,

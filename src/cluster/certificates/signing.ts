@@ -11,10 +11,9 @@ import { type TlsIdentity, VOTER_NAME } from "../../base/rpc/rpc.ts";
 import { type Cluster, trustedCas } from "../../model/cluster/cluster.ts";
 import { listClusterHosts } from "../../model/edge/cluster-address.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import type { Settings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
 import type { Vault } from "../secrets/vault.ts";
-import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "./ca.ts";
+import { buildChain, createKeyAndRequest, issueCertificate } from "./ca.ts";
 
 const REQUEST_TIMEOUT_MS = 10_000;
 
@@ -27,11 +26,6 @@ export interface SigningParams {
 interface SignedCertificate {
   certificate: string;
   caCertificate: string;
-}
-
-/** How long a node's new certificate is valid, ms. An old state may lack the setting. */
-export function nodeCertificateTtlMs({ settings }: { settings: Partial<Settings> }): number {
-  return settings["node.certificateMs"] ?? NODE_TTL_MS;
 }
 
 /**
@@ -69,7 +63,7 @@ export async function signNodeCertificate(
     subject: { kind: "node", nodeId: node.id },
     names: node.role === "voter" ? subjectAltNames(view, node) : [],
     nowMs,
-    ttlMs: nodeCertificateTtlMs(cluster),
+    ttlMs: cluster.settings["node.certificateMs"],
     serial,
   });
   return { certificate, caCertificate: trustedCas(cluster) };

@@ -92,7 +92,7 @@ export class Vault {
 const SECRET_LABEL = "roost secret";
 const CLUSTER_KEY_LABEL = "roost cluster key";
 
-/** Encrypts a secret for use in a command. It stays in plaintext while some nodes are too old to support a keyring. */
+/** Encrypts a secret for use in a command. Without a keyring, it stays in plaintext. */
 export function sealSecret(cluster: { keyring?: Keyring } | null, { place, text }: Secret): string {
   const publicKey = cluster?.keyring?.publicKey;
   return publicKey === undefined ? text : formatSealed(publicKey, sealTo(publicKey, text, { use: SECRET_LABEL, place }));

@@ -27,7 +27,7 @@ export const CLUSTER_MESSAGES = {
   "vdc-setting-changed": (v: { key: string; to: SettingValue; vdc: string }) => `${v.key} set to ${v.to} for vdc ${v.vdc}`,
   "setting-reset": (v: { key: string; from: SettingValue; to: SettingValue }) => `${v.key}: ${v.from} → ${v.to} (default)`,
   "vdc-setting-reset": (v: { key: string; vdc: string }) => `${v.key} reset to the cluster's value for vdc ${v.vdc}`,
-  "level-raised": (v: { from: number; to: number }) => `raised from ${v.from} to ${v.to}, now that all nodes support it`,
+  "level-raised": (v: { from: number; to: number }) => `raised from ${v.from} to ${v.to}`,
   "table-diverged": (v: { table: string; node: string; revision: number; prefix: string }) =>
     `table ${v.table} differs from the copy on ${v.node} at revision ${v.revision}${v.prefix && `, starting at keys with the prefix ${JSON.stringify(v.prefix)}`}`,
   "join-token-created": (v: { uses: number; ttlMs: number }) =>

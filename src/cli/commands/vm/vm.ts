@@ -146,7 +146,7 @@ function shortenWarning(warning: string): string {
   return warning.split(": ")[0] ?? "";
 }
 
-/** Older nodes send no verdict. */
+/** There is no verdict for a VM that was deleted during the call. */
 function isHaProtected({ ha, haEnabled }: Vm__Output): boolean {
   return ha === null ? haEnabled : ha.code === "protected";
 }

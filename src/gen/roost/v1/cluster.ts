@@ -66,7 +66,7 @@ export interface GetClusterResponse__Output {
   vms: number;
   hasQuorum: boolean;
   read: ReadInfo__Output | null;
-  /** The feature level that all nodes support. */
+  /** The feature level of the cluster state, and of all running agents. */
   level: number;
   /** Nodes that must be upgraded before the feature level can rise to this node's. */
   outdatedNodes: string[];
