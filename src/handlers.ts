@@ -15,7 +15,11 @@ export const HANDLERS: Handlers = {
   keeper: async (words) => (await loadServer(() => import("./daemon/keeper.ts"))).keeperMain(words),
   install: async () => (await loadServer(() => import("./daemon/systemd/install.ts"))).install(),
   uninstall: async (options) => (await loadServer(() => import("./daemon/systemd/install.ts"))).uninstall(options),
-  upgrade: async (file, data) => (await loadServer(() => import("./daemon/upgrade/upgrade.ts"))).upgradeLocalNode(file, data),
+  upgrade: async (...args) => (await loadServer(() => import("./daemon/upgrade/upgrade.ts"))).upgradeLocalNode(...args),
+  watchStagedRelease: async (data) => (await loadServer(() => import("./daemon/upgrade/switch/watcher.ts"))).watchStagedRelease(data),
+  inspectRelease: async (path) => (await loadServer(() => import("./daemon/upgrade/program-file.ts"))).inspectRelease(path),
+  findLocalNodeId: async (data) =>
+    (await (await loadServer(() => import("./cluster/joining/identity.ts"))).readIdentity(data))?.identity.nodeId ?? null,
   superviseUpgrade: async (data, pid) => (await loadServer(() => import("./daemon/upgrade/resume.ts"))).superviseUpgrade(data, pid),
   openToSend: async (path) => (await import("./daemon/upgrade/program-file.ts")).openToSend(path),
   packVmdk: async (path) => (await import("./storage/import/pack-vmdk.ts")).packVmdk(path),

@@ -18,7 +18,10 @@ const GENERIC_CODES = {
 };
 
 /** Codes of a release that nothing raises any more. They stay in the list, so that none is reused with another meaning. */
-const RETIRED_CODES = [{ code: "level-required", reason: "PRECONDITION", why: "All nodes of a cluster have the same feature level." }];
+const RETIRED_CODES = [
+  { code: "level-required", reason: "PRECONDITION", why: "All nodes of a cluster have the same feature level." },
+  { code: "upgrade-unsupported", reason: "PRECONDITION", why: "Every release accepts upgrades through the API." },
+];
 
 export interface ErrorSite {
   code: string;

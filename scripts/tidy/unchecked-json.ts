@@ -47,6 +47,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "daemon/startup/options.ts": 1,
     "daemon/startup/pid-file.ts": 1,
     "daemon/upgrade/progress.ts": 1,
+    "daemon/upgrade/switch/records.ts": 1,
     "hypervisor/process/kill.ts": 1,
     "hypervisor/script/records.ts": 1,
     "hypervisor/simulated/file-store.ts": 1,

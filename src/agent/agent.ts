@@ -202,9 +202,9 @@ export class Agent {
   }
 
   /** Parks the claims: the VMs keep running if an agent returns within the duration. */
-  async park(durationMs: number, keepsQuorum = false): Promise<void> {
+  async park(durationMs: number, keepsQuorum = false, confirm?: () => Promise<void>): Promise<void> {
     try {
-      await this.#hello.park(durationMs, keepsQuorum);
+      await this.#hello.park(durationMs, keepsQuorum, confirm);
     } catch (error) {
       this.requestReconcile(); // another hello may be due
       throw error;

@@ -151,7 +151,7 @@ const RULES = {
     StopAgent: admin("node", null),
     SendProgram: needsCertificate(admin("node", null)),
     UpgradeNode: needsCertificate(admin("node", null)),
-    GetUpgrade: admin("node", null),
+    GetUpgrade: view("node", null),
   },
   VmService: {
     ListVms: inVdc(allowNodes(view("vm", "GET /vms"))),
@@ -418,6 +418,10 @@ const RULES = {
     GetStorageKey: forNodes("cluster"),
     GetBackupStoreSecrets: forNodes("backup-store"),
     GetCloudSecrets: forNodes("cloud"),
+  },
+  InternalUpgradeService: {
+    GetSwitch: forNodes("cluster"),
+    DownloadSwitchState: forNodes("cluster"),
   },
   InternalHostService: {
     InspectNode: forNodes("node"),

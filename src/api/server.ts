@@ -64,6 +64,7 @@ import { activityService } from "./cluster/activity.ts";
 import { retentionService } from "./retention/retention.ts";
 import { membershipService } from "./internal/membership.ts";
 import { secretService } from "./internal/secrets.ts";
+import { upgradeService } from "./internal/upgrade.ts";
 import { hostService } from "./internal/host.ts";
 import { diskService } from "./internal/disks.ts";
 
@@ -146,6 +147,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   InternalHostService: hostService,
   InternalMembershipService: membershipService,
   InternalSecretService: secretService,
+  InternalUpgradeService: upgradeService,
 };
 
 /** Starts both listeners or neither. */

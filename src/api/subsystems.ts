@@ -33,6 +33,7 @@ import type { ReleaseSignature } from "../base/crypto/release-signature.ts";
 import type { Addresses } from "../cluster/joining/addresses.ts";
 import type { FenceDevice } from "../model/ha/fencing.ts";
 import type { Consent } from "../model/disruption/cost.ts";
+import type { Position } from "../state/state.ts";
 import type { Upgrade__Output } from "../gen/roost/v1/node.ts";
 
 export interface Subsystems {
@@ -62,6 +63,8 @@ interface LocalConsensus {
   excludedInGeneration: () => number | null;
   /** All tables at one index. If it is called right after `view`, both show the same index. */
   snapshotTables: () => TableSnapshot[];
+  /** The last entry that the state has applied, and the membership there. */
+  getPosition: () => Position;
 }
 
 /** The agent's own process. */
@@ -74,7 +77,7 @@ interface Daemon {
   /** Listens on the new address too, then calls `check` and `commit`. If either throws, nothing changes. */
   readdress: (address: string, steps: { check: ReaddressStep; commit: ReaddressStep }) => Promise<void>;
   /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */
-  stop: (request: { parkMs: number; actor: string; releasesEdges?: true; keepsQuorum?: true }) => Promise<void>;
+  stop: (request: { parkMs: number; actor: string; releasesEdges?: true; keepsQuorum?: true; withNodeIds?: string[] }) => Promise<void>;
 }
 
 /** The machine that the agent runs on. */

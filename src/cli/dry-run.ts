@@ -62,6 +62,8 @@ export const NO_DRY_RUN: ReadonlySet<string> = new Set([
   "daemon",
   "keeper",
   "upgrade-successor",
+  "upgrade-watcher",
+  "upgrade-installed",
   "login",
   "datacenter login",
   "ui",

@@ -11,6 +11,7 @@ import type {
   RejoinReport,
   RestoreReport,
 } from "../model/cluster/offline-reports.ts";
+import type { LocalUpgrade, Release } from "../model/upgrade/release.ts";
 import type { Io } from "./io.ts";
 import type { GlobalOptions, Session } from "./client/session.ts";
 
@@ -39,8 +40,14 @@ export interface Handlers {
   /** Installs this binary as a system service. Returns one line for each step performed or skipped. */
   install: () => Promise<string[]>;
   uninstall: (options: { onlyNetworks: boolean }) => Promise<string[]>;
-  /** Upgrades this host's node to another binary. Throws if the upgrade was rolled back. */
-  upgrade: (file: string, dataDir: string) => Promise<UpgradeResult>;
+  /** Upgrades this host's node to another binary. Throws if the upgrade was rolled back. `waitUntilSpared` precedes a restart of the agent. */
+  upgrade: (file: string, dataDir: string, waitUntilSpared: () => Promise<void>) => Promise<LocalUpgrade>;
+  /** Waits for the switch to this release, and carries it out on this host. */
+  watchStagedRelease: (dataDir: string) => Promise<void>;
+  /** Runs a binary or package to learn its version. */
+  inspectRelease: (path: string) => Promise<Release>;
+  /** The ID of the node in this data directory, or null. */
+  findLocalNodeId: (dataDir: string) => Promise<string | null>;
   /** Waits for the upgrading process to exit, and completes the upgrade if it did not. */
   superviseUpgrade: (dataDir: string, pid: number) => Promise<void>;
   openToSend: (path: string) => Promise<UploadSource>;
@@ -105,15 +112,6 @@ export interface SshHostOptions extends GlobalOptions {
   selector?: string[];
   vdc?: string;
   login?: string;
-}
-
-export interface UpgradeResult {
-  node: string;
-  /** A display version: `0.1.0 (abcdef0)`. */
-  from: string;
-  to: string;
-  /** The node was already running this exact binary. */
-  isSame: boolean;
 }
 
 /** A file to upload in chunks. */

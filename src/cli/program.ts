@@ -55,7 +55,8 @@ export async function buildProgram(
 
   if (needs("up join daemon keeper down install uninstall config"))
     (await import("./commands/node/daemon.ts")).addDaemonCommands(program, io, handlers);
-  if (needs("upgrade upgrade-successor")) (await import("./commands/node/upgrade.ts")).addUpgradeCommand(program, io, handlers);
+  if (needs("upgrade upgrade-successor upgrade-watcher upgrade-installed"))
+    (await import("./commands/node/upgrade.ts")).addUpgradeCommand(program, io, handlers);
   if (needs("cluster state")) (await import("./commands/cluster/cluster.ts")).addClusterCommands(program, io, handlers);
   if (needs("node")) (await import("./commands/node/node.ts")).addNodeCommands(program, io, handlers);
   if (needs("driver")) (await import("./commands/node/driver.ts")).addDriverCommands(program, io, handlers);

@@ -98,6 +98,7 @@ export class RaftStore implements Store {
   #sweeping = false;
   #halted = false;
   #hasPostedClaims = false;
+  #changeRefusal: RoostError | null = null;
 
   constructor(nodeId: string, loaded: { state: State; position: Position }, effects: RaftStoreEffects) {
     this.nodeId = nodeId;
@@ -191,7 +192,7 @@ export class RaftStore implements Store {
     };
     const known = requestId === undefined ? undefined : findCachedOutcome(this.#state, envelope);
     if (known !== undefined) return replayOutcome(known);
-    const refusal = authorizeProposal(this.#state, envelope) ?? this.#checkAvailable();
+    const refusal = this.#changeRefusal ?? authorizeProposal(this.#state, envelope) ?? this.#checkAvailable();
     if (refusal !== null) return Promise.reject(refusal);
     return this.#proposals.propose(envelope, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
   }
@@ -252,6 +253,15 @@ export class RaftStore implements Store {
 
   lastEntry(): Promise<{ lastIndex: number; lastTerm: number }> {
     return this.#inspections.send((id) => this.#post({ kind: "inspect", id }));
+  }
+
+  getPosition(): Position {
+    return this.#position;
+  }
+
+  /** Rejects all further proposals of this node, so that the log comes to rest before the agent exits. */
+  refuseChanges(error: RoostError): void {
+    this.#changeRefusal = error;
   }
 
   snapshotTables(): TableSnapshot[] {

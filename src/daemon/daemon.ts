@@ -35,6 +35,7 @@ import { startNetworks } from "./parts/networks.ts";
 import { createNodeKeyController, openVault } from "./parts/secrets.ts";
 import { maintainSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
 import { loadState } from "./parts/state.ts";
+import { completeSwitch, enterLevel, type LevelEntry, waitForFirstCommit } from "./parts/switch.ts";
 import { Lifecycle } from "./parts/shutdown.ts";
 import { startTransfer } from "./parts/transfer.ts";
 import { startAutoscaling } from "./parts/autoscale.ts";
@@ -65,7 +66,13 @@ export interface Daemon {
   collectGarbage(): void;
 }
 
-export async function startDaemon(config: NodeConfig, identity: Identity, { log, ...effects }: DaemonEffects): Promise<Daemon> {
+/** @param entry how to switch, if the data directory is of an earlier level */
+export async function startDaemon(
+  config: NodeConfig,
+  identity: Identity,
+  { log, ...effects }: DaemonEffects,
+  entry: LevelEntry | null = null,
+): Promise<Daemon> {
   const clock = systemClock;
   const fatal = (error: unknown): void => effects.fatal(error);
   const stopping = new Lifecycle(config, { onStopping: () => effects.onStopping(), clock, log, fatal });
@@ -86,7 +93,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const unhandled = containUnhandledErrors(context);
   await mkdir(config.data, { recursive: true, mode: 0o700 });
   await recordAgent(config, "running");
-  const serialLogs = await openSerialLogs(context);
+  await using switching = await enterLevel(context, entry);
 
   // The replicated state. The keeper starts before this node takes part in the cluster, because it holds the deadlines that the heartbeats renew.
   const state = await loadState(context);
@@ -95,8 +102,11 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const { store } = consensus;
   controllers.follow(store);
   const boots = { nodeId: identity.nodeId, bootId: bootClock.bootId, before: getBootIds(store.view()) };
+  // But until a new level has its first commit, the agent changes nothing on the host.
+  const isLevelNew = await waitForFirstCommit(switching, state, consensus);
   const keeper = await startKeeper(context, () => store.view());
-  await consensus.start();
+  if (!isLevelNew) await consensus.start();
+  const serialLogs = await openSerialLogs(context);
 
   // This node's own work. The API serves before the agent starts, because other nodes may call this one as soon as it is ready.
   const ceph = await startCephDaemons(context, store, consensus.removed);
@@ -120,6 +130,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const usage = await startUsageMeter(context, store, hypervisor.driver);
   const dialer = createDialer(context, store);
   const autoscaling = startAutoscaling(context, store, usage, dialer);
+  await switching[Symbol.asyncDispose]();
   const { vms, backupStores } = await serveApi(context, {
     dialer,
     consensus,
@@ -153,6 +164,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   });
 
   // Reactions to what the cluster decides about this node.
+  completeSwitch(context, ready);
   startCertificateRenewal(context, store, ready);
   startStateBackups(context, store, ready);
   controllers.start(createNodeKeyController(context, store, () => agent.agent.requestReport()));

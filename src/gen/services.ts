@@ -23,6 +23,7 @@ import type { InternalDiskService } from "./roost/v1/internal.ts";
 import type { InternalHostService } from "./roost/v1/internal.ts";
 import type { InternalMembershipService } from "./roost/v1/internal.ts";
 import type { InternalSecretService } from "./roost/v1/internal.ts";
+import type { InternalUpgradeService } from "./roost/v1/internal.ts";
 import type { LimitService } from "./roost/v1/task.ts";
 import type { NetworkService } from "./roost/v1/network.ts";
 import type { NodeService } from "./roost/v1/node.ts";
@@ -72,6 +73,7 @@ export interface Services {
   InternalHostService: InternalHostService;
   InternalMembershipService: InternalMembershipService;
   InternalSecretService: InternalSecretService;
+  InternalUpgradeService: InternalUpgradeService;
   LimitService: LimitService;
   NetworkService: NetworkService;
   NodeService: NodeService;

@@ -17,16 +17,15 @@ import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
 import { PROGRAM_LEVEL } from "../state/feature-levels.ts";
 import { recoveryKeyRequiredError, unlockVault } from "./unlock-secrets.ts";
+import { sliceRows } from "../cluster/persistence/state-rows.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster/cluster.ts";
 import { splitListen } from "../base/host-port.ts";
 import { VOTER_NAME } from "../base/rpc/rpc.ts";
-import type { RowChange, State } from "../state/state.ts";
 import { identifyNode } from "../base/rpc/server-certificates.ts";
 import { forEachConcurrently } from "../base/async/concurrency.ts";
 import { removeTree } from "../base/files/runtime-dirs.ts";
 
-const ROWS_PER_SLICE = 1_000;
 const PROBE_TIMEOUT_MS = 3_000;
 
 interface RestoreOptions {
@@ -142,10 +141,4 @@ async function requireEmptyDataDir(dataDir: string): Promise<void> {
     const hint = "move only identity.json, state and raft* out of it, because the rest may hold disks; or choose another with `--data`";
     throw precondition("node-exists", `${dataDir} already contains a node`, hint);
   }
-}
-
-/** LevelDB would keep a single batch in its journal, and the agent would have to replay all of it in memory. */
-function* sliceRows(state: State): Generator<RowChange[]> {
-  const rows = [...state.rows()];
-  for (let at = 0; at < rows.length; at += ROWS_PER_SLICE) yield rows.slice(at, at + ROWS_PER_SLICE);
 }

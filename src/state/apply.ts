@@ -147,7 +147,7 @@ function pruneTasks(state: State, changes: readonly RowChange[]): RowChange[] {
 }
 
 /** Stores this revision's events and evicts old ones. */
-function recordEvents(state: State, revision: number, events: readonly Event[]): RowChange[] {
+export function recordEvents(state: State, revision: number, events: readonly Event[]): RowChange[] {
   const record = (table: "events" | "activity", added: Event[]): RowChange[] => {
     if (added.length === 0) return [];
     const limit = (state.cluster?.settings ?? defaultSettings())["state.eventsKept"];

@@ -13,21 +13,6 @@ export function isKnownCommand(type: string): type is CommandType {
   return Object.hasOwn(COMMANDS, type);
 }
 
-/** Why a version cannot run in a cluster at this level, or null if it can. Only consecutive levels are compatible. */
-export function checkProgramLevel(programLevel: number, level: number): { reason: string; hint: string } | null {
-  if (programLevel < level)
-    return {
-      reason: `it supports feature level ${programLevel}, but the cluster is at level ${level}`,
-      hint: "use a newer version; nodes can no longer be downgraded to this one",
-    };
-  if (programLevel > level + 1)
-    return {
-      reason: `it supports feature level ${programLevel}, but the cluster is at level ${level}; upgrades cannot skip a level`,
-      hint: `first upgrade all nodes to a version with feature level ${level + 1}`,
-    };
-  return null;
-}
-
 /** Must not be reported as damage, because the advice for damaged data is to delete it. */
 export function newerVersionError(what: string): RoostError {
   return new RoostError(

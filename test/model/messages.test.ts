@@ -40,9 +40,9 @@ t.test("every message code is declared once, and is used", async (t) => {
   const sources = read("{state,model}/**/*.ts")
     .join("\n")
     .replaceAll(/^ {2}"[a-z-]+": \(.*$/gm, "");
-  // These are completed with a job's state, or with the cause of a thaw. No applier emits `level-raised`.
+  // These are completed with a job's state, or with the cause of a thaw.
   t.same(
-    Object.keys(MESSAGES).filter((code) => !/^(job-|thawed-|level-raised$)/.test(code) && !sources.includes(`"${code}"`)),
+    Object.keys(MESSAGES).filter((code) => !/^(job|thawed)-/.test(code) && !sources.includes(`"${code}"`)),
     [],
   );
 });

@@ -3,7 +3,7 @@ import t from "tap";
 import { errorWith } from "../support/messages.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { apply } from "../../src/state/apply.ts";
-import { checkProgramLevel, PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { requireSupportedLevel } from "../../src/state/migrations/migrations.ts";
 import { State } from "../../src/state/state.ts";
 import { CommandLog, faultOf, joining } from "./log.ts";
@@ -15,13 +15,6 @@ t.test("a node joins and says hello only with the cluster's level", async (t) =>
     t.throws(() => log.join(`new${level}`, { level }), mismatch);
     t.throws(() => log.hello("n2", { level }), mismatch);
   }
-});
-
-t.test("an upgrade neither goes back nor skips a level", async (t) => {
-  t.same(
-    [7, 8, 9, 10].map((level) => checkProgramLevel(level, 8) === null),
-    [false, true, true, false],
-  );
 });
 
 t.test("a log or a state at an unsupported level is refused", async (t) => {

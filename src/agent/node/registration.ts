@@ -100,8 +100,9 @@ export class NodeReporter {
   /**
    * Commits a parked claim: the VMs keep running if an agent returns within the duration. The node counts from a heartbeat that predates the
    * proposal, and the leader from when it applied the park, so the leader's time is never shorter.
+   * @param confirm called once the node is parked; if it throws, the park ends
    */
-  async park(durationMs: number, keepsQuorum = false): Promise<void> {
+  async park(durationMs: number, keepsQuorum = false, confirm?: () => Promise<void>): Promise<void> {
     const { keeper, propose } = this.#deps;
     this.#parks++;
     try {
@@ -109,6 +110,7 @@ export class NodeReporter {
       await propose({ type: "node.park", nodeId: this.#options.nodeId, durationMs, ...(keepsQuorum && { keepsQuorum }) });
       const reply = await keeper.park(beat.seq, durationMs);
       if (!reply.ok) throw conflict("keeper-rejected", `the keeper rejected the request to park: ${reply.detail}`);
+      await confirm?.();
     } catch (error) {
       // The cluster may have a park that the keeper lacks, and this agent stays. The next hello ends the park.
       this.#parks--;

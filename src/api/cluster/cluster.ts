@@ -36,6 +36,7 @@ import type { Setting as SettingMessage, StateBackup, SetSettingRequest__Output 
 import type { Command } from "../../state/commands.ts";
 import { rebootMethods } from "./reboot.ts";
 import { powerMethods, toShutdown } from "./shutdown.ts";
+import { listOutdatedNodes } from "../../model/upgrade/switch.ts";
 import { listEndpoints, requireCluster } from "../lookup.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { certificateSubject, computeExpiryMs } from "../auth/user-admin.ts";
@@ -148,7 +149,7 @@ export const clusterService: ApiHandlers<"ClusterService"> = {
       hasQuorum: info.linearizable === true || leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
       read: info,
       level: PROGRAM_LEVEL,
-      outdatedNodes: [],
+      outdatedNodes: listOutdatedNodes(view).map(({ name }) => name),
       alarms: [
         ...listAlarms(view, context.subsystems.consensus.excludedInGeneration()),
         ...certificateFindings(view, context.nowMs()),

@@ -191,6 +191,7 @@ export const nodeService: ApiHandlers<"NodeService"> = {
     if (request.withoutParking && request.parkMs !== 0) throw invalid("park_ms", "cannot be combined with without_parking");
     const keepsQuorum = request.keepQuorum === true;
     if (request.withoutParking && keepsQuorum) throw invalid("keep_quorum", "cannot be combined with without_parking");
+    if (request.withoutParking && request.withNodes.length > 0) throw invalid("with_nodes", "cannot be combined with without_parking");
     const parkMs = request.parkMs === 0 ? PARK_MS : request.parkMs;
     const parkedMs = request.withoutParking ? 0 : parkMs;
     const keptVms = listVmsWithDeadline(context.store.view(), context.nodeId);
@@ -208,6 +209,7 @@ export const nodeService: ApiHandlers<"NodeService"> = {
       actor: actorName(context.identity),
       ...(releasesEdges && { releasesEdges }),
       ...(keepsQuorum && { keepsQuorum }),
+      ...(request.withNodes.length > 0 && { withNodeIds: request.withNodes }),
     });
     return { parkedMs, losesQuorum: quorumEnds, haVms: keptVms };
   },

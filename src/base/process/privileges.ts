@@ -462,14 +462,14 @@ export const PRIVILEGES = declare({
   roost: {
     purpose: "Start the agent, or an upgrade",
     programs: CHOSEN_BY_HOST,
-    usedIn: ["daemon/startup/detached.ts", "daemon/upgrade/remote.ts", "daemon/upgrade/upgrade.ts"],
+    usedIn: ["daemon/startup/detached.ts", "daemon/upgrade/remote.ts", "daemon/upgrade/switch/stage.ts", "daemon/upgrade/upgrade.ts"],
     unconfined: "It is roost itself.",
     environment: { variables: "all", reason: "It is roost itself." },
   },
   release: {
     purpose: "Unpack, query and install a release",
     programs: CHOSEN_BY_HOST,
-    usedIn: ["daemon/upgrade/program-file.ts", "daemon/upgrade/upgrade.ts"],
+    usedIn: ["daemon/upgrade/host.ts", "daemon/upgrade/program-file.ts"],
     unconfined: "The release becomes the agent. One that came through the API is touched only after its signature has been verified.",
   },
   userCommand: {

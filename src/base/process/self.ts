@@ -36,6 +36,12 @@ function detectFormat(env: NodeJS.ProcessEnv): "journal" | "json" {
   return env["JOURNAL_STREAM"] === `${dev}:${ino}` ? "journal" : "json";
 }
 
+/** Runs another binary of roost in this process, with the same arguments. */
+export function replaceProgram(program: string): never {
+  execve!(program, [program, ...process.argv.slice(2)], process.env as Record<string, string>);
+  throw new Error("the process has been replaced");
+}
+
 const SHELL = "/bin/sh";
 
 /**

@@ -6,7 +6,7 @@ import { crc32 } from "node:zlib";
 import { encodeValue } from "../../base/value-codec.ts";
 import { UnknownTableError } from "../../state/codec.ts";
 import { NODE_RESULT_REVISIONS, packResult, type PackedResult, packedRevision } from "../../state/requests/deduplication.ts";
-import type { RowChange } from "../../state/state.ts";
+import type { RowChange, State } from "../../state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
 import type { KeyRange, Operation } from "./database.ts";
 
@@ -163,4 +163,12 @@ export class HalfRows {
 /** A row of answers is named by the last revision in it, because rows are forgotten in that order. */
 function resultsRowId(revision: number): string {
   return String(revision).padStart(16, "0");
+}
+
+const ROWS_PER_SLICE = 1_000;
+
+/** LevelDB would keep a single batch in its journal, and the agent would have to replay all of it in memory. */
+export function* sliceRows(state: State): Generator<RowChange[]> {
+  const rows = [...state.rows()];
+  for (let at = 0; at < rows.length; at += ROWS_PER_SLICE) yield rows.slice(at, at + ROWS_PER_SLICE);
 }

@@ -10,7 +10,7 @@ import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore, isExpected } from "../../base/failures.ts";
 import { formatBytes } from "../../base/units.ts";
 import { requirePortsFree, resolveNodeAttributes } from "../../cluster/joining/bootstrap.ts";
-import { type Identity, loadIdentity } from "../../cluster/joining/identity.ts";
+import { type Identity, readIdentity } from "../../cluster/joining/identity.ts";
 import { type BlockingFirewall, findBlockingFirewalls } from "../../network/host-firewalls.ts";
 import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { isInstalled, missingPackages } from "../../network/programs.ts";
@@ -132,7 +132,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
 }
 
 export async function inspectHost(config: NodeConfig): Promise<HostInspection> {
-  const known = await loadIdentity(config.data);
+  const known = (await readIdentity(config.data))?.identity ?? null;
   const addresses = listHostIps();
   const place = known === null ? await checkNameAndAddress(config) : { nameProblem: null, addressProblem: null };
   return {
@@ -237,7 +237,7 @@ export async function inspectHostFirewalls({ driver, data, listen }: NodeConfig)
   if (!runsOnHost(driver) || process.getuid?.() !== 0 || !isInstalled("nft")) return [];
   const options = { privileges: PRIVILEGES.networkTool, timeoutMs: PROBE_TIMEOUT_MS, maxBytes: MAX_RULESET_BYTES };
   const nft = async (...words: string[]): Promise<string> => (await runProgram("nft", words, options)).stdout;
-  const { port } = splitListen((await loadIdentity(data))?.apiListen ?? listen);
+  const { port } = splitListen((await readIdentity(data))?.identity.apiListen ?? listen);
   return await findBlockingFirewalls(nft, port).catch((error: unknown) => [
     {
       what: `the host's firewall could not be checked: ${asRoostError(error).message}`,

@@ -111,6 +111,7 @@ function consensusConfig(
     nodeId: identity.nodeId,
     peerId: identity.peerId,
     generation: state.cluster?.generation ?? identity.generation ?? 1,
+    level: PROGRAM_LEVEL,
     ...(proof === undefined ? {} : { generationProof: proof }),
     ...(identity.leftOut === undefined ? {} : { leftOut: identity.leftOut }),
     logPath: join(config.data, "raft"),

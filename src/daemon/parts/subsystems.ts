@@ -24,6 +24,7 @@ import { LINGER_MS } from "../exit-triggers.ts";
 import type { AgentPart } from "./agent.ts";
 import type { Consensus } from "./consensus.ts";
 import { readLogs } from "../systemd/logs.ts";
+import { waitForOtherParks } from "./switch.ts";
 import { openUpgrades } from "../upgrade/remote.ts";
 import { releaseKeyDirectory } from "../upgrade/verify-release.ts";
 import type { PartContext } from "./context.ts";
@@ -78,8 +79,9 @@ function openDaemon(context: PartContext, { consensus, agent: { agent } }: Subsy
     checkComponents: () => components.check(),
     listControllers: () => controllers.listStatus(),
     readLog: (request, signal) => readLogs(config, request, signal),
-    async stop({ parkMs, releasesEdges, keepsQuorum }) {
-      if (parkMs > 0) await agent.park(parkMs, keepsQuorum);
+    async stop({ parkMs, releasesEdges, keepsQuorum, withNodeIds }) {
+      const confirm = withNodeIds === undefined ? undefined : () => waitForOtherParks(consensus.store, withNodeIds, clock);
+      if (parkMs > 0) await agent.park(parkMs, keepsQuorum, confirm);
       if (releasesEdges === true) {
         agent.leaveEdges();
         await waitForEdgeRelease(identity.nodeId, consensus.store, clock);

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { sleep } from "../../base/async/timeout.ts";
 import { toFlags, type SavedOptions, type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
-import { ignore } from "../../base/failures.ts";
+import { ignore, isExpected } from "../../base/failures.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { daemonEnvironment } from "../../base/process/environment.ts";
 import { identifyProcess, isAlive, isBusy } from "../../base/process/pid.ts";
@@ -18,7 +18,7 @@ import { isService, mainPid, systemctl, unitOutput } from "../systemd/systemd.ts
 import { AGENT_UNIT } from "../systemd/units.ts";
 
 /** How long an agent may be idle, and how long it may be busy: spinning, starved of CPU, or waiting for a disk. */
-type Limit = { timeoutMs: number; busyMs?: number };
+type Limit = { timeoutMs: number; busyMs?: number; totalMs?: number };
 
 /** Until it responds. One that exits is noticed at once, so this only has to allow for the programs that it waits for. */
 const START_LIMIT: Limit = { timeoutMs: 180_000 };
@@ -48,8 +48,17 @@ export async function startAgent(config: NodeConfig, kept: SavedOptions, configF
 }
 
 /** Starts `program` as the agent with the previous options, and waits until it is ready. A system service already has the path. */
-export async function restartAgent(program: string, config: NodeConfig): Promise<void> {
-  await (isService(config) ? startService(config, RESTART_LIMIT) : detach([program], config, null, RESTART_LIMIT));
+export async function restartAgent(program: string, config: NodeConfig, totalMs?: number): Promise<void> {
+  const limit = totalMs === undefined ? RESTART_LIMIT : { timeoutMs: totalMs, busyMs: totalMs, totalMs };
+  await (isService(config) ? startService(config, limit) : detach([program], config, null, limit)).catch(async (thrown: unknown) => {
+    // Something else may have started one at the same moment.
+    const other = isExpected(thrown, "agent-exited") && !isService(config) ? await findRunningAgent(config.data) : null;
+    if (other === null) throw thrown;
+    await waitUntil("starting the agent", { ...limit, pid: other.pid }, logLocation(config), async () => {
+      if (isAlive(other)) return await isServing(config);
+      throw thrown;
+    });
+  });
 }
 
 async function startService(config: NodeConfig, limit: Limit): Promise<void> {
@@ -94,7 +103,8 @@ export async function isServing(config: Pick<NodeConfig, "data">): Promise<boole
   using client = createClient({ endpoints: [socketPath(config.data)] });
   // This call needs no cluster. A node that is joining has no state yet.
   const query = client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS });
-  return await query.then(() => true, ignore("RoostError", false));
+  // A node that has just switched to a new level needs the others, and can only say so.
+  return await query.then(() => true, ignore("upgrade-awaiting-quorum", true)).catch(ignore("RoostError", false));
 }
 
 /** Resolves once the cluster has registered the node: to null if it may run VMs, otherwise to its state and the reason. */
@@ -121,7 +131,7 @@ export function logLocation(config: Pick<NodeConfig, "data">): string {
 /** @param limit with the agent's `pid`, the time in which it is busy does not count, so that a slow host is not mistaken for a failed one */
 export async function waitUntil(
   what: string,
-  { timeoutMs, busyMs = MAX_BUSY_MS, pid }: Limit & { pid?: number | undefined },
+  { timeoutMs, busyMs = MAX_BUSY_MS, totalMs = Infinity, pid }: Limit & { pid?: number | undefined },
   logPath: string,
   holds: () => Promise<boolean>,
 ): Promise<void> {
@@ -132,7 +142,7 @@ export async function waitUntil(
     const nowMs = performance.now();
     spentMs[pid !== undefined && isBusy(pid) ? "busy" : "idle"] += nowMs - lastMs;
     lastMs = nowMs;
-    if (spentMs.idle <= timeoutMs && spentMs.busy <= busyMs) continue;
+    if (spentMs.idle <= timeoutMs && spentMs.busy <= busyMs && spentMs.idle + spentMs.busy <= totalMs) continue;
     if (await holds()) return;
     const [afterMs, state] = spentMs.idle > timeoutMs ? [timeoutMs, "idle"] : [busyMs, "busy"];
     const cause = pid === undefined ? "" : `the agent was ${state} for that long; `;

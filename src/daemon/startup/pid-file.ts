@@ -3,7 +3,7 @@ import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { identifyProcess, isAlive, type ProcessId } from "../../base/process/pid.ts";
-import { nullIfMissing } from "../../base/errors.ts";
+import { nullIfMissing, precondition } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
 
 export interface RunningAgent extends ProcessId {
@@ -19,6 +19,13 @@ export async function recordAgent(options: NodeConfig, phase: RunningAgent["phas
   const path = agentFilePath(options.data);
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });
   await writeFile(path, JSON.stringify({ ...identifyProcess(process.pid), phase, options } satisfies RunningAgent), { mode: 0o600 });
+}
+
+/** @throws RoostError `precondition` if another process is the agent of the data directory */
+export async function requireNoOtherAgent(data: string): Promise<void> {
+  const other = await findRunningAgent(data);
+  if (other === null || other.pid === process.pid) return;
+  throw precondition("agent-running", `another roost agent (process ${other.pid}) is already using ${data}`, "stop it with `roost down`");
 }
 
 /** Returns null if no agent is running. */

@@ -37,11 +37,21 @@ import { requireNotCloned } from "../../cluster/joining/clone-detection.ts";
 import { bootstrapCluster, joinByToken, requirePortsFree } from "../../cluster/joining/bootstrap.ts";
 import { loadOrCreateNodeKey } from "../../cluster/secrets/node-key.ts";
 import { newRecoveryKey } from "../../cluster/secrets/recovery-key.ts";
-import { deleteJoinFiles, type Identity, loadIdentity, saveIdentity, updateIdentity } from "../../cluster/joining/identity.ts";
+import {
+  deleteJoinFiles,
+  type Identity,
+  loadIdentity,
+  readIdentity,
+  saveIdentity,
+  updateIdentity,
+} from "../../cluster/joining/identity.ts";
 import { isJoinToken, parseToken, type JoinTokenPayload } from "../../cluster/joining/tokens.ts";
 import { requestNewCertificate, hasDifferentCa, readmit, parseReadmitToken } from "./readmit.ts";
 import { nodeRemovedError } from "../../model/node/node.ts";
-import { type RunningAgent, findRunningAgent } from "./pid-file.ts";
+import { type RunningAgent, findRunningAgent, requireNoOtherAgent } from "./pid-file.ts";
+import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
+import { resumeInterruptedUpgrade } from "../upgrade/resume.ts";
+import { chooseOrder, planUnorderedStart } from "../upgrade/switch/launcher.ts";
 import { isService, lacksService } from "../systemd/systemd.ts";
 import { installNpmService } from "./npm-package.ts";
 import { resolveLinks } from "../../base/files/no-follow.ts";
@@ -69,7 +79,8 @@ const CERT_EXPIRED_MESSAGE =
 
 export async function up(options: StartOptions & { clusterName: string | null }): Promise<number> {
   const { values: config, kept } = await prepareStart(options);
-  const known = await loadIdentity(config.data);
+  const found = await readIdentity(config.data);
+  const known = found?.identity ?? null;
   if (known?.removed === true) throw nodeRemovedError(known.name, "as reported by other nodes");
   // Shown only on the terminal. An agent in the foreground writes to a log, where the token must not appear.
   const recovery = known === null && !options.foreground ? newRecoveryKey() : null;
@@ -85,6 +96,8 @@ export async function up(options: StartOptions & { clusterName: string | null })
     // Before anything can fail or be interrupted: an agent that is only slow, or the next `roost up`, creates the cluster with this key.
     if (recovery !== null) print(formatRecoveryKey(recovery.text));
   } else if (await isAlreadyRunning(config, known, options)) return 0;
+  // Before a log or an option is written.
+  if (found !== null && found.format !== PROGRAM_LEVEL && !options.foreground) await planUnorderedStart(config.data, found);
   if (known !== null) await requireNotCloned(known, config.data);
   if (known?.witness !== true) await warnIfNoHypervisor(config);
   await warnAboutFirewalls(config);
@@ -243,21 +256,26 @@ export async function daemon(options: StartOptions): Promise<number> {
 async function runForeground(config: NodeConfig, kept: SavedOptions | null, how: "founded" | "joined" | "started"): Promise<number> {
   setProcessName("roost");
   const log = createProcessLogger(config.logLevel as LogLevel);
-  const identity = await loadIdentity(config.data);
-  if (identity === null)
+  const found = await readIdentity(config.data);
+  if (found === null)
     throw precondition(
       "no-node-data",
       `no node is set up in ${config.data}`,
       "create a cluster with `roost up`, or join one with `roost join`",
     );
+  const { format, identity } = found;
   if (identity.removed === true) throw nodeRemovedError(identity.name, "as reported by other nodes");
+  await requireNoOtherAgent(config.data);
+  const entry = format === PROGRAM_LEVEL ? null : { format, order: await chooseOrder(config.data, found) };
+  await resumeInterruptedUpgrade(config.data);
   // Delete only what this start created. The cluster may have accepted the node, and may rely on its log.
   const isBegun = existsSync(join(config.data, "raft"));
+  const effects = { log, fatal: (error: unknown) => fatal(log, error), onStopping: () => scheduleForcedExit(log) };
   let running: Daemon;
   try {
-    running = await startDaemon(config, identity, { log, fatal: (error) => fatal(log, error), onStopping: () => scheduleForcedExit(log) });
+    running = await startDaemon(config, identity, effects, entry);
   } catch (thrown) {
-    await stopKeeper(config.data);
+    if (entry === null) await stopKeeper(config.data);
     if (isUnconfirmed(identity) && !isBegun) await deleteJoinFiles(config.data);
     throw thrown;
   }

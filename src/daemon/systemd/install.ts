@@ -8,7 +8,7 @@ import { ignore } from "../../base/failures.ts";
 import { IS_NPM_BINARY } from "../../base/process/self.ts";
 import { IS_BINARY } from "../../base/version.ts";
 import { copyProgramDurably } from "../../base/files/atomic-write.ts";
-import { loadIdentity } from "../../cluster/joining/identity.ts";
+import { readIdentity } from "../../cluster/joining/identity.ts";
 import { removeStaleNetworks } from "../../network/cleanup.ts";
 import { findRunningAgent } from "../startup/pid-file.ts";
 import { ADMIN_UNIT_DIR, isSystemdBooted, systemctl } from "./systemd.ts";
@@ -76,7 +76,7 @@ function isPackageInstalled(): boolean {
 }
 
 async function nextStep(): Promise<string> {
-  if ((await loadIdentity(SERVICE_DATA_DIR)) === null) return "run `roost up` on the first host and `roost join` on the others";
+  if ((await readIdentity(SERVICE_DATA_DIR)) === null) return "run `roost up` on the first host and `roost join` on the others";
   if ((await findRunningAgent(SERVICE_DATA_DIR)) === null) return "start the node with `roost up`";
   // Not `systemctl restart`: the agent may have been started in a shell.
   return "switch to this version with `roost down && roost up`; VMs keep running";
@@ -114,7 +114,7 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
 }
 
 async function listLeftovers(): Promise<string[]> {
-  const known = await loadIdentity(SERVICE_DATA_DIR);
+  const known = (await readIdentity(SERVICE_DATA_DIR))?.identity ?? null;
   const keeper = await systemctl("show", "--property=ActiveState", "--value", KEEPER_UNIT);
   const ceph = await systemctl("list-units", "--no-legend", `${SERVICE_PREFIX}*`);
   const lines: [stays: boolean, why: string][] = [

@@ -2,19 +2,14 @@
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
 import { link, mkdtemp, open, realpath, symlink } from "node:fs/promises";
+import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { invalid, notFound } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { removeTree } from "../../base/files/runtime-dirs.ts";
-
-export interface ProgramVersion {
-  /** Display form: `0.1.0 (abcdef0)`. */
-  text: string;
-  /** The feature level that it can apply. */
-  level: number;
-}
+import type { ProgramVersion, Release } from "../../model/upgrade/release.ts";
 
 export interface ProgramFile extends ProgramVersion, AsyncDisposable {
   /** Path of the binary, unpacked if it came in a package. */
@@ -68,6 +63,12 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
     await dispose();
     throw thrown;
   }
+}
+
+/** Runs the file, so it must be trusted. */
+export async function inspectRelease(path: string): Promise<Release> {
+  await using file = await openProgramFile(path, tmpdir());
+  return { text: file.text, level: file.level, sha256: await sha256File(file.program) };
 }
 
 /** Runs a binary to get its version. @throws RoostError `invalid` if it is not a roost binary for this machine */

@@ -4,13 +4,14 @@ import { join } from "node:path";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { identifyProcess, isAlive, type ProcessId } from "../../base/process/pid.ts";
-import { nullIfMissing } from "../../base/errors.ts";
+import { asRoostError, nullIfMissing } from "../../base/errors.ts";
 import type { UpgradeState } from "../../api/subsystems.ts";
+import { upgradeDir, upgradeLogPath } from "./paths.ts";
 
 /** Names the process that performs the upgrade. */
 interface UpgradeRecord extends ProcessId {
   state: UpgradeState;
-  /** Absent until the upgrade begins to change something. */
+  /** Only while the upgrade replaces the agent with one of the same level. */
   job?: UpgradeJob;
 }
 
@@ -24,7 +25,7 @@ export interface UpgradeJob {
   agentPid: number;
 }
 
-const recordPath = (data: string): string => join(data, "upgrade", "last.json");
+const recordPath = (data: string): string => join(upgradeDir(data), "last.json");
 
 export async function recordUpgrade(
   data: string,
@@ -34,6 +35,26 @@ export async function recordUpgrade(
   const note: UpgradeRecord = { state, ...identifyProcess(pid), ...(job === undefined ? {} : { job }) };
   await writeDurably(recordPath(data), JSON.stringify(note));
   return state;
+}
+
+export function beginUpgrade({ from, to, sha256 }: Pick<UpgradeState, "from" | "to" | "sha256">): UpgradeState {
+  return { phase: "running", from, to, reason: "", hint: "", sha256, beganMs: Date.now(), endedMs: 0 };
+}
+
+export async function recordFailure(data: string, running: UpgradeState, thrown: unknown): Promise<void> {
+  const { message: reason, hint = "" } = asRoostError(thrown);
+  await recordUpgrade(data, { ...running, phase: "failed", reason, hint, endedMs: Date.now() });
+}
+
+/** Records how `work` ends, and throws what it throws. */
+export async function recordOutcome(data: string, running: UpgradeState, work: () => Promise<void>): Promise<void> {
+  try {
+    await work();
+  } catch (thrown) {
+    await recordFailure(data, running, thrown);
+    throw thrown;
+  }
+  await recordUpgrade(data, { ...running, phase: "done", endedMs: Date.now() });
 }
 
 /** Returns an unfinished upgrade whose process has exited, or null. */
@@ -47,7 +68,7 @@ export async function findInterruptedUpgrade(data: string): Promise<{ state: Upg
 export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
   const note = await readRecord(data);
   if (note === null || note.state.phase !== "running" || isAlive(note)) return note?.state ?? null;
-  const hint = `see the log: ${join(data, "upgrade", "log")}`;
+  const hint = `see the log: ${upgradeLogPath(data)}`;
   return { ...note.state, phase: "failed", reason: "the upgrade was interrupted", hint };
 }
 
@@ -55,6 +76,11 @@ export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
 export async function isUpgradeRunning(data: string): Promise<boolean> {
   const note = await readRecord(data);
   return note !== null && note.state.phase === "running" && note.pid !== process.pid && isAlive(note);
+}
+
+/** Whether another process is replacing the agent, and rolls back if the new one does not start. */
+export async function isAgentBeingReplaced(data: string): Promise<boolean> {
+  return (await isUpgradeRunning(data)) && (await readRecord(data))?.job !== undefined;
 }
 
 async function readRecord(data: string): Promise<UpgradeRecord | null> {

@@ -9,11 +9,10 @@ import { selfCommand } from "../../base/process/self.ts";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { lastUpgrade, recordUpgrade } from "./progress.ts";
 import { sha256File } from "./program-file.ts";
-import { planUpgrade, upgradeDir } from "./upgrade.ts";
+import { UPLOAD_PATTERN, upgradeDir, upgradeLogPath } from "./paths.ts";
+import { planUpgrade } from "./upgrade.ts";
 import { rejectDowngrade, verifyRelease } from "./verify-release.ts";
 import type { Upgrades } from "../../api/subsystems.ts";
-
-const RECEIVED_PATTERN = /^[0-9a-f]{64}(\.part)?$/;
 
 /** @param keyDirectory holds the release keys that the host's owner trusts */
 export function openUpgrades(data: string, keyDirectory: string): Upgrades {
@@ -50,7 +49,9 @@ function createUnlockedHook(data: string, keyDirectory: string): Upgrades {
       const received = await fileSize(partial);
       if (bytes.length === 0 || offset !== received) return received;
       // Only the last file is kept.
-      if (offset === 0) for (const name of await readdir(dir)) if (RECEIVED_PATTERN.test(name)) await rm(join(dir, name), { force: true });
+      if (offset === 0)
+        for (const name of await readdir(dir))
+          if (UPLOAD_PATTERN.test(name.replace(/\.part$/, ""))) await rm(join(dir, name), { force: true });
       const file = await open(partial, "a", 0o700);
       try {
         await file.appendFile(bytes);
@@ -70,7 +71,7 @@ function createUnlockedHook(data: string, keyDirectory: string): Upgrades {
       // That command asks again whether the cluster can spare the node.
       const consents = accepted.flatMap((cause) => ["--accept", cause]);
       const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data, ...consents], {
-        logPath: join(dir, "log"),
+        logPath: upgradeLogPath(data),
         privileges: PRIVILEGES.roost,
       });
       return await recordUpgrade(data, { ...planned, phase: "running", beganMs: Date.now() }, { pid: helper.pid ?? 0 });

@@ -9,10 +9,17 @@ import { restartAgent } from "../startup/detached.ts";
 import { findRunningAgent } from "../startup/pid-file.ts";
 import { findInterruptedUpgrade, recordUpgrade, type UpgradeJob } from "./progress.ts";
 import { UNPACK_PREFIX, readProgramVersion } from "./program-file.ts";
-import { waitForAgentExit, executablePath, startOrRollBack, waitForUpgradedAgent, upgradeDir } from "./upgrade.ts";
+import { waitForAgentExit, waitForUpgradedAgent } from "./host.ts";
+import { executablePath, previousBinaryPath, upgradeDir } from "./paths.ts";
+import { startOrRollBack, startSupervisor } from "./upgrade.ts";
 import { removeTree } from "../../base/files/runtime-dirs.ts";
 
 const POLL_MS = 200;
+
+/** After a power failure in an upgrade, the previous binary supervises this start, and rolls back if it fails. */
+export async function resumeInterruptedUpgrade(data: string): Promise<void> {
+  if ((await findInterruptedUpgrade(data)) !== null) startSupervisor([previousBinaryPath(data)], data, 0);
+}
 
 /** Resolves once the process has exited and an agent is running. @param pid the upgrade process */
 export async function superviseUpgrade(data: string, pid: number): Promise<void> {

@@ -13,6 +13,8 @@ export interface Cluster {
   generation: number;
   /** The feature level of the rows, and of every node that applies the log (src/state/feature-levels.ts). */
   level: number;
+  /** The switch with which the cluster reached this level, and the revision of the migrated state. Absent if it was created at this level. */
+  lastSwitch?: { id: string; revision: number };
   createdAtMs: number;
   /** PEM. */
   caCertificate: string;

@@ -3,6 +3,7 @@ import { formatList } from "../../base/text/words.ts";
 import { getDigestVerdict } from "../cluster/digest.ts";
 import { checkElectionTiming, checkWatchdogTiming } from "../ha/timing.ts";
 import { listExcludedNodes } from "../node/node.ts";
+import { listOutdatedNodes } from "../upgrade/switch.ts";
 import type { Problem } from "./alert.ts";
 import type { View } from "../view.ts";
 
@@ -24,6 +25,12 @@ export function listAlarms(view: View, leftOut: number | null): Problem[] {
       "VM placement is suspended",
       `the cluster does not know which VMs are running on ${formatList(unknown)}`,
       "for each of these nodes, either rejoin it to the cluster or use `roost node fence` to confirm that it is powered off",
+    );
+  for (const node of listOutdatedNodes(view).filter(({ state }) => state === "unreachable" || state === "fenced"))
+    add(
+      `Node ${node.name} has missed an upgrade`,
+      `it last ran roost ${node.info?.version}, which cannot take part in this cluster any more`,
+      `start it; unless it catches up by itself, copy this release to it and run the new binary there: \`./roost upgrade FILE\``,
     );
   const compared = getDigestVerdict(view);
   for (const { nodeId, table, otherId } of compared?.differing ?? [])

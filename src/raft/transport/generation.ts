@@ -7,6 +7,8 @@ import type { IncomingHttpHeaders } from "node:http2";
 import { splitPem } from "../../base/rpc/peer-certificate.ts";
 
 export const GENERATION_KEY = "roost-generation";
+/** Nodes of different feature levels never share a log. */
+export const LEVEL_KEY = "roost-level";
 const PROOF_KEY = "roost-generation-proof";
 
 /** A CA belongs to one cluster, so its signature also says which cluster is meant. No certificate begins like this text. */
@@ -36,13 +38,15 @@ export function isSignedByCa(text: string, signature: string, casPem: string): b
   return splitPem(casPem).some(isSignedBy);
 }
 
-/** This node's generation, and what it can prove of it. */
+/** This node's generation and feature level, and what it can prove of the generation. */
 export class LocalGeneration {
   readonly number: number;
+  readonly #level: number;
   #proof: string | undefined;
 
-  constructor(number: number, proof: string | undefined) {
+  constructor(number: number, proof: string | undefined, level: number) {
     this.number = number;
+    this.#level = level;
     this.#proof = proof;
   }
 
@@ -52,7 +56,8 @@ export class LocalGeneration {
 
   /** For each stream, and for each refusal. */
   headers(): Record<string, string> {
-    return { [GENERATION_KEY]: String(this.number), ...(this.#proof === undefined ? {} : { [PROOF_KEY]: this.#proof }) };
+    const proof = this.#proof === undefined ? {} : { [PROOF_KEY]: this.#proof };
+    return { [GENERATION_KEY]: String(this.number), [LEVEL_KEY]: String(this.#level), ...proof };
   }
 
   /**

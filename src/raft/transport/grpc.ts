@@ -8,7 +8,7 @@ import { CallListener } from "../../base/rpc/call-listener.ts";
 import { CALLER_QUOTA } from "../../base/rpc/caller-memory-quota.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { CHECKPOINT_PATH, receiveChunks, toChunkStatus, sendChunks } from "./chunks.ts";
-import { LocalGeneration } from "./generation.ts";
+import { LEVEL_KEY, LocalGeneration } from "./generation.ts";
 import type { LinkEvents, LinkAddresses, Peer, PeerLinks } from "./links.ts";
 import { ADDRESS_KEY, SEND_PATH, Sender } from "./sender.ts";
 import { decodeWireFrame } from "./wire.ts";
@@ -59,9 +59,14 @@ const CA_MISMATCH_MESSAGE =
 const UNPROVEN_MESSAGE =
   "ignoring an unverified report that the cluster was recovered or restored without this node. If the report is correct, stop this agent now and see `roost cluster rejoin --help`";
 
+const LATER_LEVEL_MESSAGE =
+  "another node has switched to a newer feature level. If this node has no leader, run `roost upgrade FILE` here with the release that the others are running";
+
 export interface GrpcLinksOptions {
   /** Cluster generation of this node. Nodes of any other are refused. */
   generation: number;
+  /** Feature level of this node. Nodes of any other are refused. */
+  level: number;
   /** Proves this generation to nodes of earlier ones; absent: this node has no proof yet. */
   generationProof?: string;
   place: LinkAddresses;
@@ -72,7 +77,7 @@ export interface GrpcLinksOptions {
 
 export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLinks> {
   const { log, events } = options;
-  const own = new LocalGeneration(options.generation, options.generationProof);
+  const own = new LocalGeneration(options.generation, options.generationProof, options.level);
   let { identity, place } = options;
   /** Opened on the first frame and closed when idle, because a voter talks to few of a thousand nodes. */
   const senders = new Map<string, Sender>();
@@ -103,6 +108,14 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
     return generation;
   };
 
+  let hasHeardLaterLevel = false;
+  /** The caller tries again soon, because either node may be about to switch. */
+  const refuseLevel = (nodeId: string, level: number): Status => {
+    if (level > options.level && !hasHeardLaterLevel) log.warn(LATER_LEVEL_MESSAGE, { node: nodeId, level });
+    hasHeardLaterLevel ||= level > options.level;
+    return { code: CODE.unavailable, details: `this node is at feature level ${options.level}, and the caller is not` };
+  };
+
   const server = new CallListener({
     nodesOnly: true,
     admit: (info, headers) => {
@@ -110,6 +123,7 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
       const theirs = hearGeneration(from, headers);
       if (theirs !== own.number)
         return { code: CODE.failedPrecondition, details: describeGenerationMismatch(theirs, own.number), trailers: own.headers() };
+      if (Number(headers[LEVEL_KEY]) !== options.level) return refuseLevel(from, Number(headers[LEVEL_KEY]));
       const address = headers[ADDRESS_KEY];
       if (typeof address === "string") events.onAddress?.(from, address);
       return null;

@@ -1,5 +1,5 @@
 /**
- * One outgoing stream of frames to one peer. It is opened again, with back-off, whenever it breaks. It speaks gRPC (Peer.Send) directly
+ * One outgoing stream of frames to one peer. It is opened again, with back-off, whenever it breaks. It speaks gRPC (Peer.SendFrames) directly
  * over node:http2, because grpc-js's client needs several times the CPU for a message of a stream (docs/design/consensus.md).
  */
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from "node:http2";
@@ -20,7 +20,7 @@ const MAX_QUEUE_BYTES = 64 * 2 ** 20;
  */
 const RECONNECT_MS = { first: 2, slow: 50, last: 250, factor: 4 } as const;
 
-export const SEND_PATH = "/roost.internal.v1.Peer/Send";
+export const SEND_PATH = "/roost.internal.v1.Peer/SendFrames";
 const REQUEST = { ":method": "POST", ":path": SEND_PATH, "content-type": "application/grpc", te: "trailers" };
 
 /** Metadata of each stream: host:port at which its sender is reached, so that one that moved is found again. */

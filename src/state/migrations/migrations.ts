@@ -48,6 +48,10 @@ export function findFormatOfLevel(level: number | undefined): number {
   return level !== undefined && level > 7 ? level : 0;
 }
 
+export function findLevelOfFormat(format: number): number {
+  return Math.max(format, 7);
+}
+
 /**
  * Rejects a state, checkpoint or log of another level.
  * @throws RoostError as `requireCurrentFormat`

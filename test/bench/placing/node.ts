@@ -101,6 +101,7 @@ const consensus: ConsensusConfig = {
   electionTicks: 20,
   heartbeatTicks: 2,
   seed: config.peerId,
+  level: 8,
   keeperDataDir: null,
   logLevel: "error",
 };

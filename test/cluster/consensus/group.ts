@@ -95,6 +95,7 @@ export class GroupPeer {
       electionTicks: 10,
       heartbeatTicks: 1,
       seed: peerId,
+      level: 8,
       keeperDataDir: null,
       logLevel: "error",
       ...more,

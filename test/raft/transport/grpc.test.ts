@@ -97,7 +97,7 @@ interface End {
 async function two(
   t: Test,
   generations = [1, 1],
-  { generationProof }: { generationProof?: string } = {},
+  { generationProof, levels = [] }: { generationProof?: string; levels?: number[] } = {},
 ): Promise<{ a: End; b: End; proxy: Proxy }> {
   const ends: End[] = [];
   for (const [i, nodeId] of ["a", "b"].entries()) {
@@ -109,6 +109,7 @@ async function two(
       place: { listen: [peer.address], address: peer.address },
       identity: await identityOf(nodeId),
       generation: generations[i] ?? 1,
+      level: levels[i] ?? 8,
       ...(i > 0 || generationProof === undefined ? {} : { generationProof }),
       log: { ...silentLogger, warn: (message) => void end.warnings.push(message) },
       events: {
@@ -238,7 +239,7 @@ t.test("reconnects back off when a peer rejects this node's certificate", async 
   const other = await createCa({ clusterId: "other", nowMs: Date.now(), serial: newSecret(16) });
   const { ca: _ca, ...own } = await identityOf("b");
   const events = { onFrame: () => {}, onBroken: () => {}, onGone: () => {}, onRemoved: () => {}, onCheckpointRequest: () => [] as never };
-  const options = { place: { listen: [b.peer.address], address: b.peer.address }, generation: 1, log: silentLogger, events };
+  const options = { place: { listen: [b.peer.address], address: b.peer.address }, generation: 1, level: 8, log: silentLogger, events };
   const stranger = await openGrpcLinks({ ...options, identity: { ...own, ca: other.certificatePem } });
   t.teardown(() => stranger.close());
   const beganMs = performance.now();
@@ -290,6 +291,24 @@ t.test("the send queue is bounded, and drops frames when it is full", async (t) 
   while (taken < 1_000 && a.links.send(b.peer.peerId, "log", frame)) taken++;
   t.ok(taken <= 16, `64 MiB are 16 frames of 4 MiB; ${taken} were taken`);
   t.equal(a.links.send(99, "log", frame), false, "nobody is called so");
+});
+
+t.test("nodes of different feature levels exchange nothing, and the older one says what to do", async (t) => {
+  const { a, b } = await two(t, [1, 1], { levels: [9, 8] });
+  for (const [from, to] of [
+    [a, b],
+    [b, a],
+  ] as const) {
+    from.links.send(to.peer.peerId, "beat", new TextEncoder().encode("vote"));
+    await t.rejects(
+      from.links.fetchCheckpoint(to.peer.peerId, { id: "c", fromChunk: 0 }, new AbortController().signal)[Symbol.asyncIterator]().next(),
+      /at feature level/,
+    );
+  }
+  await until(() => a.broken > 0 && b.broken > 0, "refused");
+  t.same([a.frames, b.frames], [[], []]);
+  t.match(b.warnings, [/run `roost upgrade FILE` here/]);
+  t.same(a.warnings, []);
 });
 
 t.test("a node of another cluster generation cannot fetch a checkpoint", async (t) => {
@@ -406,7 +425,7 @@ t.test("nodes with certificates from different CAs log that one of them must joi
   };
   const place = { listen: [a.peer.address], address: a.peer.address };
   const identity = { ...(await identityOf("a", { by: other })), ca: other.certificatePem };
-  const away = await openGrpcLinks({ place, identity, generation: 1, log, events });
+  const away = await openGrpcLinks({ place, identity, generation: 1, level: 8, log, events });
   t.teardown(() => away.close());
   away.setPeers([{ ...b.peer, address: `127.0.0.1:${b.port}` }], new Set());
   away.send(2, "beat", bytes("one"));

@@ -163,6 +163,7 @@ export class SimNode {
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 1,
       seed: 0,
+      level: 8,
       keeperDataDir: null,
       logLevel: "error",
     };

@@ -94,7 +94,14 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     install: async () => (await note("install")(), ["installed"]),
     uninstall: async () => (await note("uninstall")(), ["gone"]),
     superviseUpgrade: async (data, pid) => void (await note("succeedUpgrade")(data, pid)),
-    upgrade: async (file, data) => (await note("upgrade")(file, data), { node: "n1", from: "0.1.0 (a)", to: "0.2.0 (b)", isSame: false }),
+    async upgrade(file, data, waitUntilSpared) {
+      await waitUntilSpared();
+      await note("upgrade")(file, data);
+      return { node: "n1", from: "0.1.0 (a)", to: "0.2.0 (b)", result: "done" };
+    },
+    watchStagedRelease: () => Promise.reject(new Error("not here")),
+    inspectRelease: () => Promise.reject(new Error("not here")),
+    findLocalNodeId: async () => null,
     openToSend: () => Promise.reject(new Error("not here")),
     packVmdk: async (path) => (await import("../../../src/storage/import/pack-vmdk.ts")).packVmdk(path),
     readImport: async (path, options) => (await import("../../../src/offline/read-import.ts")).readImport(path, options),

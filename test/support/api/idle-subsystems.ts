@@ -1,4 +1,5 @@
 /** What the API reaches on a node that has no agent behind it. A test replaces the subsystems that it needs. */
+import { EMPTY_MEMBERSHIP } from "../../../src/model/cluster/membership.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
 import type { CloudDriver } from "../../../src/cloud/driver.ts";
@@ -17,6 +18,7 @@ export function createIdleSubsystems(): Subsystems {
       lastEntry: () => Promise.resolve({ lastIndex: 0, lastTerm: 0 }),
       excludedInGeneration: () => null,
       snapshotTables: () => [],
+      getPosition: () => ({ index: 0, term: 0, membership: EMPTY_MEMBERSHIP }),
     },
     daemon: {
       checkComponents: () => Promise.resolve([]),

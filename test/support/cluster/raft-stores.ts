@@ -164,6 +164,7 @@ export class TestCluster {
       electionTicks: this.#options.electionTicks ?? 10,
       heartbeatTicks: 1,
       seed: options.peerId,
+      level: 8,
       keeperDataDir: options.peerId === 1 ? (this.#options.keeperDataDir ?? null) : null,
       logLevel: process.env["ROOST_TEST_LOG"] === undefined ? "error" : "debug",
     };

@@ -62,7 +62,7 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
           ["Generation", cluster.generation > 1 ? `${cluster.generation} (the cluster has been recovered or restored)` : ""],
           [
             "Feature level",
-            `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : ` (to raise it, upgrade ${cluster.outdatedNodes.join(", ")})`}`,
+            `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : ` (not yet on ${cluster.outdatedNodes.join(", ")})`}`,
           ],
           ...cluster.alarms.map((alarm): [string, string] => ["Alarm", colorize(io, "red", alarm)]),
           ["Voters", formatVoters(nodes)],

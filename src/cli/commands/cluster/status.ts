@@ -1,4 +1,6 @@
 /** roost status: the cluster on one screen, or the health of roost's internal services. */
+import { ignore } from "../../../base/failures.ts";
+import { SWITCH_HINT } from "../../../model/upgrade/release.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import { formatBytes, formatDuration } from "../../../base/units.ts";
 import type { Component__Output, GetStatusResponse__Output, PoolUsage__Output, StateCount__Output } from "../../../gen/roost/v1/status.ts";
@@ -56,12 +58,22 @@ Examples:
 
 async function printStatus(session: Session): Promise<void> {
   const status = await session.call("StatusService", "GetStatus", { consistency: session.consistency });
-  await session.printResult("GetStatusResponse", status, formatStatus(session.io, status));
+  await session.printResult(
+    "GetStatusResponse",
+    status,
+    formatStatus(session.io, status, status.quorum === null || session.isStructured ? "" : await describeUpgrade(session)),
+  );
   if (!status.hasQuorum) throw new Exit(EXIT.unavailable);
   if (status.health === "error") throw new Exit(EXIT.failed);
 }
 
-function formatStatus(io: Io, status: Status): string {
+/** The serving node's staged release. */
+async function describeUpgrade(session: Session): Promise<string> {
+  const { upgrade } = await session.call("NodeService", "GetUpgrade", {}).catch(ignore("RoostError", { upgrade: null }));
+  return upgrade?.phase === "staged" ? `${upgrade.to} is staged on this node; ${SWITCH_HINT}` : "";
+}
+
+function formatStatus(io: Io, status: Status, upgrade: string): string {
   const { cluster, vdcs, health, problems, haStatus, haSummary } = status;
   const seesCluster = status.quorum !== null;
   const alerts = status.alerts.map(({ severity, title, subject }) => `${colorHealth(io, severity)}: ${truncate(title || subject)}`);
@@ -71,6 +83,7 @@ function formatStatus(io: Io, status: Status): string {
     ["Health", `${colorHealth(io, health)}${problems.length === 0 ? "" : ` (${problems.join(", ")})`}`],
     ["Quorum", formatQuorum(io, status)],
     ["Power", formatShutdown(status.shutdown)],
+    ["Upgrade", upgrade],
     ["Nodes", seesCluster ? formatStateCounts(status.nodes, formatNodeState) : ""],
     ["VMs", formatStateCounts(status.vms, formatVmState)],
     ["HA", status.hasQuorum ? colorizeHa(io, haStatus, haSummary) : "unknown without quorum"],

@@ -4,7 +4,15 @@ import { precondition, type RoostError } from "../../../base/errors.ts";
 import { isExpected } from "../../../base/failures.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
-import { applyConsent, type Consent, type Cost, describeCost, explainCosts, findObstacle } from "../../../model/disruption/cost.ts";
+import {
+  applyConsent,
+  type Cause,
+  type Consent,
+  type Cost,
+  describeCost,
+  explainCosts,
+  findObstacle,
+} from "../../../model/disruption/cost.ts";
 import type { Session } from "../../client/session.ts";
 import { isDryRun, printChanges, printWarnings } from "../../io.ts";
 
@@ -15,7 +23,12 @@ const POLL_MS = 1_000;
  * A dry run does not wait, and prints the costs instead.
  * @throws RoostError `precondition` if waiting does not help, or takes longer than `--timeout`
  */
-export async function waitUntilSpared(session: Session, accepted: readonly Consent[], client: RpcClient = session.client): Promise<void> {
+export async function waitUntilSpared(
+  session: Session,
+  accepted: readonly Consent[],
+  client: RpcClient = session.client,
+  ignored: readonly Cause[] = ["quorum"],
+): Promise<void> {
   const { io, limits, waitMs } = session;
   const fetchNode = async (): Promise<Node__Output | null> => {
     // A node must be able to stop without quorum.
@@ -31,9 +44,9 @@ export async function waitUntilSpared(session: Session, accepted: readonly Conse
     return null;
   });
   for (let node = first; node !== null; node = await fetchNode()) {
-    requireNoRefusal(node, accepted);
-    const costs = listRestartCosts(node, accepted);
+    const costs = listRestartCosts(node, accepted, ignored);
     const obstacle = findObstacle(costs);
+    if (obstacle?.status === "refused") throw cannotStop(node, obstacle);
     if (obstacle === undefined || isDryRun(io)) return printWarnings(io, explainCosts(costs));
     if (io.nowMs() > endMs || io.signal.aborted) throw cannotStop(node, obstacle);
     report(`${node.name}: waiting, because ${describeCost(obstacle)}`);
@@ -43,13 +56,12 @@ export async function waitUntilSpared(session: Session, accepted: readonly Conse
 
 /** @throws RoostError `precondition` if restarting the node's agent has a cost that waiting does not remove */
 export function requireNoRefusal(node: Node__Output, accepted: readonly Consent[]): void {
-  const obstacle = findObstacle(listRestartCosts(node, accepted));
+  const obstacle = findObstacle(listRestartCosts(node, accepted, ["quorum"]));
   if (obstacle?.status === "refused") throw cannotStop(node, obstacle);
 }
 
-/** Leaves out quorum. */
-function listRestartCosts(node: Node__Output, accepted: readonly Consent[]): Cost[] {
-  return applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause !== "quorum");
+function listRestartCosts(node: Node__Output, accepted: readonly Consent[], ignored: readonly Cause[]): Cost[] {
+  return applyConsent(node.restartCosts, accepted).filter(({ cause }) => !ignored.includes(cause));
 }
 
 function cannotStop(node: Node__Output, obstacle: Cost): RoostError {

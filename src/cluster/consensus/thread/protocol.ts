@@ -18,6 +18,8 @@ export interface ConsensusConfig {
   peerId: number;
   /** The cluster generation. Nodes of another one are refused. */
   generation: number;
+  /** The feature level. Nodes of another one are refused too. */
+  level: number;
   /** Proves this generation to nodes of earlier ones; absent: this node has no proof yet. */
   generationProof?: string;
   /** The cluster generation that excluded this node. If set, the node does not participate. */

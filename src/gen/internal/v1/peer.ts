@@ -2,8 +2,8 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 export interface Peer {
-  /** Sends frames to a peer. The sender opens one stream per peer and lane. The response only marks the end of the stream. */
-  Send: Rpc<Frame__Output, SendResponse__Output>;
+  /** Sends frames to a peer. The sender opens one stream per peer and lane. The response only marks the end of the stream. The metadata `roost-level` names the sender's feature level, and must match. */
+  SendFrames: Rpc<Frame__Output, SendResponse__Output>;
   /** Downloads a checkpoint in chunks, over a dedicated connection. An interrupted download can resume at any chunk. */
   Checkpoint: Rpc<CheckpointRequest__Output, CheckpointChunk__Output>;
 }

@@ -68,7 +68,7 @@ export interface GetClusterResponse__Output {
   read: ReadInfo__Output | null;
   /** The feature level of the cluster state, and of all running agents. */
   level: number;
-  /** Nodes that must be upgraded before the feature level can rise to this node's. */
+  /** Nodes that have not reported since the cluster switched to this level. */
   outdatedNodes: string[];
   /** Critical problems, such as diverged tables or nodes left out of a recovery. */
   alarms: string[];

@@ -35,6 +35,14 @@ export interface InternalSecretService {
   GetCloudSecrets: Rpc<GetCloudSecretsRequest__Output, GetCloudSecretsResponse__Output>;
 }
 
+/** The switch of a cluster to a new feature level. A node of any level may ask, so these methods keep their names and fields. */
+export interface InternalUpgradeService {
+  /** Says how far the serving node is in the switch to its level. */
+  GetSwitch: Rpc<GetSwitchRequest__Output, GetSwitchResponse__Output>;
+  /** Sends the state at the new level. */
+  DownloadSwitchState: Rpc<DownloadSwitchStateRequest__Output, DownloadSwitchStateResponse__Output>;
+}
+
 /** What only the serving node knows about its own host. */
 export interface InternalHostService {
   /** Lists the domains, volumes and keeper registrations on this node. */
@@ -774,3 +782,24 @@ export interface GetBackupManifestResponse__Output {
   json: string;
 }
 export type GetBackupManifestResponse = Sent<GetBackupManifestResponse__Output>;
+
+export type GetSwitchRequest__Output = Record<never, never>;
+export type GetSwitchRequest = Sent<GetSwitchRequest__Output>;
+
+export interface GetSwitchResponse__Output {
+  level: number;
+  /** JSON that only nodes of this level read. */
+  status: string;
+}
+export type GetSwitchResponse = Sent<GetSwitchResponse__Output>;
+
+export type DownloadSwitchStateRequest__Output = Record<never, never>;
+export type DownloadSwitchStateRequest = Sent<DownloadSwitchStateRequest__Output>;
+
+export interface DownloadSwitchStateResponse__Output {
+  /** Only in the first message: the state's position in the log, as JSON. */
+  position: string;
+  /** A part of a state backup. */
+  data: Buffer;
+}
+export type DownloadSwitchStateResponse = Sent<DownloadSwitchStateResponse__Output>;

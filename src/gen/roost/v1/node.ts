@@ -524,6 +524,8 @@ export interface StopAgentRequest__Output {
   /** Refuse if the cluster would lose quorum because other voters are stopping or down. Cannot be combined with without_parking. */
   keepQuorum?: boolean | undefined;
   _keepQuorum?: "keepQuorum" | undefined;
+  /** The IDs of nodes that stop together with this one. The agent stops only once all of them are parked, and refuses changes from then on. */
+  withNodes: string[];
 }
 export type StopAgentRequest = Sent<StopAgentRequest__Output>;
 
@@ -580,8 +582,8 @@ export interface GetUpgradeResponse__Output {
 export type GetUpgradeResponse = Sent<GetUpgradeResponse__Output>;
 
 export interface Upgrade__Output {
-  /** One of: planned, running, done, failed, same. `same`: the node already runs this program. */
-  phase: "planned" | "running" | "done" | "failed" | "same";
+  /** One of: planned, staged, running, done, failed, same. `same`: the node already runs this program. `staged`: the program has a new feature level, and runs once the whole cluster switches to it. */
+  phase: "planned" | "staged" | "running" | "done" | "failed" | "same";
   /** Versions with their commits, such as `0.1.0 (abcdef0)`. */
   from: string;
   to: string;
