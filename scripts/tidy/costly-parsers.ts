@@ -46,7 +46,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "cluster/certificates/signing.ts": 2,
   },
   "CA certificates of the host or of an admin, without private keys.": { "base/http.ts": 2 },
-  "X25519 keys, which have one size.": { "base/crypto/sealed-box.ts": 2 },
+  "X25519 keys, which have one size.": { "base/crypto/hpke.ts": 2, "base/crypto/sealed-box.ts": 2 },
   "The length of the input is limited, and test/bench/tenant.bench.ts measures the worst case.": {
     "api/vm/cloud-config.ts": 1,
     "api/vm/vm.ts": 1,

@@ -23,7 +23,7 @@ import type { Node } from "../model/node/node.ts";
 import { LevelLog } from "../raft/storage/leveldb.ts";
 import type { Position, RowChange, State } from "../state/state.ts";
 import { type PeerReport, requireRecoverable } from "./recover-preconditions.ts";
-import { unlockVault } from "./unlock-secrets.ts";
+import { readRecoveryKey, unlockVault } from "./unlock-secrets.ts";
 
 /** How long to wait for other nodes. A slow one may have newer data than this node. */
 const INSPECT_TIMEOUT_MS = 10_000;
@@ -46,7 +46,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   const others = [...state.nodes.values()]
     .filter((node) => node.id !== me.id && node.state !== "removed")
     .toSorted((a, b) => (a.name < b.name ? -1 : 1));
-  const vault = await unlockVault(state, me.id, options.recoveryKeyFile, yes);
+  const vault = await unlockVault(state, me.id, await readRecoveryKey(options.recoveryKeyFile), yes);
   const hasSecrets = vault.canRead(state);
   // Its certificate may have expired while it was down.
   const tls = hasSecrets

@@ -10,14 +10,16 @@ import { asRoostError, damaged, notFound, precondition, RoostError } from "../ba
 import { newId, newSecret } from "../base/ids.ts";
 import { formatList } from "../base/text/words.ts";
 import type { RestoreReport } from "../model/cluster/offline-reports.ts";
-import { readStateBackup } from "../cluster/persistence/state-backup.ts";
+import { readStateBackup, type StateBackup } from "../cluster/persistence/state-backup.ts";
 import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../cluster/certificates/ca.ts";
 import { resolveNodeAttributes } from "../cluster/joining/bootstrap.ts";
-import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
+import { readIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
+import { loadNodeKey } from "../cluster/secrets/node-key.ts";
+import { parseRecoveryKey } from "../cluster/secrets/recovery-key.ts";
 import { PROGRAM_LEVEL } from "../state/feature-levels.ts";
-import { recoveryKeyRequiredError, unlockVault } from "./unlock-secrets.ts";
 import { sliceRows } from "../cluster/persistence/state-rows.ts";
+import { readRecoveryKey, recoveryKeyRequiredError, unlockVault } from "./unlock-secrets.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster/cluster.ts";
 import { splitListen } from "../base/host-port.ts";
@@ -43,7 +45,8 @@ interface RestoreOptions {
 
 export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const { config, file, off, yes } = options;
-  const { head, state } = await readStateBackup(file);
+  const recoveryKey = await readRecoveryKey(options.recoveryKeyFile);
+  const { head, state } = await readMigratedBackup(file, options.as, recoveryKey);
   const { cluster } = state;
   if (cluster === null) throw damaged(`backup ${file} (it contains no cluster)`);
   const named = (name: string): string => {
@@ -86,7 +89,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
       );
   });
   const nowMs = Date.now();
-  const vault = await unlockVault(state, nodeId, options.recoveryKeyFile, yes);
+  const vault = await unlockVault(state, nodeId, recoveryKey, yes);
   const { name, zone, labels, apiAddress, peerAddress } = place;
   const node = { id: nodeId, name, zone, labels, apiAddress, peerAddress, level: PROGRAM_LEVEL };
   const rebuilt = rebuild(
@@ -134,8 +137,18 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   return report;
 }
 
+/** A migration may need a key to encrypt the secrets again, but only the backup says which node key is meant. */
+async function readMigratedBackup(file: string, node: string | null, recoveryKey: string | null): Promise<StateBackup> {
+  const backup = await readStateBackup(file);
+  if (backup.head.level === PROGRAM_LEVEL) return backup;
+  if (recoveryKey !== null) return await readStateBackup(file, [parseRecoveryKey(recoveryKey)]);
+  const nodeId = node === null ? undefined : (backup.state.nodeIdByName.get(node) ?? backup.state.nodes.get(node)?.id);
+  const nodeKey = nodeId === undefined ? null : await loadNodeKey(nodeId, process.env);
+  return nodeKey === null ? backup : await readStateBackup(file, [nodeKey]);
+}
+
 async function requireEmptyDataDir(dataDir: string): Promise<void> {
-  const used = (await loadIdentity(dataDir)) !== null || existsSync(join(dataDir, "state")) || existsSync(join(dataDir, "raft"));
+  const used = (await readIdentity(dataDir)) !== null || existsSync(join(dataDir, "state")) || existsSync(join(dataDir, "raft"));
   if (used) {
     // The directory may also hold VM disks, and a monitor or disks of the cluster storage.
     const hint = "move only identity.json, state and raft* out of it, because the rest may hold disks; or choose another with `--data`";

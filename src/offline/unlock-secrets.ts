@@ -9,28 +9,30 @@ import type { State } from "../state/state.ts";
 
 /**
  * Opens the vault of the surviving node. With a recovery key, the node gets its own copy of the key in the state, which the caller must store.
- * @param recoveryKeyFile null to try only the node's own key, which may leave the vault locked
+ * @param recoveryKey null to try only the node's own key, which may leave the vault locked
  * @param keep false in a dry run, where no key is created
  */
-export async function unlockVault(state: State, nodeId: string, recoveryKeyFile: string | null, keep: boolean): Promise<Vault> {
+export async function unlockVault(state: State, nodeId: string, recoveryKey: string | null, keep: boolean): Promise<Vault> {
   const own = keep ? await loadOrCreateNodeKey(nodeId, process.env) : ((await loadNodeKey(nodeId, process.env)) ?? newKeyPair());
   const vault = new Vault(nodeId, own);
   const { cluster } = state;
   if (cluster?.keyring === undefined) return vault;
-  if (recoveryKeyFile === null) {
+  if (recoveryKey === null) {
     // The operator may have replaced this state's recovery key since, and have only the newer one.
     const { confirmedRecoveryKey: _, ...row } = cluster;
     state.write({ table: "cluster", key: "self", row });
     return vault;
   }
-  const key = openRecovery(cluster, await readKeyFile(recoveryKeyFile));
+  const key = openRecovery(cluster, recoveryKey);
   const copies = { ...cluster.keyring.copies, [nodeId]: wrapClusterKey(own.publicKey, key, cluster.id) };
   const confirmedRecoveryKey = cluster.keyring.recovery!.publicKey;
   state.write({ table: "cluster", key: "self", row: { ...cluster, confirmedRecoveryKey, keyring: { ...cluster.keyring, copies } } });
   return vault;
 }
 
-async function readKeyFile(path: string): Promise<string> {
+/** Call it only once, because the path may stand for standard input. */
+export async function readRecoveryKey(path: string | null): Promise<string | null> {
+  if (path === null) return null;
   try {
     return await readFile(path === "-" ? "/dev/stdin" : path, "utf8");
   } catch (thrown) {

@@ -1,5 +1,7 @@
 /** Runs the migrations of src/state/migrations on rows that were read from a database or a state backup. */
-import { type KeyPair, openSealed, sealTo } from "../../base/crypto/sealed-box.ts";
+import { openAnyCipher } from "../../base/crypto/hpke.ts";
+import { type KeyPair, sealTo } from "../../base/crypto/sealed-box.ts";
+import { ANY_ERROR, ignoring } from "../../base/failures.ts";
 import { parseTableName, readRows } from "../../state/codec.ts";
 import type { Migration, MigrationKeys, StoredTables } from "../../state/migrations/migration.ts";
 import { migrateTables } from "../../state/migrations/migrations.ts";
@@ -27,12 +29,11 @@ export function buildMigratedState(stored: StoredTables, migrations: readonly Mi
   return state;
 }
 
-function createMigrationKeys(holders: readonly KeyPair[]): MigrationKeys {
+export function createMigrationKeys(holders: readonly KeyPair[]): MigrationKeys {
   return {
-    open(publicKey, ciphertext, context) {
-      const holder = holders.find((one) => one.publicKey === publicKey);
-      return holder === undefined ? null : openSealed(holder, ciphertext, context);
-    },
+    holders,
+    // A secret that does not open stays as it is, and whoever uses it gets the error.
+    open: (holder, ciphertext, context) => ignoring(ANY_ERROR, () => openAnyCipher(holder, ciphertext, context)) ?? null,
     seal: sealTo,
   };
 }

@@ -80,12 +80,14 @@ export async function decodeStateBackup(
   reader.finish();
   const [first = new Uint8Array(), ...rest] = payloads;
   const head = decodeOrThrow(what, () => ({ ...(decodeValue(first) as StateBackupHeader) }));
-  const migrations = requireMigrations(findFormatOfLevel(head.level), what);
-  const state = decodeOrThrow(what, () => {
-    const rows = new StoredRows();
+  // A newer version may frame its rows differently, and they must not be called damaged.
+  requireMigrations(findFormatOfLevel(head.level), what);
+  const rows = new StoredRows();
+  decodeOrThrow(what, () => {
     for (const payload of rest) for (const { table, key, stored } of decodeStoredRows(payload)) rows.add(table, key, stored);
-    return buildMigratedState(rows.tables, migrations, holders);
   });
+  const migrations = requireMigrations(findFormatOfLevel(head.level, rows.tables), what);
+  const state = decodeOrThrow(what, () => buildMigratedState(rows.tables, migrations, holders));
   state.setPosition(head);
   return { head, state };
 }

@@ -24,14 +24,19 @@ export function newRecoveryKey(): { publicKey: string; text: string } {
 export function openRecovery(cluster: Cluster, text: string): KeyPair {
   const copy = cluster.keyring?.recovery;
   if (copy === undefined) throw precondition("no-recovery-key", `cluster ${cluster.name} has no recovery key`);
-  const digits = text.replaceAll(/[\s-]/g, "").toLowerCase();
-  if (!/^[0-9a-f]+$/.test(digits) || digits.length !== DIGITS)
-    throw invalid("recovery_key", `expected ${DIGITS} hexadecimal digits, in groups of ${GROUP}`);
-  const holder = deriveKeyPair(Buffer.from(digits, "hex").toString("base64url"));
+  const holder = parseRecoveryKey(text);
   if (holder.publicKey !== copy.publicKey)
     throw invalid(
       "recovery_key",
       "does not match: it is mistyped, belongs to another cluster, or was not the current key when this state was saved",
     );
   return unwrapClusterKey(holder, copy, cluster.id);
+}
+
+/** @throws RoostError `invalid` if it is malformed */
+export function parseRecoveryKey(text: string): KeyPair {
+  const digits = text.replaceAll(/[\s-]/g, "").toLowerCase();
+  if (!/^[0-9a-f]+$/.test(digits) || digits.length !== DIGITS)
+    throw invalid("recovery_key", `expected ${DIGITS} hexadecimal digits, in groups of ${GROUP}`);
+  return deriveKeyPair(Buffer.from(digits, "hex").toString("base64url"));
 }

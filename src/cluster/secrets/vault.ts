@@ -1,6 +1,7 @@
 /** Encrypts and decrypts the secrets in the replicated state. Any node can encrypt; only voters can decrypt (docs/design/access.md). */
 import { precondition, type RoostError, wrongNode } from "../../base/errors.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/crypto/sealed-box.ts";
+import { openAnyCipher } from "../../base/crypto/hpke.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair, sealTo } from "../../base/crypto/sealed-box.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
@@ -58,7 +59,7 @@ export class Vault {
   open(view: VaultView, { place, text }: Secret): string {
     const sealed = parseSealed(text);
     if (sealed === null) return text;
-    return openSealed(this.requireKey(view), sealed, { use: SECRET_LABEL, place });
+    return openAnyCipher(this.requireKey(view), sealed, { use: SECRET_LABEL, place });
   }
 
   /** The CA with its key, to sign with. */
@@ -118,7 +119,7 @@ export function wrapClusterKey(publicKey: string, { privateKey }: KeyPair, clust
 
 /** @throws Error if the copy is not for this key. */
 export function unwrapClusterKey(holder: KeyPair, copy: KeyCopy, clusterId: string): KeyPair {
-  return deriveKeyPair(openSealed(holder, copy.sealed, { use: CLUSTER_KEY_LABEL, place: clusterId }));
+  return deriveKeyPair(openAnyCipher(holder, copy.sealed, { use: CLUSTER_KEY_LABEL, place: clusterId }));
 }
 
 /** Generates a cluster key, with a copy for each holder. @param holders public keys by node ID */

@@ -1,5 +1,5 @@
-/** From release 0.1.0. */
-import type { Migration } from "./migration.ts";
+/** From release 0.1.0. Until level 8 is released, every change to stored rows adds a step here. */
+import { chainSteps, type Migration } from "./migration.ts";
 
 const PREFIXES = {
   cluster: "10",
@@ -70,5 +70,5 @@ export const FROM_4_TO_8: Migration = {
   from: 4,
   to: 8,
   prefixes: PREFIXES,
-  migrateTables: (tables) => tables,
+  migrateTables: chainSteps(),
 };

@@ -1,4 +1,5 @@
 /** What a migration is, and helpers to write one (docs/development/migrations.md). */
+import type { KeyPair, SealContext } from "../../base/crypto/sealed-box.ts";
 
 /**
  * Stored rows by table name and key, in the order in which they are loaded. Names and shapes are those of the rows' own format, so a migration
@@ -8,21 +9,17 @@ export type StoredTables = ReadonlyMap<string, ReadonlyMap<string, unknown>>;
 
 export type StoredObject = Readonly<Record<string, unknown>>;
 
-/** The private keys at hand, which the caller loads. A migration must work without any. */
+/** What a migration needs to encrypt secrets again. */
 export interface MigrationKeys {
-  /**
-   * Decrypts with the private key of `publicKey`. Null if that key is not at hand, or does not open the ciphertext.
-   * @param ciphertext base64url, of any cipher that roost has used
-   */
-  open: (publicKey: string, ciphertext: string, context: SealContext) => string | null;
+  /** The node key and the recovery key, as far as they are at hand. A migration must also work without any. */
+  holders: readonly KeyPair[];
+  /** Decrypts any cipher that roost has used. Null if the key does not open the ciphertext. */
+  open: (holder: KeyPair, ciphertext: string, context: SealContext) => string | null;
   /** Encrypts with the current cipher. */
   seal: (publicKey: string, text: string, context: SealContext) => string;
 }
 
-interface SealContext {
-  use: string;
-  place: string;
-}
+export type MigrationStep = (tables: StoredTables, keys: MigrationKeys) => StoredTables;
 
 /** A pure function from one data format to the next. It never throws, and never changes its input. */
 export interface Migration {
@@ -31,9 +28,14 @@ export interface Migration {
   /** Each table's key prefix in the database of format `from`. Absent: the same as in format `to`. */
   prefixes?: Readonly<Record<string, string>>;
   /** The runner sets `cluster.level` afterward. */
-  migrateTables: (tables: StoredTables, keys: MigrationKeys) => StoredTables;
+  migrateTables: MigrationStep;
   /** For the content of identity.json, without its `format`. Absent: it did not change. */
   migrateIdentity?: (identity: StoredObject) => StoredObject;
+}
+
+/** Each step gets the result of the one before. */
+export function chainSteps(...steps: MigrationStep[]): MigrationStep {
+  return (tables, keys) => steps.reduce((migrated, step) => step(migrated, keys), tables);
 }
 
 /** @typeParam Row the fields that the caller reads */
@@ -58,4 +60,15 @@ export function mapRows<Row>(tables: StoredTables, table: string, replace: (row:
     table,
     rows.filter(([, row]) => row !== null),
   );
+}
+
+export function omitFields(row: object, names: readonly string[]): StoredObject {
+  return Object.fromEntries(Object.entries(row).filter(([name]) => !names.includes(name)));
+}
+
+export function mapValues<From, To>(
+  record: Readonly<Record<string, From>>,
+  replace: (value: From, name: string) => To,
+): Record<string, To> {
+  return Object.fromEntries(Object.entries(record).map(([name, value]) => [name, replace(value, name)]));
 }

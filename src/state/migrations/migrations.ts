@@ -5,13 +5,15 @@
 import { precondition, type RoostError } from "../../base/errors.ts";
 import { newerVersionError, PROGRAM_LEVEL } from "../feature-levels.ts";
 import { TABLE_NAMES, TABLES } from "../tables.ts";
+import { usesHpke } from "./from-2-secrets.ts";
+import { FROM_2_TO_4 } from "./from-2-to-4.ts";
 import { FROM_4_TO_8 } from "./from-4-to-8.ts";
 import { mapRows, type Migration, type MigrationKeys, type StoredObject, type StoredTables } from "./migration.ts";
 
-export const MIGRATIONS: readonly Migration[] = [FROM_4_TO_8];
+export const MIGRATIONS: readonly Migration[] = [FROM_2_TO_4, FROM_4_TO_8];
 
 /** The migrations that lead from a format to the current one, in order; null if there is no such chain. */
-export function findMigrations(format: number): Migration[] | null {
+function findMigrations(format: number): Migration[] | null {
   if (format === PROGRAM_LEVEL) return [];
   const first = MIGRATIONS.find(({ from }) => from === format);
   const rest = first === undefined ? null : findMigrations(first.to);
@@ -25,7 +27,7 @@ export function findMigrations(format: number): Migration[] | null {
 export function requireMigrations(format: number, what: string): Migration[] {
   if (format > PROGRAM_LEVEL) throw newerVersionError(`${what} at feature level ${format}`);
   const migrations = findMigrations(format);
-  if (migrations === null) throw olderBuildError(what);
+  if (migrations === null) throw olderBuildError(format, what);
   return migrations;
 }
 
@@ -42,9 +44,12 @@ export function requireCurrentFormat(format: number, what: string): void {
   );
 }
 
-/** The format of a state that is at this level. Before level 8, formats had their own numbers, which only identity.json recorded. */
-export function findFormatOfLevel(level: number | undefined): number {
-  if (level === 7) return 4;
+/**
+ * The format of a state at this level. Before level 8, formats had their own numbers, which only identity.json recorded.
+ * @param tables tell the formats of level 7 apart
+ */
+export function findFormatOfLevel(level: number | undefined, tables: StoredTables = new Map()): number {
+  if (level === 7) return usesHpke(tables) ? 2 : 4;
   return level !== undefined && level > 7 ? level : 0;
 }
 
@@ -60,10 +65,12 @@ export function requireSupportedLevel(data: { level: number } | null, what: stri
   if (data !== null && data.level !== PROGRAM_LEVEL) requireCurrentFormat(findFormatOfLevel(data.level), what);
 }
 
-function olderBuildError(what: string): RoostError {
+/** Development builds all called themselves 0.1.0, so only their dates tell them apart. */
+function olderBuildError(format: number, what: string): RoostError {
+  const date = format === 3 ? "December 31, 2026 or January 1, 2027" : "December 29, 2026 or earlier";
   return precondition(
     "older-build",
-    `${what} was written by an older build of roost, a development build from before December 30, 2026, and this version cannot read or upgrade it`,
+    `${what} was written by an older build of roost (a development build of 0.1.0 from ${date}), and this version cannot read or upgrade it`,
     "nothing was changed; stop and back up your VMs with that build (`roost backup create`) to a store outside the data directory, " +
       "and keep the store's encryption key; then move the data directory aside on every host without deleting it, " +
       "create a new cluster with `roost up`, and restore the VMs from the store (`roost restore --all`)",

@@ -1,0 +1,70 @@
+/** Real guests find their data after this version has migrated a data directory or a state backup of each older format. */
+// @area maintenance core
+// @lane shared
+import { writeFile } from "node:fs/promises";
+import t, { type Test } from "tap";
+import type { DebianHost } from "../../scripts/lab/debian.ts";
+import { listRecordedFormats, omitNewDefaults, readArchive, SAMPLE_PATHS as PATHS, type SampleKind } from "../support/releases/formats.ts";
+import { startSan } from "../support/releases/sample-data.ts";
+import { bootHost, LISTEN } from "../support/releases/sample-host.ts";
+
+const timeout = 400_000;
+const formats = listRecordedFormats();
+
+t.setTimeout(2 * formats.length * timeout);
+for (const format of formats) {
+  t.test(`a single host's data directory of format ${format}`, { timeout }, async (t) => {
+    await using booted = await bootHost((line) => t.comment(line));
+    const { host } = booted;
+    await unpack(host, format, "single");
+    await host.type("roost up");
+    await checkHost(t, host);
+  });
+
+  t.test(`a cluster's state backup of format ${format}`, { timeout }, async (t) => {
+    await using booted = await bootHost((line) => t.comment(line));
+    const { host } = booted;
+    await unpack(host, format, "cluster");
+    await host.type(`cd ${PATHS.data} && rm -r identity.json state raft* ${PATHS.etc}/keys`);
+    // The recorded addresses must not lead out of this host.
+    await host.type("ip route flush table main");
+    await host.type(
+      `roost state restore ${PATHS.stateBackup} --recovery-key-file - --node h1 --off h2,h3,h4 ${LISTEN} --yes <${PATHS.recoveryKey}`,
+    );
+    await host.type(`roost up ${LISTEN}`);
+    await checkHost(t, host);
+  });
+}
+
+async function unpack(host: DebianHost, format: number, kind: SampleKind): Promise<void> {
+  await writeFile(host.path("/root/sample.tar"), readArchive(format, kind));
+  await host.type("tar -C / -xf /root/sample.tar");
+  await startSan(host);
+}
+
+async function checkHost(t: Test, host: DebianHost): Promise<void> {
+  t.equal(omitNewDefaults(await host.type("roost export")), omitNewDefaults(await host.type(`cat ${PATHS.manifest}`)), "roost export");
+  await t.resolves(host.type(`roost backup store show-key nas | cmp - ${PATHS.storeKey}`), "a secret decrypts");
+  await t.resolves(host.type("roost backup verify web --wait"), "an encrypted backup is readable");
+
+  // The borrower has its disk open.
+  const names = (await host.type(`ls ${PATHS.consoles}`)).split("\n").filter((name) => name !== "lender");
+  for (const name of names) await checkGuest(t, host, name);
+  await host.type("roost vm stop borrower --force --yes --wait");
+  await checkGuest(t, host, "lender");
+}
+
+/** A guest prints the name in its boot sector and the counter on its disk when it boots, and counts on from there. */
+async function checkGuest(t: Test, host: DebianHost, name: string): Promise<void> {
+  const recorded = await host.type(`cat ${PATHS.consoles}/${name}`);
+  const findBoot = `cat ${PATHS.data}/serial/${name}-????????* | grep -a -m1 'ready.*disk=........'`;
+  await host.until(`${findBoot} || { roost vm start ${name} --wait; roost vm show ${name}; false; }`);
+  const [, guest, counter = ""] = /name=(\S+) disk=(\w+)/.exec(await host.type(findBoot))!;
+  t.match(recorded, `name=${guest} `, `${name} boots from its disk`);
+  const lastMark = Number.parseInt(/n=(\w+) tick/.exec(recorded)![1]!, 16);
+  // It prints a mark before it writes it. The rollback may finish, and take its VM back to an earlier mark.
+  t.ok(
+    Number.parseInt(counter, 16) >= (name === "rollback" ? 1 : lastMark - 1),
+    `${name} reads ${counter}, after mark ${lastMark.toString(16)}`,
+  );
+}
