@@ -78,16 +78,17 @@ async function requireStaged(targets: readonly Target[]): Promise<Upgrade__Outpu
 }
 
 /** A live migration runs through the agents, and its guest may be paused at any moment. */
-async function waitForTasks({ session }: ClusterUpgrade): Promise<void> {
+async function waitForTasks({ session, accepted }: ClusterUpgrade): Promise<void> {
   const { io, waitMs } = session;
   const report = printChanges(io);
+  const patienceMs = accepted.includes("backup") ? 0 : TASK_WAIT_MS;
   for (const startedMs = io.nowMs(); ; await sleep(POLL_MS)) {
     const { tasks } = await session.call("TaskService", "ListTasks", { states: ["running", "rolling-back"] });
     const waitedMs = io.nowMs() - startedMs;
-    const task = tasks.find(({ action }) => action === "migrate" || waitedMs < TASK_WAIT_MS);
+    const task = tasks.find(({ action }) => action === "migrate" || waitedMs < patienceMs);
     if (task === undefined) return;
     const what = `task ${task.id} (${task.action} ${task.objectName})`;
-    if (waitedMs > Math.max(waitMs, TASK_WAIT_MS) || io.signal.aborted)
+    if (waitedMs > Math.max(waitMs, patienceMs) || io.signal.aborted)
       throw precondition(
         "upgrade-blocked",
         `${what} is still running`,
