@@ -6,6 +6,7 @@ import { existsSync } from "node:fs";
 import { rename } from "node:fs/promises";
 import { join } from "node:path";
 import { precondition } from "../base/errors.ts";
+import { ignore } from "../base/failures.ts";
 import { syncPath } from "../base/files/atomic-write.ts";
 import { newSecret } from "../base/ids.ts";
 import { fetchAllPages } from "../base/pagination.ts";
@@ -13,9 +14,11 @@ import { formatList } from "../base/text/words.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { createClient, type RpcClient } from "../base/rpc/client.ts";
 import type { RejoinReport } from "../model/cluster/offline-reports.ts";
-import { type Identity, loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
+import { type Identity, readIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { newIdentity } from "../cluster/certificates/signing.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
+import { requireCurrentFormat } from "../state/migrations/migrations.ts";
+import { PROGRAM_LEVEL } from "../state/feature-levels.ts";
 import { unlockVault } from "./unlock-secrets.ts";
 import { issuerFingerprint, fingerprints } from "../cluster/certificates/ca.ts";
 import type { Node__Output } from "../gen/roost/v1/node.ts";
@@ -26,16 +29,19 @@ const GENERATION_FILES = ["raft", "raft.acked", "state"];
 
 export async function rejoin(options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }): Promise<RejoinReport> {
   const { dataDir, address, yes, acceptLoss } = options;
-  const identity = await loadIdentity(dataDir);
-  if (identity === null)
+  // The recovered cluster may have switched to a new level since. The old state is only moved aside, so any format will do.
+  const found = await readIdentity(dataDir);
+  if (found === null)
     throw precondition("no-node-data", `no node data found in ${dataDir}`, "specify the node's data directory with `--data`");
-  const { from, tls, vms } = await loadLocalState(identity, dataDir);
+  const { identity, format } = found;
+  const { from, tls, vms } = await loadLocalState(identity, format, dataDir);
   using client = createClient({ endpoints: [address], tls });
   const there = await client.call("ClusterService", "InspectRaftLog", {}, { timeoutMs: CALL_TIMEOUT_MS });
   if (there.clusterId !== identity.clusterId)
     throw precondition("wrong-cluster", `${address} belongs to cluster ${there.clusterId}, but this node belongs to ${identity.clusterId}`);
   // The node was wrongly told that it was left out, as a leader in its own generation shows. It keeps its log, because it may still be a voter.
   if (identity.leftOut !== undefined && there.generation === from && there.hasQuorum) {
+    requireCurrentFormat(format, `the data directory ${dataDir}`);
     const { leftOut: _, ...own } = identity;
     if (yes) await saveIdentity(dataDir, own);
     return { done: yes, node: identity.name, from, generation: from, aside: "", unknown: [] };
@@ -123,11 +129,14 @@ interface LocalNodeState {
  * Returns the node's generation and a currently valid certificate. Its own may have expired, because a left-out node does not renew it. Opening
  * the database also proves that no agent is using the directory.
  */
-async function loadLocalState({ nodeId, generation = 1, tls }: Identity, dataDir: string): Promise<LocalNodeState> {
+async function loadLocalState({ nodeId, generation = 1, tls }: Identity, format: number, dataDir: string): Promise<LocalNodeState> {
   const path = join(dataDir, "state");
   if (!existsSync(path)) return { from: generation, tls, vms: [] };
   await using db = await StateDb.open(path);
-  const { state } = await db.load();
+  const loaded = await (format === PROGRAM_LEVEL ? db.load() : db.loadMigrated(format, nodeId)).catch(ignore("upgrade-required"));
+  // An interrupted run has written the identity in this format, after all checks.
+  if (loaded === undefined) return { from: generation - 1, tls, vms: [] };
+  const { state } = loaded;
   const { claimsByNode, cluster, nodes, vms: rows } = state;
   const me = nodes.get(nodeId);
   if (cluster === null || me === undefined) return { from: cluster?.generation ?? generation, tls, vms: [] };

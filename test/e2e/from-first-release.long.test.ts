@@ -26,7 +26,9 @@ await t.test("an upgrade from 0.1.0", { timeout: 1_800_000 }, async (t) => {
   await scene.startGuests();
 
   t.comment("the old version's own upgrade rolls back");
-  await t.rejects(h2.type(`roost upgrade ${next}`), { message: /all nodes must switch to it together.*rolled back to the previous version/ });
+  await t.rejects(h2.type(`roost upgrade ${next}`), {
+    message: /all nodes must switch to it together.*rolled back to the previous version/,
+  });
   t.equal(await scene.readAgentLevel(h2), 7);
 
   t.comment("the other hosts install the package at once");

@@ -40,8 +40,8 @@ export interface Identity {
   peers: Peer[];
   /** The CA's key, sealed, and who can open it. Only on the node that founds the cluster, and only until the state has both. */
   founding: { caKey: string; keyring?: Keyring } | null;
-  /** The node has switched to this format, but its migrated state may not be in place yet (src/daemon/upgrade/switch/data.ts). */
-  isSwitching?: true;
+  /** The files of a switch to this format, or of its undoing, may not all be in place yet (src/daemon/upgrade/switch/data.ts). */
+  switching?: "forward" | "back";
   /** This node votes and runs no VMs. */
   witness?: boolean;
   /** Where to confirm the join; null once that is done. `again`: it was a node before (roost cluster rejoin), and stays one if the join fails. */

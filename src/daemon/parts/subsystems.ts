@@ -80,7 +80,7 @@ function openDaemon(context: PartContext, { consensus, agent: { agent } }: Subsy
     listControllers: () => controllers.listStatus(),
     readLog: (request, signal) => readLogs(config, request, signal),
     async stop({ parkMs, releasesEdges, keepsQuorum, withNodeIds }) {
-      const confirm = withNodeIds === undefined ? undefined : () => waitForOtherParks(consensus.store, withNodeIds, clock);
+      const confirm = withNodeIds === undefined ? undefined : () => waitForOtherParks(context, consensus.store, withNodeIds);
       if (parkMs > 0) await agent.park(parkMs, keepsQuorum, confirm);
       if (releasesEdges === true) {
         agent.leaveEdges();

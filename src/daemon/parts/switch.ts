@@ -1,7 +1,6 @@
 /** The agent's share of a switch to a new feature level (docs/design/upgrades.md): stopping with the other nodes, and beginning the new level. */
 import { rename } from "node:fs/promises";
 import { waitForChange } from "../../api/watch.ts";
-import type { Clock } from "../../base/clock.ts";
 import { unavailable } from "../../base/errors.ts";
 import { ignore, runInBackground } from "../../base/failures.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -28,12 +27,13 @@ export interface LevelEntry {
 }
 
 /** An agent that stopped while another voter could not park would cost that node the quorum, and its VMs their claims. */
-export async function waitForOtherParks(store: RaftStore, nodeIds: readonly string[], clock: Clock): Promise<void> {
+export async function waitForOtherParks({ config, clock }: PartContext, store: RaftStore, nodeIds: readonly string[]): Promise<void> {
   const listUnparked = (view: View): string[] => nodeIds.filter((id) => view.nodes.get(id)?.parkedMs === 0);
   const limits = { untilMs: clock.wallMs() + OTHER_PARKS_TIMEOUT_MS, nowMs: () => clock.wallMs(), signal: new AbortController().signal };
   await waitForChange(store, limits, (view) => listUnparked(view).length === 0 || null);
   const unparked = listUnparked(store.view()).map((id) => nodeName(store.view(), id));
   if (unparked.length > 0) throw unavailable("upgrade-failed", `${formatList(unparked)} did not park in time`);
+  if (!(await isUpgradeRunning(config.data))) throw unavailable("upgrade-failed", "no staged release is waiting to start the next agent");
   store.refuseChanges(switchingError());
 }
 
@@ -43,7 +43,7 @@ export async function enterLevel({ config, identity, log }: PartContext, entry: 
   const listener = new SwitchListener(data, identity);
   try {
     if (entry !== null) await switchLevel({ data, format: entry.format, identity, listener, log: log.child("upgrade") }, entry.order);
-    else if (identity.isSwitching === true) await finishSwitch(data, identity);
+    else if (identity.switching === "forward") await finishSwitch(data, identity);
   } catch (thrown) {
     await listener[Symbol.asyncDispose]();
     throw thrown;

@@ -51,6 +51,7 @@ import { nodeRemovedError } from "../../model/node/node.ts";
 import { type RunningAgent, findRunningAgent, requireNoOtherAgent } from "./pid-file.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { resumeInterruptedUpgrade } from "../upgrade/resume.ts";
+import { restorePreviousLevel } from "../upgrade/switch/data.ts";
 import { chooseOrder, planUnorderedStart } from "../upgrade/switch/launcher.ts";
 import { isService, lacksService } from "../systemd/systemd.ts";
 import { installNpmService } from "./npm-package.ts";
@@ -256,6 +257,8 @@ export async function daemon(options: StartOptions): Promise<number> {
 async function runForeground(config: NodeConfig, kept: SavedOptions | null, how: "founded" | "joined" | "started"): Promise<number> {
   setProcessName("roost");
   const log = createProcessLogger(config.logLevel as LogLevel);
+  await requireNoOtherAgent(config.data);
+  if ((await readIdentity(config.data))?.identity.switching === "back") await restorePreviousLevel(config.data);
   const found = await readIdentity(config.data);
   if (found === null)
     throw precondition(
@@ -265,7 +268,6 @@ async function runForeground(config: NodeConfig, kept: SavedOptions | null, how:
     );
   const { format, identity } = found;
   if (identity.removed === true) throw nodeRemovedError(identity.name, "as reported by other nodes");
-  await requireNoOtherAgent(config.data);
   const entry = format === PROGRAM_LEVEL ? null : { format, order: await chooseOrder(config.data, found) };
   await resumeInterruptedUpgrade(config.data);
   // Delete only what this start created. The cluster may have accepted the node, and may rely on its log.

@@ -67,7 +67,8 @@ export async function findInterruptedUpgrade(data: string): Promise<{ state: Upg
 /** Null if the node was never upgraded. */
 export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
   const note = await readRecord(data);
-  if (note === null || note.state.phase !== "running" || isAlive(note)) return note?.state ?? null;
+  // Without its watcher, a staged release cannot switch.
+  if (note === null || !["running", "staged"].includes(note.state.phase) || isAlive(note)) return note?.state ?? null;
   const hint = `see the log: ${upgradeLogPath(data)}`;
   return { ...note.state, phase: "failed", reason: "the upgrade was interrupted", hint };
 }

@@ -13,6 +13,8 @@ import type { View } from "../view.ts";
  * the old agent's exit (16 s), `SUPERVISE_MS`, and the old agent's return.
  */
 export const SWITCH_PARK_MS = 120_000;
+/** A watcher waits this long after the plan for its agent to stop. The command stops agents only in the first half. */
+export const PLAN_VALID_MS = 45_000;
 /** From the start of the new agent: until when a voter may switch. It ends early, so that none switches just as the others give up. */
 export const DECIDE_MS = 35_000;
 export const GIVE_UP_MS = 45_000;
@@ -66,6 +68,8 @@ export type SwitchPhase = "stopped" | "prepared" | "switched" | "in-use" | "fail
 /** What a node of the new level answers. */
 export interface SwitchStatus {
   switchId: string;
+  /** The cluster generation; 0 until it has a state. */
+  generation: number;
   phase: SwitchPhase;
   report: StopReport | null;
   /** Why it has failed. */
@@ -83,6 +87,7 @@ export const membershipSchema = objectSchema<Membership>({
 
 export const switchStatusSchema = objectSchema<SwitchStatus>({
   switchId: text,
+  generation: wholeNumber,
   phase: oneOf("stopped", "prepared", "switched", "in-use", "failed"),
   report: nullable(
     objectSchema<StopReport>({

@@ -40,7 +40,7 @@ export function requireCurrentFormat(format: number, what: string): void {
   throw precondition(
     "upgrade-required",
     `${what} was written by an earlier version of roost (data format ${format}), and has not been upgraded to format ${PROGRAM_LEVEL} yet`,
-    "nothing was changed; on a single host, start the agent with `roost up`; in a cluster, run `roost upgrade --all`",
+    "nothing was changed; on a single host, start the agent with `roost up`; in a cluster, run `roost upgrade --all`, or repeat this command with the earlier binary (upgrade/pinned in the data directory, if this release is staged)",
   );
 }
 

@@ -66,7 +66,10 @@ await t.test("one command upgrades three voters and a non-voter, and 0.1.0's own
   const { all, next } = await formOldCluster(t, 4);
   const [n1, , , n4] = all as [Host, Host, Host, Host];
   const before = await n1.must("vm", "show", "web", "-o", "yaml");
-  t.match((await n1.roost("upgrade", "--all", next)).err, /must switch to it together.*rolled back to the previous version[^]*\.\/roost upgrade --all/);
+  t.match(
+    (await n1.roost("upgrade", "--all", next)).err,
+    /must switch to it together.*rolled back to the previous version[^]*\.\/roost upgrade --all/,
+  );
 
   await stop(n4);
   const files = hashFiles(n4);
@@ -103,11 +106,11 @@ await t.test("a release that fails on one node returns all to 0.1.0, and a node 
   await stop(n3);
   await n1.until("without n3", async () => /n3 +unreachable/.test(await n1.must("node", "list")));
   for (const host of [n1, n2]) t.match(await runWith(host, next, "upgrade", next), { code: 0 });
-  t.match(await n1.must("upgrade", "--all"), /n3 .*unreachable; run `roost upgrade FILE` on it/);
+  t.match(await n1.must("upgrade", "--all"), /n3 .*unreachable; .*`\.\/roost upgrade FILE`/);
   t.match(await show(n1), { level: PROGRAM_LEVEL, outdatedNodes: ["n3"], alarms: [/n3 has missed an upgrade.*\.\/roost upgrade FILE/] });
 
   await n3.must("up");
-  t.match((await runWith(n3, next, "upgrade", next)).out, /n3 .* upgraded/);
+  t.match(await runWith(n3, next, "upgrade", next), { err: /^$/, out: /n3 .* upgraded/ });
   t.match(await n3.must("vm", "show", "web"), "written=afterwards");
   t.match(await n1.must("cluster", "verify"), /(n\d +same.*\n){3}/);
 });

@@ -40,7 +40,9 @@ export async function buildFirstRelease(): Promise<{ binary: string; debianPacka
     await rm(work, { recursive: true, force: true });
     await mkdir(work, { recursive: true });
     const script = `git clone -q --shared "$1" . && git checkout -q ec5ac019e && npm ci && PATH=$PWD/node_modules/.bin:$PATH node scripts/package.ts --quick`;
-    await run(["sh", "-c", `cd "$2" && ${script} && mv dist/roost_*.deb dist/roost.deb && rm -r dist/build`, "sh", CHECKOUT, work], { timeoutMs: 900_000 });
+    await run(["sh", "-c", `cd "$2" && ${script} && mv dist/roost_*.deb dist/roost.deb && rm -r dist/build`, "sh", CHECKOUT, work], {
+      timeoutMs: 900_000,
+    });
     await rename(join(work, "dist"), kept);
     await rm(work, { recursive: true });
   }

@@ -21,6 +21,7 @@ import { switchTogether } from "./upgrade/switch.ts";
 import {
   type ClusterUpgrade,
   fetchNodes,
+  fetchUpgrade,
   isUnreachable,
   readSignature,
   sendRelease,
@@ -117,7 +118,7 @@ function print(io: Io, format: Session["format"], results: readonly UpgradeResul
     done: "upgraded",
     same: "already up to date",
     staged: `staged; ${SWITCH_HINT}`,
-    away: "unreachable; run `roost upgrade FILE` on it when it returns",
+    away: "unreachable; when it returns, install the package on it, or run the new binary: `./roost upgrade FILE`",
   };
   return printList(
     io,
@@ -157,13 +158,21 @@ async function installEverywhere(upgrade: ClusterUpgrade, path: string, dataDir:
   const file = await handlers.openToSend(path);
   try {
     const signed = { path, file, signature };
+    if (
+      (await Promise.all(targets.map((target) => fetchUpgrade(target)))).every(
+        (last) => last?.phase === "staged" && last.sha256 === file.sha256,
+      )
+    )
+      return await switchTogether(upgrade, file.sha256);
     // The file runs here only after a node has verified it.
     const { from, to } = await sendRelease(session, targets[0]!, signed);
     const release = await handlers.inspectRelease(path);
     const { level: clusterLevel } = await session.call("ClusterService", "GetCluster", {});
     if (release.level === clusterLevel) return await upgradeOneByOne(upgrade, signed);
     await stageEverywhere(upgrade, { signed, release, clusterLevel, dataDir });
-    return targets.length + away.length === 1 ? [{ node: targets[0]!.node.name, from, to, result: "done" }] : await switchTogether(upgrade);
+    return targets.length + away.length === 1
+      ? [{ node: targets[0]!.node.name, from, to, result: "done" }]
+      : await switchTogether(upgrade, release.sha256);
   } finally {
     await file.close();
   }

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { deferAsync } from "../../../base/defer.ts";
 import { syncPath, writeDurably } from "../../../base/files/atomic-write.ts";
 import { removeTree } from "../../../base/files/runtime-dirs.ts";
-import { type Identity, readIdentity, writeIdentity } from "../../../cluster/joining/identity.ts";
+import { type Identity, readIdentity, updateIdentity, writeIdentity } from "../../../cluster/joining/identity.ts";
 import { StateDb } from "../../../cluster/persistence/state-db.ts";
 import { sliceRows } from "../../../cluster/persistence/state-rows.ts";
 import type { StopReport } from "../../../model/upgrade/switch.ts";
@@ -57,11 +57,11 @@ export async function recordSwitch(data: string, identity: Identity): Promise<vo
   await mkdir(previousPath(data), { mode: 0o700 });
   await writeDurably(join(previousPath(data), IDENTITY_FILE), await readFile(join(data, IDENTITY_FILE)));
   await syncPath(upgradeDir(data));
-  await writeIdentity(data, { ...identity, isSwitching: true });
+  await writeIdentity(data, { ...identity, switching: "forward" });
 }
 
 /** Puts the migrated state in place. A start after a crash calls it again. */
-export async function finishSwitch(data: string, { isSwitching: _, ...identity }: Identity): Promise<Identity> {
+export async function finishSwitch(data: string, { switching: _, ...identity }: Identity): Promise<Identity> {
   if (existsSync(nextStatePath(data))) {
     for (const name of LEVEL_FILES) await move(data, previousPath(data), name);
     await rename(nextStatePath(data), join(data, "state"));
@@ -75,8 +75,9 @@ export function hasPreviousLevel(data: string): boolean {
   return existsSync(join(previousPath(data), IDENTITY_FILE));
 }
 
-/** The identity is last, so that no agent of either level starts on a part of the files, and it can be repeated. */
+/** Undoes the switch. The identity is marked first and replaced last, so that a start after a crash calls this again. */
 export async function restorePreviousLevel(data: string): Promise<void> {
+  await updateIdentity(data, { switching: "back" });
   for (const name of LEVEL_FILES.toReversed()) {
     if (!existsSync(join(previousPath(data), name))) continue;
     await removeTree(join(data, name));

@@ -17,7 +17,7 @@ import { STAGING_LABEL } from "../../../model/upgrade/release.ts";
 import { chooseBase, planSwitch, type StopReport } from "../../../model/upgrade/switch.ts";
 import { replaceBinary } from "../host.ts";
 import { pinnedBinaryPath, previousBinaryPath } from "../paths.ts";
-import { isAgentBeingReplaced } from "../progress.ts";
+import { findInterruptedUpgrade, isAgentBeingReplaced } from "../progress.ts";
 import { LEVEL_FILES, readStopReport } from "./data.ts";
 import { findSwitchedVoter } from "./peers.ts";
 import { readWatcher, type SwitchOrder, takeOrder } from "./records.ts";
@@ -44,9 +44,12 @@ export async function planUnorderedStart(data: string, old: OldDirectory): Promi
   const isReplacing = await isAgentBeingReplaced(data);
   // At once, because an agent that has crashed must be back before its claims expire. The watcher asks the other nodes.
   const pinned = pinnedBinaryPath(data);
-  if (existsSync(pinned) && selfCommand()[0] !== pinned && !isReplacing) return "pinned";
+  const isPinnedItself = selfCommand()[0] === pinned;
+  // The power failed in such an upgrade, so nothing would roll it back.
+  if (!isPinnedItself && (await findInterruptedUpgrade(data)) !== null) return "stage";
+  if (existsSync(pinned) && !isPinnedItself && !isReplacing) return "pinned";
   const { identity } = old;
-  const { own, others, report } = await inspectCopy(data, old);
+  const { own, others, generation, report } = await inspectCopy(data, old);
   if (own !== undefined && others.length === 0) {
     if ("problem" in chooseBase([report]))
       throw precondition(
@@ -56,8 +59,8 @@ export async function planUnorderedStart(data: string, old: OldDirectory): Promi
       );
     return { kind: "switch", plan: planSwitch(newId(), [own]) };
   }
-  if (own?.labels[STAGING_LABEL] !== undefined && selfCommand()[0] !== pinned && isReplacing) return "stage";
-  if ((await findSwitchedVoter(others, identity.tls, null)) !== null) return { kind: "catch-up" };
+  if (own?.labels[STAGING_LABEL] !== undefined && !isPinnedItself && isReplacing) return "stage";
+  if ((await findSwitchedVoter(others, identity.tls, { generation, switchId: null })) !== null) return { kind: "catch-up" };
   throw precondition(
     "upgrade-needs-switch",
     "this version of roost has a new feature level, so all nodes must switch to it together, and this node's cluster has not",
@@ -70,7 +73,7 @@ export async function planUnorderedStart(data: string, old: OldDirectory): Promi
 async function inspectCopy(
   data: string,
   { format, identity }: OldDirectory,
-): Promise<{ own: Node | undefined; others: Node[]; report: StopReport }> {
+): Promise<{ own: Node | undefined; others: Node[]; generation: number; report: StopReport }> {
   const copy = await mkdtemp(join(tmpdir(), "roost-state-"));
   await using _ = deferAsync(() => removeTree(copy));
   for (const name of LEVEL_FILES) await cp(join(data, name), join(copy, name), { recursive: true }).catch(ignore("ENOENT"));
@@ -81,6 +84,7 @@ async function inspectCopy(
   return {
     own: members.find(({ id }) => id === identity.nodeId),
     others: members.filter(({ id }) => id !== identity.nodeId),
+    generation: state.cluster?.generation ?? 0,
     report: await readStopReport(copy, db, identity),
   };
 }

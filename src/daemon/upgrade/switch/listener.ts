@@ -1,6 +1,6 @@
 /** Stands in for the API until the first commit at the new level: it tells other nodes how far this one is, and users why they must wait. */
 import { toGrpcStatus } from "../../../api/grpc-status.ts";
-import { createUpgradeService, type FrozenState } from "../../../api/internal/upgrade.ts";
+import { createUpgradeService, encodeSwitchState, type StatePart } from "../../../api/internal/upgrade.ts";
 import { denied, type RoostError, unavailable } from "../../../base/errors.ts";
 import type { CallInfo } from "../../../base/rpc/grpc-call.ts";
 import type { GrpcServer } from "../../../base/rpc/grpc-server.ts";
@@ -20,8 +20,9 @@ export class SwitchListener implements AsyncDisposable {
   readonly #data: string;
   readonly #identity: Identity;
   readonly #servers: GrpcServer[] = [];
-  #status: SwitchStatus = { switchId: "", phase: "stopped", report: null, reason: "" };
-  #frozen: FrozenState | null = null;
+  #status: SwitchStatus = { switchId: "", generation: 0, phase: "stopped", report: null, reason: "" };
+  /** Encoded once, because every node asks for it. */
+  #parts: StatePart[] | null = null;
   #memberIds: readonly string[] = [];
 
   constructor(data: string, identity: Identity) {
@@ -39,7 +40,9 @@ export class SwitchListener implements AsyncDisposable {
 
   /** Lets other nodes download this state. */
   offer(state: State, position: Position): void {
-    if (state.cluster !== null) this.#frozen = { cluster: state.cluster, position, tables: snapshotTables(state) };
+    if (state.cluster === null) return;
+    this.#parts ??= [...encodeSwitchState(state.cluster, position, snapshotTables(state))];
+    this.update({ generation: state.cluster.generation });
   }
 
   /** @param memberIds the nodes that may ask */
@@ -51,7 +54,7 @@ export class SwitchListener implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#frozen = null;
+    this.#parts = null;
     await Promise.all(this.#servers.splice(0).map((server) => server.close(0)));
   }
 
@@ -61,8 +64,8 @@ export class SwitchListener implements AsyncDisposable {
     const methods = createUpgradeService<null>(
       () => this.#status,
       () => {
-        if (this.#frozen === null) throw switchingError();
-        return this.#frozen;
+        if (this.#parts === null) throw switchingError();
+        return this.#parts;
       },
     );
     serve(server, serviceDefinition(SERVICE), methods, adapter);
@@ -81,7 +84,7 @@ export class SwitchListener implements AsyncDisposable {
       "upgrade-awaiting-quorum",
       `the cluster is being upgraded: ${this.#identity.name} has switched to the new version, and is waiting for the other voters`,
       "try again in a few seconds; VMs keep running. If this lasts, start the other voters. If they have returned to the previous version, " +
-        `run \`roost upgrade --all FILE\` again on one of them, or \`roost upgrade ${pinnedBinaryPath(this.#data)}\` on ${this.#identity.name}`,
+        `return too, with \`roost upgrade ${pinnedBinaryPath(this.#data)}\` on ${this.#identity.name}`,
     );
   }
 }

@@ -1,5 +1,6 @@
 /** Asks other nodes about a switch, and fetches their state. */
-import { asRoostError, damaged } from "../../../base/errors.ts";
+import { zstdDecompressSync } from "node:zlib";
+import { asRoostError } from "../../../base/errors.ts";
 import { createClient, type RpcClient } from "../../../base/rpc/client.ts";
 import { type TlsIdentity, VOTER_NAME } from "../../../base/rpc/rpc.ts";
 import { objectSchema, wholeNumber } from "../../../base/schema.ts";
@@ -33,18 +34,19 @@ export async function askPeer(client: RpcClient): Promise<Observation> {
 }
 
 /**
- * Returns a voter from which this node can catch up, or null.
- * @param switchId also accept a voter that has only switched, in this switch
+ * Returns a voter from which this node can catch up, or null. After a recovery without this node, only `roost cluster rejoin` may replace its state.
+ * With a `switchId`, it also accepts a voter that has only switched, in that switch.
  */
 export async function findSwitchedVoter(
   peers: readonly PeerAddress[],
   tls: TlsIdentity,
-  switchId: string | null,
+  { generation, switchId }: { generation: number; switchId: string | null },
 ): Promise<PeerAddress | null> {
   const answers = await Promise.all(
     peers.map(async (peer) => {
       using client = connectToVoter(peer, tls);
-      return { peer, seen: await askPeer(client) };
+      const seen = await askPeer(client);
+      return { peer, seen: typeof seen === "object" && seen.generation !== generation ? "old" : seen };
     }),
   );
   const isOfSameSwitch = (seen: Observation): boolean =>
@@ -54,10 +56,9 @@ export async function findSwitchedVoter(
 
 export async function downloadState(client: RpcClient, timeoutMs: number): Promise<{ state: State; position: Position }> {
   const [first, ...parts] = await Array.fromAsync(client.watch("InternalUpgradeService", "DownloadSwitchState", {}, { timeoutMs }));
-  if (first === undefined) throw damaged("the migrated state");
   const { state } = await decodeStateBackup(
-    parts.map(({ data }) => data),
+    parts.map(({ data }) => zstdDecompressSync(data)),
     "the migrated state",
   );
-  return { state, position: parseJsonAs(positionSchema, first.position, "the position of the migrated state") };
+  return { state, position: parseJsonAs(positionSchema, first?.position ?? "", "the position of the migrated state") };
 }

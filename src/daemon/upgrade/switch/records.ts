@@ -22,11 +22,9 @@ export interface Attempt {
   report: StopReport;
   /** The term in which the new level begins, once this node knows it. */
   baseTerm?: number;
-  /** Why the new agent gave up. */
-  failure?: string;
 }
 
-const FILES = { watcher: "watcher.json", order: "order.json", attempt: "attempt.json" } as const;
+const FILES = { watcher: "watcher.json", order: "order.json", attempt: "attempt.json", failure: "failure.json" } as const;
 
 async function read<T>(data: string, name: string): Promise<T | null> {
   return JSON.parse((await nullIfMissing(readFile(join(upgradeDir(data), name), "utf8"))) ?? "null") as T | null;
@@ -46,8 +44,9 @@ export function recordWatcher(data: string, watcher: Watcher): Promise<void> {
 }
 
 /** An order is valid only while its watcher lives, because that process brings the old agent back. */
-export function giveOrder(data: string, order: SwitchOrder, by: ProcessId): Promise<void> {
-  return write(data, FILES.order, { order, by });
+export async function giveOrder(data: string, order: SwitchOrder, by: ProcessId): Promise<void> {
+  await recordGivingUp(data, null);
+  await write(data, FILES.order, { order, by });
 }
 
 /** Only one start gets it. A second one could migrate the same state to other bytes. */
@@ -64,4 +63,20 @@ export function readAttempt(data: string): Promise<Attempt | null> {
 
 export function recordAttempt(data: string, attempt: Attempt): Promise<void> {
   return write(data, FILES.attempt, attempt);
+}
+
+/** The ID of the last switch, if this node took part as a voter and its log still ends where it reported. */
+export async function findOpenSwitch(data: string, nodeId: string, log: { lastIndex: number; lastTerm: number }): Promise<string | null> {
+  const attempt = await readAttempt(data);
+  if (attempt === null || !attempt.plan.nodes.some(({ id, isVoter }) => id === nodeId && isVoter)) return null;
+  return attempt.report.lastIndex === log.lastIndex && attempt.report.lastTerm === log.lastTerm ? attempt.plan.switchId : null;
+}
+
+export function recordGivingUp(data: string, reason: string | null): Promise<void> {
+  return write(data, FILES.failure, { reason });
+}
+
+/** Why the agent with the last order gave up. Null if it has not, or has crashed. */
+export async function readReasonForGivingUp(data: string): Promise<string | null> {
+  return (await read<{ reason: string | null }>(data, FILES.failure))?.reason ?? null;
 }

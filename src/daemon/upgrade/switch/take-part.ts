@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { sleep } from "../../../base/async/timeout.ts";
 import { defer } from "../../../base/defer.ts";
 import { asRoostError, type RoostError, unavailable } from "../../../base/errors.ts";
+import { isExpected } from "../../../base/failures.ts";
 import type { Logger } from "../../../base/log.ts";
 import { createClient, type RpcClient } from "../../../base/rpc/client.ts";
 import type { Identity } from "../../../cluster/joining/identity.ts";
@@ -30,9 +31,11 @@ import { upgradeDir } from "../paths.ts";
 import { finishSwitch, readStopReport, recordSwitch, writeNextState } from "./data.ts";
 import type { SwitchListener } from "./listener.ts";
 import { askPeer, connectToVoter, downloadState, findSwitchedVoter } from "./peers.ts";
-import { readAttempt, recordAttempt, type SwitchOrder } from "./records.ts";
+import { findOpenSwitch, recordAttempt, recordGivingUp, type SwitchOrder } from "./records.ts";
 
 const POLL_MS = 100;
+/** Limits the questions that a voter gets and asks to 200 a second. */
+const POLL_MS_PER_NODE = 5;
 /** Time for the others to read why this node gives up. */
 const FAILURE_LINGER_MS = 1_000;
 
@@ -57,7 +60,7 @@ export async function switchLevel(participant: Participant, order: SwitchOrder):
   {
     await using db = await StateDb.open(join(data, "state"));
     const node = { ...participant, db, report: await readStopReport(data, db, identity) };
-    await (order.kind === "switch" ? takePart(node, order.plan) : catchUp(node));
+    await (order.kind === "switch" ? takePart(node, order.plan) : catchUp(node)).catch((thrown: unknown) => giveUp(node, thrown));
     await recordSwitch(data, identity);
   }
   participant.listener.update({ phase: "switched" });
@@ -67,9 +70,10 @@ export async function switchLevel(participant: Participant, order: SwitchOrder):
 
 async function takePart(node: StoppedNode, plan: SwitchPlan): Promise<void> {
   const { data, report, listener, identity } = node;
-  await recordAttempt(data, { plan, report });
-  listener.update({ switchId: plan.switchId, report });
+  listener.update({ switchId: plan.switchId });
   await listener.open(plan.nodes.map(({ id }) => id));
+  await recordAttempt(data, { plan, report });
+  listener.update({ report });
   const isVoter = plan.nodes.some(({ id, isVoter: votes }) => id === identity.nodeId && votes);
   const asked = plan.nodes.filter((one) => isVoter || one.isVoter);
   const others = asked.filter(({ id }) => id !== identity.nodeId);
@@ -81,7 +85,7 @@ async function takePart(node: StoppedNode, plan: SwitchPlan): Promise<void> {
 
   /** Asks the others until `find` has a result. */
   const waitFor = async <T>(find: (round: SwitchRound) => T | null): Promise<T> => {
-    for (; ; await sleep(POLL_MS)) {
+    for (; ; await sleep(Math.max(POLL_MS, POLL_MS_PER_NODE * plan.nodes.length))) {
       const seen = await askAll(clients, plan.switchId);
       const round = { nodes: asked, seen: seen.set(identity.nodeId, listener.status), elapsedMs: performance.now() - startedMs };
       const found = find(round);
@@ -91,25 +95,25 @@ async function takePart(node: StoppedNode, plan: SwitchPlan): Promise<void> {
     }
   };
 
-  try {
-    const reports = new Map<string, StopReport>();
-    const base = await waitFor((round) => findBase(round, reports));
-    const client = clients.get(base.sourceId);
-    if (client !== undefined) await waitFor(({ seen }) => hasPhase(seen.get(base.sourceId), "prepared") || null);
-    const { state, position } = await (client === undefined ? migrate(node, plan, base) : downloadState(client, GIVE_UP_MS));
-    await writeNextState(data, state, position);
-    await recordAttempt(data, { plan, report, baseTerm: base.term });
-    listener.offer(state, position);
-    listener.update({ phase: "prepared" });
-    await waitFor((round) => maySwitch(round, isVoter) || null);
-  } catch (thrown) {
-    const { fault, message } = asRoostError(thrown);
-    const reason = fault.kind === "unavailable" && fault.code === "upgrade-failed" ? message : `${identity.name} failed: ${message}`;
-    listener.update({ phase: "failed", reason });
-    await recordAttempt(data, { plan, report, failure: reason });
-    if (others.length > 0) await sleep(FAILURE_LINGER_MS);
-    throw thrown;
-  }
+  const reports = new Map<string, StopReport>();
+  const base = await waitFor((round) => findBase(round, reports));
+  const client = clients.get(base.sourceId);
+  if (client !== undefined) await waitFor(({ seen }) => hasPhase(seen.get(base.sourceId), "prepared") || null);
+  const { state, position } = await (client === undefined ? migrate(node, plan, base) : downloadState(client, GIVE_UP_MS));
+  await writeNextState(data, state, position);
+  await recordAttempt(data, { plan, report, baseTerm: base.term });
+  listener.offer(state, position);
+  listener.update({ phase: "prepared" });
+  await waitFor((round) => maySwitch(round, isVoter) || null);
+}
+
+async function giveUp({ data, identity, listener }: StoppedNode, thrown: unknown): Promise<never> {
+  const { message } = asRoostError(thrown);
+  const reason = isExpected(thrown, "upgrade-failed") ? message : `${identity.name} failed: ${message}`;
+  listener.update({ phase: "failed", reason });
+  await sleep(FAILURE_LINGER_MS);
+  await recordGivingUp(data, reason);
+  throw thrown;
 }
 
 async function askAll(clients: ReadonlyMap<string, RpcClient>, switchId: string): Promise<Map<string, Observation>> {
@@ -145,11 +149,12 @@ async function migrate(node: StoppedNode, { switchId }: SwitchPlan, base: Switch
  * if it has acknowledged nothing at the old level since.
  */
 async function catchUp({ data, format, identity, db, report }: StoppedNode): Promise<void> {
-  const attempt = await readAttempt(data);
-  const isUnchanged = attempt?.report.lastIndex === report.lastIndex && attempt.report.lastTerm === report.lastTerm;
   const { state: old } = await db.loadMigrated(format, identity.nodeId);
   const peers = [...old.nodes.values()].filter(({ id, state }) => id !== identity.nodeId && state !== "removed");
-  const voter = await findSwitchedVoter(peers, identity.tls, isUnchanged ? attempt.plan.switchId : null);
+  const voter = await findSwitchedVoter(peers, identity.tls, {
+    generation: old.cluster?.generation ?? 0,
+    switchId: await findOpenSwitch(data, identity.nodeId, report),
+  });
   if (voter === null) throw switchError("no voter that has switched is responding");
   using client = connectToVoter(voter, identity.tls);
   const { state, position } = await downloadState(client, GIVE_UP_MS);

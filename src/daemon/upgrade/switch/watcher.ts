@@ -18,7 +18,14 @@ import type { UpgradeState } from "../../../api/subsystems.ts";
 import { readIdentity } from "../../../cluster/joining/identity.ts";
 import { type NodeConfig, socketPath } from "../../../model/node/config.ts";
 import { SWITCH_HINT } from "../../../model/upgrade/release.ts";
-import { planSwitch, SUPERVISE_MS, SWITCH_PARK_MS, type SwitchPlan, switchPlanSchema } from "../../../model/upgrade/switch.ts";
+import {
+  PLAN_VALID_MS,
+  planSwitch,
+  SUPERVISE_MS,
+  SWITCH_PARK_MS,
+  type SwitchPlan,
+  switchPlanSchema,
+} from "../../../model/upgrade/switch.ts";
 import { logLocation, restartAgent } from "../../startup/detached.ts";
 import { findRunningAgent, type RunningAgent } from "../../startup/pid-file.ts";
 import { PACKAGE_PATH } from "../../systemd/install.ts";
@@ -28,14 +35,13 @@ import { readProgramVersion, sha256File } from "../program-file.ts";
 import { beginUpgrade, isUpgradeRunning, lastUpgrade, recordFailure, recordOutcome, recordUpgrade } from "../progress.ts";
 import { hasSwitchedData } from "./data.ts";
 import { findSwitchedVoter } from "./peers.ts";
-import { giveOrder, readAttempt, readWatcher, recordWatcher, type SwitchOrder, takeOrder } from "./records.ts";
+import { findOpenSwitch, giveOrder, readReasonForGivingUp, readWatcher, recordWatcher, type SwitchOrder, takeOrder } from "./records.ts";
 
 const POLL_MS = 250;
 const EXIT_POLL_MS = 50;
 /** How often it asks whether the cluster has switched without this node. */
 const PEERS_POLL_MS = 2_000;
-/** From the plan until the agent has exited. */
-const STOP_WAIT_MS = 45_000;
+const CATCH_UP_RETRY_MS = 20_000;
 /** The next start of the agent starts another watcher. */
 const NO_AGENT_MS = 30_000;
 /** After a failed switch, it keeps looking this long whether the others have switched all the same. */
@@ -126,10 +132,9 @@ class Watcher {
       this.#hasSeenNodes = true;
       return members.length === 1 ? { kind: "switch", plan: planSwitch(newId(), members) } : null;
     }
-    const attempt = await readAttempt(this.#data);
-    const isUnchanged = attempt?.report.lastIndex === log.lastIndex && performance.now() - this.#leaderSeenMs > ELECTION_MS;
+    const switchId = performance.now() - this.#leaderSeenMs > ELECTION_MS ? await findOpenSwitch(this.#data, log.nodeId, log) : null;
     const { tls } = (await readIdentity(this.#data))!.identity;
-    return (await findSwitchedVoter(others, tls, isUnchanged ? attempt.plan.switchId : null)) === null ? null : { kind: "catch-up" };
+    return (await findSwitchedVoter(others, tls, { generation: log.generation, switchId })) === null ? null : { kind: "catch-up" };
   }
 
   async #switch(agent: RunningAgent, order: SwitchOrder): Promise<void> {
@@ -153,7 +158,7 @@ class Watcher {
   async #waitForExit(agent: RunningAgent, order: SwitchOrder): Promise<void> {
     if (order.kind === "catch-up") await requestStop(this.#data, { withoutParking: true });
     else if (order.plan.nodes.length === 1) await requestStop(this.#data, { parkMs: SWITCH_PARK_MS });
-    for (const endMs = performance.now() + STOP_WAIT_MS; isAlive(agent); await sleep(EXIT_POLL_MS))
+    for (const endMs = performance.now() + PLAN_VALID_MS; isAlive(agent); await sleep(EXIT_POLL_MS))
       if (performance.now() > endMs && (await findRunningAgent(this.#data))?.phase !== "ending")
         throw unavailable("upgrade-failed", "the agent was not stopped for the switch");
   }
@@ -164,18 +169,24 @@ class Watcher {
     await restartAgent(this.#program, config, SUPERVISE_MS);
   }
 
-  /** A package stays staged, unless its agent has failed in a way that could also keep it from running the pinned binary. */
+  /**
+   * A package stays staged, and so does a release that the cluster is running. But not if its agent has crashed, because then it may also be unable
+   * to run the pinned binary.
+   */
   async #fallBack(config: NodeConfig, order: SwitchOrder, failure: RoostError | null): Promise<void> {
     const data = this.#data;
     await takeOrder(data);
-    const attempt = await readAttempt(data);
-    const gaveUp = order.kind === "switch" && attempt?.plan.switchId === order.plan.switchId ? attempt.failure : undefined;
+    const gaveUp = await readReasonForGivingUp(data);
     const reason = gaveUp ?? failure?.message ?? "the new agent exited";
-    if (gaveUp === undefined || this.#program !== PACKAGE_PATH) {
+    if (gaveUp !== null && (order.kind === "catch-up" || this.#program === PACKAGE_PATH)) {
+      this.#inode = (await stat(this.#program)).ino;
+      this.#endMs = Infinity;
+    } else {
       await replaceBinary(pinnedBinaryPath(data), this.#program);
       this.#inode = null;
       this.#endMs = order.kind === "switch" ? performance.now() + AFTERMATH_MS : 0;
     }
+    if (order.kind === "catch-up") this.#askedMs = performance.now() + CATCH_UP_RETRY_MS;
     const problem = await restartAgent(this.#program, config).then(() => null, asRoostError);
     this.#leaderSeenMs = performance.now();
     this.#hasAnnounced = true;

@@ -799,7 +799,7 @@ export type DownloadSwitchStateRequest = Sent<DownloadSwitchStateRequest__Output
 export interface DownloadSwitchStateResponse__Output {
   /** Only in the first message: the state's position in the log, as JSON. */
   position: string;
-  /** A part of a state backup. */
+  /** A part of a state backup, compressed with zstd. */
   data: Buffer;
 }
 export type DownloadSwitchStateResponse = Sent<DownloadSwitchStateResponse__Output>;

@@ -524,7 +524,7 @@ export interface StopAgentRequest__Output {
   /** Refuse if the cluster would lose quorum because other voters are stopping or down. Cannot be combined with without_parking. */
   keepQuorum?: boolean | undefined;
   _keepQuorum?: "keepQuorum" | undefined;
-  /** The IDs of nodes that stop together with this one. The agent stops only once all of them are parked, and refuses changes from then on. */
+  /** For a switch to a staged release: the IDs of the nodes that stop together with this one. The agent stops only once all of them are parked, and refuses changes from then on. */
   withNodes: string[];
 }
 export type StopAgentRequest = Sent<StopAgentRequest__Output>;

@@ -1,8 +1,10 @@
 /** Stages a release of a new level on every node. The agents keep running the old one. */
-import { asRoostError, unavailable } from "../../../../base/errors.ts";
+import { asRoostError, precondition, unavailable } from "../../../../base/errors.ts";
 import { FIRST_STAGING_LEVEL, type Release, STAGING_LABEL } from "../../../../model/upgrade/release.ts";
 import { waitUntilSpared } from "../restart-wait.ts";
 import { type ClusterUpgrade, fetchUpgrade, sendRelease, type SignedRelease, type Target, upgradeNode, waitForHealthy } from "./targets.ts";
+
+const BY_HAND_HINT = "to stage the release on a host, install the package there, or run the new binary: `./roost upgrade FILE`";
 
 export interface StagingOptions {
   signed: SignedRelease;
@@ -19,6 +21,13 @@ export async function stageEverywhere(upgrade: ClusterUpgrade, options: StagingO
   for (const target of targets) {
     const last = await fetchUpgrade(target);
     if (last?.phase === "staged" && last.sha256 === options.release.sha256) continue;
+    // Such an agent would install the release over the binary that it is running.
+    if (last?.phase === "staged" && options.clusterLevel < FIRST_STAGING_LEVEL)
+      throw precondition(
+        "upgrade-blocked",
+        `roost ${last.to} is staged on ${target.node.name}, and only root there can replace it`,
+        `${BY_HAND_HINT}, then run \`roost upgrade --all\``,
+      );
     await sendRelease(session, target, options.signed);
     left.push(target);
   }
@@ -29,11 +38,10 @@ export async function stageEverywhere(upgrade: ClusterUpgrade, options: StagingO
       else await upgradeNode(upgrade, target, options.signed, phase);
     } catch (thrown) {
       const { message, hint } = asRoostError(thrown);
-      const byHand = `you can also copy the release to ${target.node.name}, and stage it there with the new binary: \`./roost upgrade FILE\``;
       throw unavailable(
         "upgrade-failed",
         `${target.node.name}: ${message}`,
-        [hint ?? [], phase === "done" ? [] : byHand].flat().join("; "),
+        [hint ?? [], phase === "done" ? [] : BY_HAND_HINT].flat().join("; "),
       );
     }
     if (phase === "staged") session.io.err(`${target.node.name}: staged ${options.release.text}\n`);

@@ -7,8 +7,10 @@ import { asRoostError, precondition, type RoostError, unavailable } from "../../
 import { formatList } from "../../../../base/text/words.ts";
 import { formatDuration } from "../../../../base/units.ts";
 import type { Node__Output, Upgrade__Output } from "../../../../gen/roost/v1/node.ts";
-import { GIVE_UP_MS, planSwitch, SWITCH_PARK_MS } from "../../../../model/upgrade/switch.ts";
+import { GIVE_UP_MS, PLAN_VALID_MS, planSwitch, SWITCH_PARK_MS } from "../../../../model/upgrade/switch.ts";
 import { printChanges } from "../../../io.ts";
+import type { Session } from "../../../client/session.ts";
+import { extendClaims } from "./extend-claims.ts";
 import { waitUntilSpared } from "../restart-wait.ts";
 import {
   type ClusterUpgrade,
@@ -22,7 +24,6 @@ import {
   type UpgradeResult,
 } from "./targets.ts";
 
-/** Other tasks get this long to end. The next agent repeats what is left of them. */
 const TASK_WAIT_MS = 10_000;
 const ANSWER_TIMEOUT_MS = 10_000;
 const FAST_POLL_MS = 100;
@@ -34,17 +35,22 @@ const RESULT_TIMEOUT_MS = 2 * SWITCH_PARK_MS;
 
 type Outcomes = Map<Target, Upgrade__Output | null>;
 
-export async function switchTogether(upgrade: ClusterUpgrade): Promise<UpgradeResult[]> {
+/** @param sha256 of the binary that must be staged */
+export async function switchTogether(upgrade: ClusterUpgrade, sha256?: string): Promise<UpgradeResult[]> {
   const { session, targets, accepted } = upgrade;
-  const { from, to } = await requireStaged(targets);
+  const { from, to } = await requireStaged(targets, sha256);
   // All nodes are parked, so nothing depends on the quorum meanwhile.
   for (const { client } of targets) await waitUntilSpared(session, accepted, client, ["quorum", "downtime"]);
-  await waitForTasks(upgrade);
+  const repeated = await waitForTasks(session, { patienceMs: accepted.includes("backup") ? 0 : TASK_WAIT_MS, limitMs: session.waitMs });
   const nodes = await fetchParticipants(upgrade);
-  await sendPlan(upgrade, nodes);
+  await using _ = await extendClaims(upgrade);
   session.io.err(`Switching all nodes to ${to}. VMs keep running, but the cluster accepts no requests until it is done.\n`);
+  const plannedMs = session.io.nowMs();
+  await sendPlan(upgrade, nodes);
+  // A task that has just begun may be about to pause its guest.
+  await waitForTasks(session, { patienceMs: TASK_WAIT_MS / 2, limitMs: 0, repeated });
   const startedMs = session.io.nowMs();
-  const refusal = await stopAgents(upgrade, nodes);
+  const refusal = await stopAgents(upgrade, nodes, plannedMs + PLAN_VALID_MS / 2);
   const outcomes = await waitForOutcomes(upgrade);
   const switched = targets.filter((target) => outcomes.get(target)?.phase === "done");
   if (switched.length === 0) throw switchFailedError(outcomes, from, refusal);
@@ -65,30 +71,34 @@ function formatNames(targets: readonly Target[]): string {
   return formatList(targets.map(({ node }) => node.name));
 }
 
-async function requireStaged(targets: readonly Target[]): Promise<Upgrade__Output> {
+async function requireStaged(targets: readonly Target[], sha256?: string): Promise<Upgrade__Output> {
   const states = await fetchOutcomes(targets);
-  const staged = [...states.values()].findLast((state) => state?.phase === "staged") ?? null;
+  const staged = [...states.values()].findLast((state) => state?.phase === "staged" && state.sha256 === (sha256 ?? state.sha256)) ?? null;
   const missing = targets.filter((target) => states.get(target)?.phase !== "staged" || states.get(target)?.sha256 !== staged?.sha256);
   if (staged !== null && missing.length === 0) return staged;
   throw precondition(
     "upgrade-blocked",
-    staged === null ? "no release is staged" : `roost ${staged.to} is not staged on ${formatNames(missing)}`,
+    staged === null ? "no node has staged the release" : `roost ${staged.to} is not staged on ${formatNames(missing)}`,
     `nothing was changed; pass the release, as in \`roost upgrade --all FILE\`${staged === null ? "" : ", or install it on those hosts first"}`,
   );
 }
 
-/** A live migration runs through the agents, and its guest may be paused at any moment. */
-async function waitForTasks({ session, accepted }: ClusterUpgrade): Promise<void> {
-  const { io, waitMs } = session;
+/**
+ * A live migration runs through the agents, so it must end. Other tasks get `patienceMs`, and the next agent repeats what is left of them.
+ * Returns the IDs of those.
+ */
+async function waitForTasks(
+  { io, call }: Session,
+  { patienceMs, limitMs, repeated = [] }: { patienceMs: number; limitMs: number; repeated?: readonly string[] },
+): Promise<string[]> {
   const report = printChanges(io);
-  const patienceMs = accepted.includes("backup") ? 0 : TASK_WAIT_MS;
   for (const startedMs = io.nowMs(); ; await sleep(POLL_MS)) {
-    const { tasks } = await session.call("TaskService", "ListTasks", { states: ["running", "rolling-back"] });
+    const { tasks } = await call("TaskService", "ListTasks", { states: ["running", "rolling-back"] });
     const waitedMs = io.nowMs() - startedMs;
-    const task = tasks.find(({ action }) => action === "migrate" || waitedMs < patienceMs);
-    if (task === undefined) return;
+    const task = tasks.find(({ id, action }) => action === "migrate" || (waitedMs < patienceMs && !repeated.includes(id)));
+    if (task === undefined) return tasks.map(({ id }) => id);
     const what = `task ${task.id} (${task.action} ${task.objectName})`;
-    if (waitedMs > Math.max(waitMs, patienceMs) || io.signal.aborted)
+    if (waitedMs > Math.max(limitMs, patienceMs) || io.signal.aborted)
       throw precondition(
         "upgrade-blocked",
         `${what} is still running`,
@@ -125,34 +135,46 @@ async function sendPlan({ session, targets }: ClusterUpgrade, nodes: readonly No
   }
 }
 
-/** A node can park only while the voters have a quorum, so they stop last. Returns the first refusal, after which the nodes give up. */
-async function stopAgents({ session, targets }: ClusterUpgrade, nodes: readonly Node__Output[]): Promise<RoostError | null> {
+/**
+ * A node can park only while the voters have a quorum, so they stop last. Returns the first refusal, after which the nodes give up.
+ * @param untilMs later, the watchers may have stopped waiting, and nothing would start the next agent
+ */
+async function stopAgents(
+  { session, targets }: ClusterUpgrade,
+  nodes: readonly Node__Output[],
+  untilMs: number,
+): Promise<RoostError | null> {
+  const { io } = session;
   const request = { parkMs: SWITCH_PARK_MS, withNodes: nodes.map(({ id }) => id) };
   let refusal: RoostError | null = null;
+  const mayGoOn = (): boolean => {
+    if (io.nowMs() > untilMs) refusal ??= unavailable("upgrade-failed", "the agents were not stopped in time");
+    return refusal === null;
+  };
   const stop = async (ids: readonly string[]): Promise<void> => {
+    if (!mayGoOn()) return;
     const calls = targets
       .filter(({ node }) => ids.includes(node.id))
       .map(({ node, client }) =>
-        client.call("NodeService", "StopAgent", request, { timeoutMs: 3 * ANSWER_TIMEOUT_MS }).catch((thrown: unknown) => {
+        client.call("NodeService", "StopAgent", request, { timeoutMs: 2 * ANSWER_TIMEOUT_MS }).catch((thrown: unknown) => {
           refusal ??= unavailable("upgrade-failed", `${node.name} did not stop: ${asRoostError(thrown).message}`);
         }),
       );
     await Promise.all(calls);
   };
+  const { voters } = await session.call("ClusterService", "GetCluster", {});
   const voterIds = planSwitch("", nodes).nodes.flatMap(({ id, isVoter }) => (isVoter ? id : []));
   const otherIds = request.withNodes.filter((id) => !voterIds.includes(id));
-  const stopping = [stop(otherIds)];
-  for (let unparked = otherIds; unparked.length > 0 && refusal === null; await sleep(FAST_POLL_MS))
-    unparked = (await fetchNodes(session.client, session)).flatMap(({ id, parkedUntilMs }) =>
-      otherIds.includes(id) && parkedUntilMs === 0 ? id : [],
-    );
-  if (refusal !== null) return refusal;
+  const stopping = stop(otherIds);
+  for (let unparked = otherIds; unparked.length > 0 && mayGoOn(); await sleep(FAST_POLL_MS)) {
+    const now = await fetchNodes(session.client, session);
+    unparked = otherIds.filter((id) => now.some((node) => node.id === id && node.parkedUntilMs === 0));
+  }
   // What the leader appends after the others have stopped can be dropped only if enough of them show that they lack it.
   const leaderIds = nodes.flatMap(({ id, leader }) => (leader ? id : []));
   const followerIds = voterIds.filter((id) => !leaderIds.includes(id));
-  const { voters } = await session.call("ClusterService", "GetCluster", {});
   const [first, last] = followerIds.length >= voters / 2 ? [followerIds, leaderIds] : [leaderIds, followerIds];
-  await Promise.all([...stopping, stop(first), sleep(STOP_GAP_MS).then(() => stop(last))]);
+  await Promise.all([stopping, stop(first), sleep(STOP_GAP_MS).then(() => stop(last))]);
   return refusal;
 }
 
@@ -195,6 +217,6 @@ function incompleteError(outcomes: Outcomes, to: string): RoostError {
   return unavailable(
     "upgrade-failed",
     `the cluster has switched to roost ${to}, but not every node has (${causes.join("; ")})`,
-    `a node that was off catches up when it starts; otherwise run \`roost upgrade FILE\` on it. Its HA-protected VMs fail over ${formatDuration(SWITCH_PARK_MS)} after the switch`,
+    `a node that was off catches up when it starts; otherwise install the package on it, or run the new binary: \`./roost upgrade FILE\`. Its HA-protected VMs fail over ${formatDuration(SWITCH_PARK_MS)} after the switch`,
   );
 }
