@@ -32,7 +32,7 @@ await t.test("an upgrade from 0.1.0", { timeout: 1_800_000 }, async (t) => {
   t.equal(await scene.readAgentLevel(h2), 7);
 
   t.comment("the other hosts install the package at once");
-  await t.rejects(h3.type("roost upgrade --all"), { message: /is not staged on h[12] and h[12]/ });
+  await t.rejects(h3.type("roost upgrade --all"), { message: /is not staged on h[12], h[12]/ });
   await Promise.all([h1.type(install), h2.type(install)]);
   t.equal(await scene.readLevel(), 7);
 

@@ -7,6 +7,8 @@ import t, { type Test } from "tap";
 import { BINARY } from "../../../scripts/lab/binary.ts";
 import { signRelease } from "../../../scripts/package/release.ts";
 import { findRunningAgent } from "../../../src/daemon/startup/pid-file.ts";
+import { sendSignal } from "../../../src/base/process/pid.ts";
+import { readWatcher } from "../../../src/daemon/upgrade/switch/records.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { type Host, Hosts } from "../../support/real/loopback-hosts.ts";
 import { buildFirstRelease } from "../../support/real/other-builds.ts";
@@ -96,14 +98,17 @@ await t.test("a release that fails on one node returns all to 0.1.0, and a node 
   // Its new agent cannot write.
   await mkdir(join(n2.data, "upgrade", "attempt.json.new", "in-the-way"), { recursive: true });
   const failed = await n1.roost("upgrade", "--all");
-  t.match(failed.err, /the switch failed: .*n2[^]*roost 0\.1\.0 .* is running again on n\d, n\d and n\d/);
+  t.match(failed.err, /the switch failed: .*n2[^]*roost 0\.1\.0 .* is running again on n\d, n\d, n\d/);
   for (const host of all) t.ok((await readFile(host.program[0]!)).equals(await readFile(OLD)), `${host.name} has its binary back`);
   await n1.until("at the old level", async () => (await show(n1)).level === 7);
+  t.match(await n1.must("settings", "list"), /ha\.claimMs +4s/);
   await n1.must("vm", "set", "web", "--label", "written=afterwards");
   await rename(join(n2.data, "upgrade", "attempt.json.new"), join(n2.data, "in-the-way"));
 
   await n1.until("complete", async () => !(await n1.must("node", "list")).match(/unreachable|parked/));
   await stop(n3);
+  // As if the host were off. Otherwise it would catch up by itself.
+  sendSignal((await readWatcher(n3.data))!.pid, "SIGKILL");
   await n1.until("without n3", async () => /n3 +unreachable/.test(await n1.must("node", "list")));
   for (const host of [n1, n2]) t.match(await runWith(host, next, "upgrade", next), { code: 0 });
   t.match(await n1.must("upgrade", "--all"), /n3 .*unreachable; .*`\.\/roost upgrade FILE`/);

@@ -204,7 +204,7 @@ function switchFailedError(outcomes: Outcomes, from: string, refusal: RoostError
       silent.length === 0
         ? []
         : `see \`roost status\` on ${formatNames(silent)}, and start the agent there with \`roost up\` if it is down`,
-      "then run the same command again",
+      "then upgrade again",
     ]
       .flat()
       .join("; "),
