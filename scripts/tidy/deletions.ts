@@ -57,6 +57,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "agent/ceph/workspace.ts": 1,
     "agent/edge/reconciler.ts": 1,
     "agent/keeper/main.ts": 1,
+    "agent/keeper/process.ts": 1,
     "agent/pool/known-pools.ts": 1,
     "agent/pool/pools.ts": 1,
     "agent/self-test/probes.ts": 1,

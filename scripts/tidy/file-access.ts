@@ -101,6 +101,7 @@ export function fileAccessFindings(files: Files): string[] {
 const TRUSTED_SOCKETS = new Set([
   "src/agent/keeper/client.ts",
   "src/agent/keeper/process.ts",
+  "src/agent/keeper/successor.ts",
   "src/base/files/runtime-dirs.ts",
   "src/base/rpc/local-client.ts",
   "src/base/rpc/unix-socket.ts",

@@ -8,7 +8,7 @@ import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { logFailure, runInBackground } from "../base/failures.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { ControllerHandle, Controllers } from "../cluster/controller.ts";
-import type { DomainEvent, DomainRef, Driver } from "../hypervisor/driver.ts";
+import type { DomainEvent, DomainRef, Driver, KillRecipe } from "../hypervisor/driver.ts";
 import { findClaim } from "../model/ha/claim.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import type { Node, NodeInfo, NotReadyReason } from "../model/node/node.ts";
@@ -24,7 +24,8 @@ import { Executor, type VmHold } from "./vm/executor.ts";
 import { Hypervisor } from "./hypervisor.ts";
 import { NodeReporter } from "./node/registration.ts";
 import type { Keeper } from "./keeper/client.ts";
-import type { KeeperStatus } from "./keeper/protocol.ts";
+import type { Registration } from "./keeper/protocol.ts";
+import { type KeeperProcesses, KeeperReplacer, MAX_TURN_MS } from "./keeper/replacement.ts";
 import { KeeperSupervisor } from "./keeper/supervisor.ts";
 import { findResumableVms } from "./vm/disks/resume-after-io-error.ts";
 import { ReconcileCache } from "./vm/reconcile-cache.ts";
@@ -33,7 +34,9 @@ import { receiveMigration } from "./migration/target.ts";
 import type { Tunnels } from "./transfer/transport.ts";
 import { buildDomainSpec } from "./vm/domain-spec.ts";
 import type { VmVolumes } from "./vm/operations.ts";
-import { type AgentStatus, computeNextPassMs, decide, type HostReport, listLostWithHost, type Observation, observe } from "./vm/pass.ts";
+import { type AgentStatus, computeNextPassMs, decide, type HostReport, type Observation, observe } from "./vm/pass.ts";
+import { listLostWithHost, listVmsToRegister } from "./vm/pass.ts";
+import { buildRegistration } from "./vm/keeper-registration.ts";
 import { isStillWanted, jobId, planCancel } from "./vm/reconcile.ts";
 import { createStatusReporter, type Propose } from "./vm/status-reporter.ts";
 import type { Plan } from "./vm/plan.ts";
@@ -57,6 +60,7 @@ export interface AgentDeps {
   keeper: Keeper;
   /** Starts or replaces the keeper process, and resolves when it responds. */
   ensureKeeper: () => Promise<void>;
+  keeperProcesses: KeeperProcesses;
   volumes: VmVolumes;
   /** @param notReady set if the hypervisor is unresponsive, in which case it is not queried */
   nodeInfo: (notReady: NotReadyReason | null) => Promise<NodeInfo>;
@@ -67,7 +71,7 @@ export interface AgentDeps {
   nicsUp?: NicUpHook;
   flows?: FlowCarrier;
   /** Edges share the keeper and the hello with the VMs. */
-  edges?: Pick<EdgeReconciler, "isGuarded" | "requestReconcile" | "leave">;
+  edges?: Pick<EdgeReconciler, "isGuarded" | "isBusy" | "listRegistrations" | "requestReconcile" | "leave">;
   /** Called when the host has stopped a VM. Returns whether the host is shutting down. */
   isHostShuttingDown: () => Promise<boolean>;
   /** This node's certificate, for calls to other agents. */
@@ -99,7 +103,7 @@ export class Agent {
   readonly #stoppedForShutdown = new Set<string>();
   /** Set when the node was removed, and called once none of its VMs is running here. */
   #onRetired: (() => void) | null = null;
-  #loops: Record<"reconciler" | "reporter" | "keeper" | "affinity" | "shares" | "devices", ControllerHandle> | undefined;
+  #loops: Record<"reconciler" | "reporter" | "keeper" | "replacer" | "affinity" | "shares" | "devices", ControllerHandle> | undefined;
   /** VMs whose plan finished during the current pass, so that its observations of them may be stale. */
   readonly #finishedDuringPass = new Set<string>();
   readonly #missingSince = new Map<string, number>();
@@ -108,9 +112,11 @@ export class Agent {
   readonly #propose: Propose;
   readonly #hello: NodeReporter;
   readonly #keeperSupervisor: KeeperSupervisor;
+  readonly #replacer: KeeperReplacer;
   readonly #confiner: CpuConfiner;
   readonly #shares: CpuShareEnforcer;
   readonly #devices: DeviceWatcher;
+  readonly #killRecipe = (ref: DomainRef): KillRecipe => this.#deps.driver.killRecipe?.(ref) ?? { kind: "none", vmId: ref.vmId };
   readonly #ready = Promise.withResolvers<void>();
   /** Resolves after the node's first hello since `start`. */
   readonly ready = this.#ready.promise;
@@ -128,23 +134,37 @@ export class Agent {
     const nodeInfo = async (): Promise<NodeInfo> => {
       const { notReady } = this.#hypervisor;
       const cpuShareProblem = this.#shares.problem;
-      return { ...(await deps.nodeInfo(notReady)), ...(notReady && { notReady }), ...(cpuShareProblem && { cpuShareProblem }) };
+      const info = await deps.nodeInfo(notReady);
+      const { oldKeeper } = this.#replacer;
+      return { ...info, ...(notReady && { notReady }), ...(cpuShareProblem && { cpuShareProblem }), ...(oldKeeper && { oldKeeper }) };
     };
     this.#hello = new NodeReporter({ nodeId, run, apiAddress, peerAddress }, { keeper, nodeInfo, propose: this.#propose, log: this.#log });
-    this.#keeperSupervisor = new KeeperSupervisor({
-      nodeId,
+    const local = { nodeId, hypervisor: this.#hypervisor, view: () => store.view(), clock };
+    const forKeeper = {
+      ...local,
       keeper,
-      ensureKeeper: deps.ensureKeeper,
-      hypervisor: this.#hypervisor,
-      view: () => store.view(),
+      buildRegistration: (ref: DomainRef) => this.#buildRegistration(ref),
+      isReady: () => this.#hello.isCurrent && this.#onRetired === null,
       requestReconcile: () => {
         this.requestReconcile();
         deps.edges?.requestReconcile();
       },
-      clock,
       log: this.#log,
+    };
+    this.#keeperSupervisor = new KeeperSupervisor({
+      ...forKeeper,
+      ensureKeeper: deps.ensureKeeper,
+      listBusyVms: () => this.#executor?.busy.keys() ?? [],
+      listEdges: () => deps.edges?.listRegistrations() ?? [],
+      cache: this.#cache.vms,
+      onNewKeeper: () => this.#loops?.replacer.wake(),
     });
-    const local = { nodeId, hypervisor: this.#hypervisor, view: () => store.view(), clock };
+    this.#replacer = new KeeperReplacer({
+      ...forKeeper,
+      processes: deps.keeperProcesses,
+      isBusy: () => this.#executor?.busy.size !== 0 || deps.edges?.isBusy === true,
+      reportInfo: () => this.reportInfo(),
+    });
     this.#confiner = new CpuConfiner(local);
     this.#shares = new CpuShareEnforcer({ ...local, onProblemChanged: () => this.requestReport() });
     this.#devices = new DeviceWatcher({ ...local, propose: this.#propose, log: this.#log });
@@ -170,6 +190,11 @@ export class Agent {
     this.#hypervisor.start(controllers);
     this.#loops = {
       keeper: controllers.start({ name: "keeper-supervisor", resyncMs: KEEPER_CHECK_MS, reconcile: () => this.#checkKeeper() }),
+      replacer: controllers.start({
+        name: "keeper-replacer",
+        deadlineMs: MAX_TURN_MS,
+        reconcile: ({ signal }) => this.#replacer.reconcile(signal),
+      }),
       reporter: controllers.start({ name: "node-reporter", resyncMs, reconcile: () => this.reportInfo() }),
       reconciler: controllers.start({
         name: "vm-reconciler",
@@ -300,7 +325,7 @@ export class Agent {
 
   /** Null while the agent is busy with the VM, or does not know yet what it may run. */
   holdVm(ref: DomainRef): VmHold | null {
-    return this.#hasCurrentClaims ? (this.#executor?.hold(ref) ?? null) : null;
+    return this.#hasCurrentClaims && !this.#replacer.isSwitching ? (this.#executor?.hold(ref) ?? null) : null;
   }
 
   /** Requests a pass, soon or within the delay. Multiple requests are coalesced. */
@@ -314,7 +339,9 @@ export class Agent {
     // The arrival of a state triggers another pass.
     if (clusterId === undefined) return;
     const executor = (this.#executor ??= this.#newExecutor(clusterId));
-    const host = await this.#queryHost(executor);
+    const host = await this.#queryHost(executor, clusterId);
+    // The end of the replacement triggers another pass.
+    if (this.#replacer.isSwitching) return;
 
     // Nothing is awaited until the plans are submitted, so they follow from one version of the state.
     const view = this.#deps.store.view();
@@ -327,12 +354,16 @@ export class Agent {
     this.#forgetDepartedVms(view, observed, executor);
 
     const isHostEmpty = observed.domains.length + observed.registered.size + executor.busy.size === 0;
-    if (this.#onRetired !== null && isHostEmpty) this.#onRetired();
-    else if (this.#finishedDuringPass.size > 0) this.requestReconcile();
-    else if (isGuarded) await this.#sendHelloIfDue(host.keeper, view.nodes.get(this.#options.nodeId));
+    if (this.#onRetired !== null && isHostEmpty) return this.#onRetired();
+    const isStale = this.#finishedDuringPass.size > 0;
+    if (isStale) this.requestReconcile();
+    if (!isGuarded || !this.#hasCurrentClaims || this.#onRetired !== null || this.#deps.edges?.isGuarded(host.keeper) === false) return;
+    // Also after a stale pass, because on a busy node every pass is.
+    if (!host.keeper.settled) await this.#deps.keeper.settled();
+    if (!isStale) await this.#sendHelloIfDue(view.nodes.get(this.#options.nodeId));
   }
 
-  async #queryHost(executor: Executor): Promise<HostReport> {
+  async #queryHost(executor: Executor, clusterId: string): Promise<HostReport> {
     const { store, clock, volumes } = this.#deps;
     this.#finishedDuringPass.clear();
     const running = executor.busy;
@@ -342,7 +373,16 @@ export class Agent {
     // The cluster must know before any start is rejected, or it would place the VM on this node again.
     if (this.#hypervisor.notReady !== null && this.#onRetired === null) await this.#hello.report();
     const { vms: resumable, againMs } = await findResumableVms(store.view(), this.#options.nodeId, clock.wallMs(), volumes);
-    return { running, isBlind, domains, keeper, resumable, recheckPoolsMs: againMs };
+    const host = { running, isBlind, domains, keeper, resumable, recheckPoolsMs: againMs };
+    if (keeper.settled) return host;
+    const unknown = listVmsToRegister(observe(store.view(), host, this.#describeSelf(clusterId)), [...running.values()]);
+    return unknown.length === 0 ? host : { ...host, keeper: await this.#keeperSupervisor.register(unknown) };
+  }
+
+  #buildRegistration(ref: DomainRef): Registration | null {
+    const { store, edges } = this.#deps;
+    const edge = edges?.listRegistrations().find(({ vmId, generation }) => vmId === ref.vmId && generation === ref.generation);
+    return edge ?? buildRegistration(store.view(), ref, { nodeId: this.#options.nodeId, killRecipe: this.#killRecipe });
   }
 
   #describeSelf(clusterId: string): AgentStatus {
@@ -430,9 +470,7 @@ export class Agent {
   }
 
   /** The keeper must guard all VMs that run here. */
-  async #sendHelloIfDue(status: KeeperStatus, node: Node | undefined): Promise<void> {
-    if (!this.#hasCurrentClaims || this.#onRetired !== null || this.#deps.edges?.isGuarded(status) === false) return;
-    if (!status.settled) await this.#deps.keeper.settled();
+  async #sendHelloIfDue(node: Node | undefined): Promise<void> {
     // The cluster revoked the node's claims while it was unreachable. It must prove again that none of those VMs is left here.
     if (node?.state === "fenced") this.#hello.invalidate();
     if (!this.#hello.isDue || node === undefined) return;
@@ -472,7 +510,7 @@ export class Agent {
         clusterId,
         nodeId,
         hypervisor: this.#hypervisor,
-        killRecipe: (ref) => driver.killRecipe?.(ref) ?? { kind: "none", vmId: ref.vmId },
+        killRecipe: this.#killRecipe,
         keeper,
         volumes,
         push: (session, vm, ref, signal) => {

@@ -8,6 +8,8 @@ import { raiseThreadPriority, setOomScore } from "../base/process/priority.ts";
 import { runProgram } from "../base/process/run.ts";
 import { collectGarbage } from "../base/process/gc.ts";
 import { asRoostError, invalid } from "../base/errors.ts";
+import { runInBackground } from "../base/failures.ts";
+import type { Logger } from "../base/log.ts";
 
 const KILL_LEAD_MS = 500;
 
@@ -30,16 +32,24 @@ export async function keeperMain(words: readonly string[]): Promise<number> {
   } catch (error) {
     log.info("failed to raise the keeper's priority", { reason: asRoostError(error).message });
   }
-  const running = await runKeeper({ dataDir, guardian, killLeadMs, ...(claimMs === null ? {} : { claimMs: Number(claimMs) }) }, { log });
+  const options = { dataDir, guardian, killLeadMs, ...(claimMs === null ? {} : { claimMs: Number(claimMs) }) };
+  const isSuccessor = words.includes("--successor");
+  // A successor has time now, and none once the old keeper is killed. After a crash, it is the other way around.
+  if (isSuccessor) await tuneProcess(log);
+  const running = await runKeeper({ ...options, isSuccessor }, { log });
   process.on("SIGTERM", () => running.shutdown()).on("SIGINT", () => running.shutdown());
+  if (!isSuccessor) runInBackground("tuning the keeper", tuneProcess(log));
+  await running.done;
+  return 0;
+}
+
+async function tuneProcess(log: Logger): Promise<void> {
   limitMemory();
   // A nice value ranks a process only within its cgroup or session, and every guest has its own. Node cannot set a scheduling policy itself.
   const realTime = ["--all-tasks", "--rr", "--pid", "1", String(process.pid)];
-  runProgram("chrt", realTime, { privileges: PRIVILEGES.killPath, timeoutMs: 60_000 }).catch((error: unknown) =>
+  await runProgram("chrt", realTime, { privileges: PRIVILEGES.killPath, timeoutMs: 60_000 }).catch((error: unknown) =>
     log.info("running without real-time priority", { reason: asRoostError(error).message }),
   );
-  await running.done;
-  return 0;
 }
 
 /** The keeper is mostly idle, so it saves memory with no JIT and a small young generation. See `npm run bench -- binary`. */

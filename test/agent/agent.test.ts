@@ -227,54 +227,6 @@ t.test("without acknowledged claim time, a start waits and does not count as fai
 
 const turn = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 5));
 
-t.test("a new keeper is told that all is settled only when no start is in progress, and node info is sent again", limits, async (t) => {
-  const { agent, create, reaches, keeper, driver, tuned } = await oneNode(t);
-  agent.start();
-  await agent.ready;
-  let prepare = (): void => {};
-  void reaches(ID, "boot").then(() => (tuned.prepared = new Promise((resolve) => (prepare = resolve))));
-  await create(ID);
-  await reaches(ID, "boot");
-  await turn();
-  keeper.state = initialKeeperState({ bootId: "b", nonce: "n4", killLeadMs: 500, feed: null });
-  keeper.renew();
-  const infos = tuned.infos;
-  let looks = 0;
-  const login = driver.login.bind(driver);
-  driver.login = () => {
-    looks++;
-    void turn().then(() => agent.requestReconcile());
-    return login();
-  };
-  agent.requestReconcile();
-  while (looks < 4) await turn();
-  t.notOk(keeper.state.settled);
-  while (tuned.infos === infos) await turn();
-  prepare();
-  await reaches(ID, "running");
-  driver.login = login;
-  agent.requestReconcile();
-  while (!keeper.state.settled) await turn();
-});
-
-t.test("an outdated keeper exits once the node has no VMs, so that the current version can start", limits, async (t) => {
-  const { agent, create, reaches, desire, keeper } = await oneNode(t);
-  agent.start();
-  await agent.ready;
-  await create(ID);
-  await reaches(ID, "running");
-  const { list, shutdown } = keeper;
-  keeper.list = async () => ({ ...(await list()), version: 0 });
-  const ended = new Promise<number>((resolve) => {
-    keeper.shutdown = () => {
-      resolve(keeper.state.vms.size);
-      return shutdown();
-    };
-  });
-  await desire(ID, "force-shutdown");
-  t.equal(await ended, 0);
-});
-
 t.test("the loss and the return of a guardian are reported promptly", limits, async (t) => {
   const { agent, store, keeper } = await oneNode(t);
   agent.start();

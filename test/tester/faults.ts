@@ -29,6 +29,7 @@ function pickCall(pick: Picker): (string | number)[] {
 
 const TABLE = {
   "kill-agent": { weight: 6, isInstant: true, pickArguments: pickNode },
+  "kill-keeper": { weight: 3, isInstant: true, pickArguments: pickNode },
   /** Kills the processes that upgrade nodes, but not those that supervise them. Only `disturb-upgrade` uses it. */
   "kill-upgrade": { weight: 0, isInstant: true, pickArguments: () => [] },
   "kill-qemu": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.vm("running")] },

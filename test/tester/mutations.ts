@@ -20,6 +20,16 @@ export interface Mutation {
 }
 
 export const MUTATIONS: Readonly<Record<string, Mutation>> = {
+  "a new keeper learns of a migrating VM only after the migration": {
+    edits: [["agent/keeper/supervisor.ts", "at < refs.length;", "!MUTATED && $&"]],
+    causes: "bug",
+    script: "keeper-killed-in-a-migration.txt",
+  },
+  "nodes replace their keepers at the same time": {
+    edits: [["agent/keeper/replacement.ts", "const [first] = listKeeperQueue", "if (MUTATED) return true; $&"]],
+    causes: "bug",
+    script: "keepers-in-turn.txt",
+  },
   "a lost disk is replaced although its replica has the data": {
     edits: [["state/destruction.ts", "!point?.disks.some(({ target }) => target === disk.target)", "MUTATED || $&"]],
     causes: "data loss",

@@ -354,6 +354,9 @@ const SET_PROVIDER = "user provider set --issuer https://login.example.org --cli
 const RECOVERY_KEY = `${HOME}/recovery-key`;
 
 function upgrade(pick: Picker): string {
+  if (pick.chance(10)) return "outdate-keepers";
+  const stage = pick.oneOf("starting", "ready", "killed", "replaced");
+  if (pick.chance(20)) return `disturb-keeper ${pick.node()} ${stage} ${pick.oneOf("agent", "keeper", "keeper-successor")}`;
   if (pick.chance(30)) return `bad-upgrade ${pick.node()} ${pick.oneOf("broken", "forged")}`;
   if (pick.chance(20)) return `${pick.oneOf("rolling-upgrade", "unanswered-upgrade")} ${pick.node()}`;
   const fault = pick.oneOf(

@@ -11,6 +11,7 @@ import { attackStore } from "./object-lock.ts";
 import { useCloud } from "./procedures/clouds.ts";
 import { createRecoveryKey, CREDENTIAL_PROCEDURES, expectSecretsBack } from "./procedures/credentials.ts";
 import { GUEST_PROCEDURES } from "./procedures/guests.ts";
+import { KEEPER_PROCEDURES, requireCurrentKeepers } from "./procedures/keepers.ts";
 import { expectGuestsUndisturbed, expectVmsBack, type Procedure, RETURN_LIMIT_MS, type Verdict } from "./procedures/support.ts";
 import { UPGRADE_PROCEDURES } from "./procedures/upgrades.ts";
 import type { Run } from "./run.ts";
@@ -23,6 +24,7 @@ const SAVED_STATES = new WeakMap<Run, { file: string; disks: string }>();
 const PROCEDURES = {
   ...CREDENTIAL_PROCEDURES,
   ...GUEST_PROCEDURES,
+  ...KEEPER_PROCEDURES,
   ...UPGRADE_PROCEDURES,
 
   /** docs/how-to/state-backups.md, with a backup that is current. */
@@ -149,6 +151,7 @@ export async function runProcedure(run: Run, name: ProcedureName, args: readonly
   if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;
   const procedure: Procedure = PROCEDURES[name];
   if ((await procedure(run, hosts, ...args)) !== "skipped") run.checked.add(name);
+  if (name in UPGRADE_PROCEDURES) await requireCurrentKeepers(run, hosts);
 }
 
 async function saveState(run: Run, node: string): Promise<void> {

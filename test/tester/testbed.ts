@@ -103,6 +103,12 @@ export interface Hosts {
   publishRelease(version: string, kind: ReleaseKind): string;
   /** That of the agent. Undefined if none is running. */
   readVersion(node: string): string | undefined;
+  /** Undefined if no keeper is running. */
+  readKeeperVersion(node: string): string | undefined;
+  /** Makes the running keeper one of an earlier release. */
+  outdateKeeper(node: string): void;
+  /** Kills a process when the node's next keeper replacement reaches the stage. Returns a function that cancels that. */
+  planKeeperKill(node: string, stage: string, victim: string): () => void;
   /** True while a process upgrades the node, or supervises that. */
   isUpgrading(node: string): boolean;
   /** Returns the passwords and SSH keys that the agent sets from now on, as `USER VALUE`. */

@@ -13,7 +13,7 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
-import type { KeeperStatus } from "../keeper/protocol.ts";
+import type { KeeperStatus, Registration } from "../keeper/protocol.ts";
 import { areEdgesGuarded, type EdgeStep, type LocalEdge, planEdge } from "./plan.ts";
 import { type EdgeService, listNamespacePorts } from "./service.ts";
 
@@ -126,6 +126,16 @@ export class EdgeReconciler {
   /** Until this is true, the agent may neither settle a new keeper nor send its hello (never-twice.md, rules 5 and 11). */
   isGuarded(keeper: KeeperStatus): boolean {
     return areEdgesGuarded({ nodeId: this.#deps.nodeId, view: this.#deps.store.view(), keeper, locals: this.#locals });
+  }
+
+  /** What the keeper must know of the edges that exist here. */
+  listRegistrations(): Registration[] {
+    return [...this.#locals].map(([id, local]) => toRegistration(id, local));
+  }
+
+  /** True while an edge is starting or stopping. */
+  get isBusy(): boolean {
+    return [...this.#busy.values()].some(({ step }) => step !== "serve");
   }
 
   requestReconcile(): void {
@@ -276,11 +286,8 @@ export class EdgeReconciler {
     return local;
   }
 
-  async #register(id: string, { generation, ports }: Instance): Promise<KeeperReply> {
-    const vmId = toClaimId(id);
-    // An edge's generation is also the revision of the first claim set that includes it.
-    const registration = { vmId, generation, revision: generation, deadline: true };
-    const reply = await this.#deps.keeper.register({ ...registration, recipe: { kind: "ports", vmId, ports } });
+  async #register(id: string, local: Instance): Promise<KeeperReply> {
+    const reply = await this.#deps.keeper.register(toRegistration(id, local));
     this.#deps.onChange();
     return reply;
   }
@@ -320,6 +327,12 @@ export class EdgeReconciler {
   async #propose(command: Command): Promise<void> {
     await this.#deps.store.propose(command, { actor: `node:${this.#deps.nodeId}` });
   }
+}
+
+function toRegistration(id: string, { generation, ports }: ClaimFile): Registration {
+  const vmId = toClaimId(id);
+  // An edge's generation is also the revision of the first claim set that includes it.
+  return { vmId, generation, revision: generation, deadline: true, recipe: { kind: "ports", vmId, ports } };
 }
 
 function truncate(text: string, length: number): string {

@@ -43,14 +43,18 @@ interface PendingCall {
 const MAX_PENDING = 1_024;
 
 export class KeeperClient implements Keeper {
+  readonly #dataDir: string;
   readonly #path: string;
   readonly #limitMs: number | (() => number);
   readonly #pending = new Map<number, PendingCall>();
   #socket: Socket | null = null;
   #lastId = 0;
+  /** Set during `runExclusive`. */
+  #heldBack: Promise<void> | null = null;
 
   /** `limitMs`: time limit of each call, connecting included. */
   constructor(options: { dataDir: string; limitMs?: number | (() => number) }) {
+    this.#dataDir = options.dataDir;
     this.#path = keeperPaths(options.dataDir).socket;
     this.#limitMs = options.limitMs ?? 1_000;
   }
@@ -108,7 +112,29 @@ export class KeeperClient implements Keeper {
     this.#disconnect("the client was closed");
   }
 
-  #call(request: KeeperRequest): Promise<KeeperResponse> {
+  /** Holds back this client's calls until `run` has ended, which gets a connection of its own. The keeper may be another one by then. */
+  async runExclusive<T>(run: (keeper: Keeper) => Promise<T>): Promise<T> {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const own = new KeeperClient({ dataDir: this.#dataDir, limitMs: this.#limitMs });
+    this.#heldBack = promise;
+    try {
+      // The keeper answers in order, so no call is pending after this one.
+      await this.#send({ op: "list" });
+      this.close();
+      return await run(own);
+    } finally {
+      own.close();
+      this.#heldBack = null;
+      resolve();
+    }
+  }
+
+  async #call(request: KeeperRequest): Promise<KeeperResponse> {
+    while (this.#heldBack !== null) await this.#heldBack;
+    return await this.#send(request);
+  }
+
+  #send(request: KeeperRequest): Promise<KeeperResponse> {
     return new Promise((resolve, reject) => {
       if (this.#pending.size >= MAX_PENDING) {
         reject(exhausted("keeper-busy", `${MAX_PENDING} calls to the keeper are already pending`));

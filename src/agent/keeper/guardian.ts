@@ -100,6 +100,12 @@ export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guar
   return { name: null, ...file };
 }
 
+/** The timeout of the watchdog that `openGuardian` would use, or 0. It opens no device. */
+export function findWatchdogTimeoutMs({ kind }: GuardianKind, maxTimeoutMs: number): number {
+  const softdog = kind === "watchdog" || kind === "softdog" ? findSoftdog(listWatchdogs()) : undefined;
+  return softdog !== undefined && checkSoftdog(softdog, maxTimeoutMs) === null ? softdog.timeoutMs : 0;
+}
+
 /** True if a live process holds a flock on this file. */
 export function isLocked(path: string): boolean {
   const file = statSync(path, { bigint: true });

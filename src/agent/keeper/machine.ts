@@ -12,7 +12,6 @@ import { MAX_PARK_MS } from "../../model/node/node.ts";
 import { getFreezeLeadMs, WATCHDOG_PET_MS } from "../../model/ha/timing.ts";
 import {
   type EndReason,
-  KEEPER_VERSION,
   type KeeperRequest,
   type KeeperResponse,
   type KeeperStatus,
@@ -192,14 +191,12 @@ export function wakeAtMs(state: KeeperState): number {
   return wake;
 }
 
-export function keeperStatus(state: KeeperState, nowMs: number, extra: { pid: number; guardian: string | null }): KeeperStatus {
+export function keeperStatus(state: KeeperState, nowMs: number, extra: Pick<KeeperStatus, "pid" | "guardian" | "build">): KeeperStatus {
   return {
     bootId: state.bootId,
     nonce: state.nonce,
-    pid: extra.pid,
-    guardian: extra.guardian,
+    ...extra,
     ...(state.watchdogMs === 0 ? {} : { watchdogMs: state.watchdogMs }),
-    version: KEEPER_VERSION,
     nowMs,
     deadlineMs: deadlineMs(state),
     claimRevision: state.claimRevision,

@@ -11,14 +11,15 @@ import { freeze, type FreezeResult, thaw } from "../../hypervisor/process/freeze
 import { isGone, kill, refreshProcesses } from "../../hypervisor/process/kill.ts";
 import { maxWatchdogTimeoutMs } from "../../model/ha/timing.ts";
 import { toEdgeId } from "../../model/edge/edge.ts";
-import { type Guardian, type GuardianKind, openGuardian, readFeed } from "./guardian.ts";
+import { findWatchdogTimeoutMs, type Guardian, type GuardianKind, openGuardian, readFeed } from "./guardian.ts";
 import { RunLog } from "../runs/log.ts";
 import type { Stamp } from "../runs/records.ts";
 import { type BootClock, openBootClock } from "./boot-clock.ts";
 import { type KeeperResponse, LineReader, parseRequest, type ResponseFrame } from "./protocol.ts";
 import { deadlineMs, initialKeeperState, keeperStatus, step, wakeAtMs } from "./machine.ts";
 import type { Feed, KeeperEffect, KeeperInput, KeeperState } from "./machine.ts";
-import { keeperPaths, killStaleKeeper, pingKeeper } from "./process.ts";
+import { getBuild, keeperPaths, killStaleKeeper, pingKeeper } from "./process.ts";
+import { applyHandover, awaitHandover } from "./successor.ts";
 
 export interface KeeperOptions {
   dataDir: string;
@@ -27,6 +28,8 @@ export interface KeeperOptions {
   killLeadMs: number;
   /** How long a claim lasts (setting `ha.claimMs`). A watchdog must act within this time. */
   claimMs?: number;
+  /** It replaces a running keeper, when the agent says so. */
+  isSuccessor?: boolean;
 }
 
 export interface KeeperEffects {
@@ -71,33 +74,46 @@ export interface RunningKeeper {
   abandon(): void;
 }
 
-/** Runs the keeper of a data directory, killing a hung predecessor first. Throws `exists` if a keeper already responds there. */
+/**
+ * Runs the keeper of a data directory, killing a hung predecessor first. Throws `exists` if a keeper already responds there.
+ * A successor waits for the agent instead, and is done at once if the agent cancels the replacement.
+ */
 export async function runKeeper(options: KeeperOptions, effects: KeeperEffects): Promise<RunningKeeper> {
   const paths = keeperPaths(options.dataDir);
   mkdirSync(paths.runDir, { recursive: true, mode: 0o700 });
-  if (await pingKeeper(options.dataDir, 1_000)) throw alreadyExists("keeper", paths.socket);
-  await killStaleKeeper(options.dataDir, effects.log);
   const clock = effects.clock ?? openBootClock();
+  const maxTimeoutMs = maxWatchdogTimeoutMs({ "ha.claimMs": options.claimMs ?? DEFAULT_CLAIM_MS, "ha.killLeadMs": options.killLeadMs });
+  let takeover: Awaited<ReturnType<typeof awaitHandover>> = null;
+  if (options.isSuccessor === true) {
+    const watchdogMs = findWatchdogTimeoutMs(options.guardian, maxTimeoutMs);
+    takeover = await awaitHandover(options.dataDir, { pid: process.pid, build: getBuild(), watchdogMs });
+    if (takeover === null) return { done: Promise.resolve(), shutdown() {}, abandon() {} };
+  } else {
+    if (await pingKeeper(options.dataDir, 1_000)) throw alreadyExists("keeper", paths.socket);
+    await killStaleKeeper(options.dataDir, effects.log);
+  }
   const feed = readFeed(paths.feed, clock.bootId);
   const guardian = (effects.openGuardian ?? openGuardian)(options.guardian, {
     feedPath: paths.feed,
     bootId: clock.bootId,
-    maxTimeoutMs: maxWatchdogTimeoutMs({ "ha.claimMs": options.claimMs ?? DEFAULT_CLAIM_MS, "ha.killLeadMs": options.killLeadMs }),
+    maxTimeoutMs,
     inherited: feed ?? { armed: false },
     nowMs: () => clock.nowMs(),
     log: effects.log,
   });
-  const state = initialKeeperState({
+  const initial = initialKeeperState({
     bootId: clock.bootId,
     nonce: randomBytes(16).toString("hex"),
     killLeadMs: options.killLeadMs,
     watchdogMs: guardian.watchdogMs ?? 0,
     feed,
   });
+  const state = takeover === null ? initial : applyHandover(initial, takeover.handover, clock.nowMs());
   const runs = new RunLog({ path: paths.runs, log: effects.log });
   const keeper = new Keeper(state, clock, guardian, effects.log, effects.domains ?? createDomainControl(effects.log), paths.socket, runs);
   await keeper.listen();
   await writePidFile(paths.pid, process.pid);
+  takeover?.end();
   return { done: keeper.done, shutdown: () => keeper.shutdown(), abandon: () => keeper.close() };
 }
 
@@ -180,6 +196,7 @@ class Keeper {
     if (this.#guardian.pet !== undefined) this.#petTimer = setInterval(() => this.#pet(), this.#guardian.petMs);
     this.#pidTimer = setInterval(() => this.#refreshPids(), PID_REFRESH_MS);
     this.#log.info("keeper started", {
+      build: getBuild(),
       nonce: this.#state.nonce.slice(0, 8),
       bootId: this.#state.bootId,
       deadlineMs: this.#state.parkedMs,
@@ -373,7 +390,8 @@ class Keeper {
     if (request === null) answer = { ok: false, reason: "invalid", detail: "malformed request" };
     else if (request.op === "list") {
       this.#step({ kind: "tick" });
-      answer = { ok: true, status: keeperStatus(this.#state, this.#clock.nowMs(), { pid: process.pid, guardian: this.#guardian.name }) };
+      const self = { pid: process.pid, guardian: this.#guardian.name, build: getBuild() };
+      answer = { ok: true, status: keeperStatus(this.#state, this.#clock.nowMs(), self) };
     } else {
       answer = this.#step({ kind: "request", request }) ?? { ok: true };
       // The VM was started paused or found running, so its process exists by now.

@@ -2,6 +2,9 @@
  * The protocol between agent and keeper: JSON lines on a unix socket. All times are CLOCK_BOOTTIME of the node, ms. The
  * agent only relays heartbeats and acknowledgements. Everything that decides whether a VM may run stays in the keeper:
  * the nonce, the times at which heartbeats were minted, the deadline.
+ *
+ * After an upgrade, the agent uses the old keeper until it has replaced it. So it must work with the keeper of every earlier release
+ * (test/agent/keeper/released-keeper.test.ts).
  */
 import { tryParseJson } from "../../base/failures.ts";
 import type { KillRecipe } from "../../hypervisor/driver.ts";
@@ -98,8 +101,15 @@ export interface RegisteredVm extends VmGeneration {
   pause?: Pause;
 }
 
-/** A keeper outlives upgrades of its agent. Raise this when its behaviour changes, so that agents replace older keepers as soon as they are idle. */
-export const KEEPER_VERSION = 4;
+/** Everything that a successor needs to enforce the deadlines of the keeper that it replaces. */
+export interface Handover {
+  rules: DeadlineRules;
+  /** The length of a claim. */
+  grantedMs: number;
+  registrations: Registration[];
+  /** From then on, the old keeper may have frozen or killed them. */
+  validUntilMs: number;
+}
 
 export interface KeeperStatus {
   bootId: string;
@@ -115,8 +125,8 @@ export interface KeeperStatus {
   guardian: string | null;
   /** Its watchdog timeout; absent if it uses no watchdog. */
   watchdogMs?: number;
-  /** Its `KEEPER_VERSION`. */
-  version: number;
+  /** The version and commit of its binary. The keeper of 0.1.0 does not report it. */
+  build?: string;
   vms: RegisteredVm[];
 }
 

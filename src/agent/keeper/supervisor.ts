@@ -1,15 +1,19 @@
-/** Starts the keeper when needed and sends it the kill lead. If no keeper can start, the agent kills the VMs itself. */
+/** Starts the keeper when needed, and tells a new one what the last one knew. If no keeper can start, the agent kills the VMs itself. */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
+import { logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import { deleteLinks } from "../../base/process/delete-links.ts";
+import type { DomainRef } from "../../hypervisor/driver.ts";
 import { listNodeEdges } from "../../model/edge/edge.ts";
 import { tapName } from "../../model/network/network.ts";
 import { deadlineRules } from "../../model/ha/quorum-loss.ts";
 import type { View } from "../../model/view.ts";
 import type { Hypervisor } from "../hypervisor.ts";
+import type { ReconcileInput } from "../vm/plan.ts";
 import type { Keeper } from "./client.ts";
-import { KEEPER_VERSION, type KeeperStatus } from "./protocol.ts";
+import { listVmsToRestore } from "./handover.ts";
+import type { KeeperStatus, Registration } from "./protocol.ts";
 
 export interface KeeperSupervisorDeps {
   nodeId: string;
@@ -18,16 +22,31 @@ export interface KeeperSupervisorDeps {
   ensureKeeper: () => Promise<void>;
   hypervisor: Hypervisor;
   view: () => View;
+  /** For a VM or an edge. Null if the node has no claim on it. */
+  buildRegistration: (ref: DomainRef) => Registration | null;
+  /** The VMs that the agent is working on, and the edges that exist here. */
+  listBusyVms: () => Iterable<string>;
+  listEdges: () => DomainRef[];
+  cache: ReconcileInput["cache"];
+  /** True while the node's hello stands. Before that, a park may still end and shorten the deadline. */
+  isReady: () => boolean;
+  onNewKeeper: () => void;
   /** Makes the agent check all VMs, because the keeper is new and has lost its registrations, or has killed a VM. */
   requestReconcile: () => void;
   clock: Clock;
   log: Logger;
 }
 
+/** Well below the number of calls that the client lets wait at a time. */
+const REGISTER_BATCH = 256;
+
 export class KeeperSupervisor {
   readonly #deps: KeeperSupervisorDeps;
   /** The keeper's last status, and when it was requested. */
   #last: { status: KeeperStatus; atMs: number } | null = null;
+  /** The last status of a keeper that knew all VMs, if the node was ready then. */
+  #lastSettled: KeeperStatus | null = null;
+  #checkedNonce = "";
   /** The nonce of the last keeper that was configured, and the configuration that it was sent. */
   #configuredNonce = "";
 
@@ -39,8 +58,10 @@ export class KeeperSupervisor {
   async status(): Promise<KeeperStatus> {
     const { keeper, view, clock } = this.#deps;
     const atMs = clock.monotonicMs();
+    const wasReady = this.#deps.isReady();
     const status = await keeper.list();
     this.#last = { status, atMs };
+    if (status.settled) this.#lastSettled = wasReady ? status : null;
     const rules = deadlineRules(view(), this.#deps.nodeId);
     const greeting = `${status.nonce} ${JSON.stringify(rules)}`;
     if (rules !== null && this.#configuredNonce !== greeting) {
@@ -48,6 +69,16 @@ export class KeeperSupervisor {
       this.#configuredNonce = greeting;
     }
     return status;
+  }
+
+  /** Registers VMs or edges without waiting for their plans. The reconciler deals with those that the keeper refuses. */
+  async register(refs: readonly DomainRef[]): Promise<KeeperStatus> {
+    const { keeper, buildRegistration } = this.#deps;
+    for (let at = 0; at < refs.length; at += REGISTER_BATCH) {
+      const batch = refs.slice(at, at + REGISTER_BATCH).flatMap((ref) => buildRegistration(ref) ?? []);
+      await Promise.all(batch.map((registration) => keeper.register(registration)));
+    }
+    return await this.status();
   }
 
   /** Checks that the keeper responds. If not, waits for it or starts a new one, and returns null. Calls must not overlap: two new keepers would compete. */
@@ -58,9 +89,11 @@ export class KeeperSupervisor {
       // A new keeper knows none of the domains, and VMs that the keeper killed must be reported. A VM that was frozen and thawed appears in
       // the previous status or in this one.
       const changes = [...(before?.vms ?? []), ...status.vms].some((vm) => vm.phase !== "live");
-      if (status.nonce !== before?.nonce || changes) this.#deps.requestReconcile();
-      // An older keeper exits once no VM needs it, and the next check starts the current one.
-      if (status.version < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
+      const isNew = status.nonce !== this.#checkedNonce;
+      if (!status.settled) await this.#restoreRegistrations(status);
+      if (isNew || changes) this.#deps.requestReconcile();
+      if (isNew) this.#deps.onNewKeeper();
+      this.#checkedNonce = status.nonce;
       return status;
     } catch (error) {
       this.#deps.log.debug("the keeper missed a request", { reason: asRoostError(error).message });
@@ -73,11 +106,26 @@ export class KeeperSupervisor {
     const { ensureKeeper, requestReconcile, log } = this.#deps;
     try {
       await ensureKeeper();
-      requestReconcile();
     } catch (error) {
       log.error("failed to start the keeper", { reason: asRoostError(error).message });
-      await this.#enforceDeadline();
+      return await this.#enforceDeadline();
     }
+    await this.status()
+      .then((status) => (status.settled ? undefined : this.#restoreRegistrations(status)))
+      .catch(logFailure(log, "failed to register the VMs with the new keeper; retrying"));
+    requestReconcile();
+  }
+
+  /** A new keeper cannot extend the guardian's deadline until it knows all VMs, and a busy hypervisor may take longer to list them (rule 33). */
+  async #restoreRegistrations({ nonce, nowMs }: KeeperStatus): Promise<void> {
+    const { keeper, view, nodeId, listBusyVms, listEdges, cache } = this.#deps;
+    const vms = this.#lastSettled && listVmsToRestore(view(), nodeId, this.#lastSettled, nowMs, listBusyVms());
+    if (vms === null) return;
+    const hasEnded = ({ vmId, generation }: DomainRef): boolean => cache.get(vmId)?.generation === generation && cache.get(vmId)!.ended;
+    const refs = [...vms.filter((ref) => !hasEnded(ref)), ...listEdges()];
+    const status = await this.register(refs);
+    const generations = new Map(status.vms.map(({ vmId, generation }) => [vmId, generation]));
+    if (status.nonce === nonce && refs.every(({ vmId, generation }) => generations.get(vmId) === generation)) await keeper.settled();
   }
 
   /** Kills the VMs that have a deadline once it passes, because nothing renews it without a keeper. */

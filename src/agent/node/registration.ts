@@ -44,6 +44,11 @@ export class NodeReporter {
     return this.#due;
   }
 
+  /** True while the node's hello is committed, and no park has followed it. */
+  get isCurrent(): boolean {
+    return !this.#due && this.#parks === 0;
+  }
+
   /** The cluster's information about this node is wrong, and another hello corrects it. */
   invalidate(): void {
     this.#due = true;

@@ -337,6 +337,8 @@ export class Executor {
 
 /** True if the keeper will never accept the VM: this generation has expired, or the keeper is at its limit. */
 function isFatal({ reply }: KeeperRejectedError, action: Action, goal: Plan["goal"]): boolean {
+  // The keeper is new, and the next pass registers the VM again.
+  if (reply.reason === "not-registered") return false;
   if (action.op === "confirm" || goal === "adopt") return true;
   return action.op === "register" && (reply.reason === "dead" || reply.reason === "limit");
 }

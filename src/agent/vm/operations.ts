@@ -7,9 +7,7 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { type JobProgress, mayBeStall, type TaskError, toStallError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
-import { findClaim, shouldHaveDeadline } from "../../model/ha/claim.ts";
-import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
 import type { RefusedDisk } from "../../model/vm/records.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
@@ -17,6 +15,7 @@ import type { NicUpHook } from "../network/nic-scripts.ts";
 import { sharedDiskPaths } from "./disks/pending-writes.ts";
 import { type ReconcileCache, unreportedSteps } from "./reconcile-cache.ts";
 import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./hotplug.ts";
+import { buildRegistration } from "./keeper-registration.ts";
 import { requireSafeToClose } from "./disks/only-copy.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
@@ -141,7 +140,7 @@ export class Operations {
 
   /** @param always the operation must be done even if another plan replaces this one */
   async run(action: Action, always = false): Promise<void> {
-    const { hypervisor, keeper, killRecipe, volumes, reporter, cache } = this.#deps;
+    const { hypervisor, keeper, volumes, reporter, cache } = this.#deps;
     const { ref } = this;
     const { job } = this.#plan;
     const limit: Timeout = always || job === null ? SHORT_TIMEOUT_MS : "job";
@@ -190,15 +189,10 @@ export class Operations {
         return this.#step(STEPS.disksDeleted, "");
       }
       case "register": {
-        const vm = this.#deps.view().vms.get(ref.vmId);
-        const deadline =
-          this.#requireClaim().deadline || (vm !== undefined && shouldHaveDeadline(this.#deps.view(), vm, this.#deps.nodeId));
-        const node = this.#deps.view().nodes.get(this.#deps.nodeId);
-        // At least 1. A keeper without a claim set (revision 0) trusts the agent until it receives one.
-        const revision = Math.max(1, node?.claimRevision ?? 0);
-        const hasStorageFence = vm !== undefined && checkSignalFreeze(this.#deps.view(), vm) === null;
-        const recipe = { ...killRecipe(ref), disks: this.#sharedDisks(), ...(hasStorageFence && { hasStorageFence }) };
-        await this.#callKeeper(keeper.register({ ...ref, revision, deadline, recipe }));
+        const registration = buildRegistration(this.#deps.view(), ref, this.#deps);
+        if (registration === null)
+          throw new ClaimLostError(conflict("no-claim", `generation ${ref.generation} no longer belongs to this node`).fault);
+        await this.#callKeeper(keeper.register(registration));
         return this.#step(STEPS.registered, "");
       }
       case "begin":
@@ -512,15 +506,6 @@ export class Operations {
   async #callKeeper(request: Promise<KeeperReply>): Promise<void> {
     const reply = await request;
     if (!reply.ok) throw new KeeperRejectedError(reply);
-  }
-
-  /** This node's claim or incoming claim for this generation of the VM. */
-  #requireClaim(): Claim {
-    const { vmId, generation } = this.ref;
-    const vm = this.#deps.view().vms.get(vmId);
-    const held = vm === undefined ? null : findClaim(vm, this.#deps.nodeId);
-    if (held?.generation === generation) return held;
-    throw new ClaimLostError(conflict("no-claim", `generation ${generation} no longer belongs to this node`).fault);
   }
 
   /** The VM's row, if this node still has the claim of this generation. An incoming claim does not count. */

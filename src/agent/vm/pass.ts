@@ -5,18 +5,18 @@
  * 2. `decide` plans each VM (reconcile.ts), and says whether the keeper guards everything that may run here. Until it does, the node must not
  *    send its hello to the cluster, which would take that as proof that its expired claims have ended.
  */
-import type { DomainStatus } from "../../hypervisor/driver.ts";
+import type { DomainRef, DomainStatus } from "../../hypervisor/driver.ts";
 import { toEdgeId } from "../../model/edge/edge.ts";
 import { findClaim, isClaimedByOtherNode } from "../../model/ha/claim.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { findMigrationWait } from "../../model/vm/migration-queue.ts";
-import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
+import { type Claim, listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { KeeperStatus } from "../keeper/protocol.ts";
 import { listDispatchedJobs } from "./pending-jobs.ts";
 import type { Plan, ReconcileInput } from "./plan.ts";
-import { isUnguarded, jobId, reconcile, SHUTDOWN_RETRY_MS } from "./reconcile.ts";
+import { isFrozen, isUnguarded, jobId, reconcile, SHUTDOWN_RETRY_MS } from "./reconcile.ts";
 
 /** Poll interval while changes produce no events. */
 const DEGRADED_POLL_MS = 2_000;
@@ -110,13 +110,34 @@ export function listLostWithHost({ hasRebooted, host, nodeId, vms, domains }: Ob
 
 export function decide(observed: Observation): Decision {
   const plans = reconcile(observed);
-  const running = [...observed.host.running.values()];
-  const ownDomains = observed.domains.filter(({ clusterId }) => clusterId === observed.clusterId);
-  const isGuarded =
-    !running.some(mayAddDomain) &&
-    ![...running, ...plans].some((plan) => isUnguarded(plan, observed)) &&
-    ownDomains.every((domain) => isClaimedAndRegistered(domain, observed));
-  return { plans, isGuarded };
+  return { plans, isGuarded: listUnguarded(observed, [...observed.host.running.values()], plans).length === 0 };
+}
+
+/**
+ * The VMs that may run or write here, now or soon, and that the keeper does not know with their claim.
+ * @param running the plans in progress
+ * @param planned those that are about to begin
+ */
+export function listUnguarded(input: ReconcileInput, running: readonly Plan[], planned: readonly Plan[] = []): DomainRef[] {
+  const present = [...input.domains.filter(({ clusterId }) => clusterId === input.clusterId), ...running.filter(mayAddDomain)];
+  const ending = [...running, ...planned].filter((plan) => isUnguarded(plan, input));
+  return [...present.filter((ref) => !isClaimedAndRegistered(ref, input)), ...ending];
+}
+
+/** The VMs to register with a new keeper at once. Their own plans may take minutes, as a migration does, and the guardian would not wait. */
+export function listVmsToRegister(input: ReconcileInput, running: readonly Plan[]): DomainRef[] {
+  const domains = new Map(input.domains.map((domain) => [domain.vmId, domain]));
+  return listUnguarded(input, running).filter(({ vmId, generation }) => {
+    const claim = findOwnClaim(vmId, input);
+    const domain = domains.get(vmId);
+    // A VM that an earlier keeper froze is destroyed instead (docs/explanation/never-twice.md, rule 26).
+    return claim?.generation === generation && (domain === undefined || !isFrozen(domain, claim));
+  });
+}
+
+function findOwnClaim(vmId: string, { vms, nodeId }: ReconcileInput): Claim | null {
+  const vm = vms.get(vmId);
+  return vm === undefined ? null : findClaim(vm, nodeId);
 }
 
 /** A start in progress may create a domain that this pass has not seen. */
@@ -124,10 +145,9 @@ function mayAddDomain({ goal, job }: Plan): boolean {
   return goal === "adopt" || goal === "immigrate" || (job?.name === "power-on" && !job.undo);
 }
 
-function isClaimedAndRegistered({ vmId, generation }: DomainStatus, { nodeId, vms, registered }: Observation): boolean {
-  const vm = vms.get(vmId);
-  const claim = vm === undefined ? null : findClaim(vm, nodeId);
-  const registration = registered.get(vmId);
+function isClaimedAndRegistered({ vmId, generation }: DomainRef, input: ReconcileInput): boolean {
+  const claim = findOwnClaim(vmId, input);
+  const registration = input.registered.get(vmId);
   if (claim?.generation !== generation || registration?.generation !== generation) return false;
   // A registration from a stale view can lack a deadline that the claim has gained since.
   return registration.deadline || !claim.deadline;

@@ -358,10 +358,13 @@ function planWithDomain(context: VmContext, domain: LiveState, stoppedBy: StopCa
   return domain === "unseen" ? planWithoutDaemon(context, job) : planJob(context, job, domain, stoppedBy);
 }
 
+export function isFrozen({ state, stoppedBy }: { state: DomainStatus["state"]; stoppedBy?: StopCause }, claim: Claim): boolean {
+  return (state === "paused" && stoppedBy === "freeze") || (stoppedBy === "signal" && claim.deadline);
+}
+
 /** The keeper does not know the domain, because it or the agent has restarted. */
 function planRegistration(context: VmContext, domain: LiveState, stoppedBy: StopCause): Plan | null {
-  const isFrozen = (domain === "paused" && stoppedBy === "freeze") || (stoppedBy === "signal" && context.claim.deadline);
-  if (!isFrozen) return planAlone(context, "adopt", [{ op: "register" }]);
+  if (!isFrozen({ state: domain, stoppedBy }, context.claim)) return planAlone(context, "adopt", [{ op: "register" }]);
   // An earlier keeper froze it at an unknown time.
   const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "the keeper exited while the VM was frozen" };
   return context.input.hasCurrentClaims ? planAlone(context, "end", [...TEARDOWN, { op: "report", observed }]) : null;

@@ -15,6 +15,7 @@ import { keyHints } from "../../model/health/keys.ts";
 import { type Finding, findingKey } from "../../model/health/finding.ts";
 import { performanceHints } from "../../model/health/guest-performance.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
+import { oldKeeperHints } from "../../controllers/health/state-findings.ts";
 import { inspectCluster, diagnoseCluster, type Inspector } from "../../controllers/health/inspection.ts";
 import { listCheckedAlerts } from "../../controllers/alert/changes.ts";
 import { listClusterProblems } from "../../controllers/alert/sources.ts";
@@ -45,12 +46,16 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
     const problems: Problem[] = [...findings, ...listClusterProblems(look.view, context.nowMs(), null)];
     return {
       findings: problems.map((finding) => toFinding(look.view, finding)),
-      hints: [...backupHints(look.view, findings), ...reflinkHints(look.view), ...keyHints(look.view), ...performanceHints(look.view)].map(
-        (hint) => ({
-          ...toFinding(look.view, hint),
-          severity: "info",
-        }),
-      ),
+      hints: [
+        ...backupHints(look.view, findings),
+        ...reflinkHints(look.view),
+        ...keyHints(look.view),
+        ...performanceHints(look.view),
+        ...oldKeeperHints(look.view),
+      ].map((hint) => ({
+        ...toFinding(look.view, hint),
+        severity: "info",
+      })),
       checkedNodes,
       unreachableNodes,
       // A node that could not be inspected may still have the problem.

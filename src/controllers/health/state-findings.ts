@@ -6,6 +6,8 @@ import type { View } from "../../model/view.ts";
 import type { Event } from "../../state/outcome.ts";
 import { type Finding, findingSubject, toScope } from "../../model/health/finding.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import type { OldKeeper } from "../../model/node/old-keeper.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { isStranded } from "../../model/vm/lifecycle.ts";
 import { isOmittedDisk } from "../../model/volume/own-disk.ts";
@@ -107,6 +109,33 @@ export function cpuShareFindings(view: View): Finding[] {
     const what = `its VMs can use all of their vCPUs: ${info.cpuShareProblem}`;
     const todo = "mount the cgroup cpu controller and keep it in cgroup_controllers in /etc/libvirt/qemu.conf; then restart those VMs";
     return [{ code: "cpu-shares", severity: "warning", where: name, subject: "CPU shares", about, what, do: todo }];
+  });
+}
+
+/** Nodes that have failed to replace their keeper after an upgrade. */
+export function oldKeeperFindings(view: View): Finding[] {
+  return listOldKeepers(view, ["failed"]);
+}
+
+/** Nodes that will replace their keeper without help. */
+export function oldKeeperHints(view: View): Finding[] {
+  return listOldKeepers(view, ["busy", "queued"]);
+}
+
+function listOldKeepers(view: View, states: readonly OldKeeper["state"][]): Finding[] {
+  return [...view.nodes.values()].filter(isResponsive).flatMap(({ name, info }): Finding[] => {
+    if (info?.oldKeeper === undefined || !states.includes(info.oldKeeper.state)) return [];
+    const { build, state, reason } = info.oldKeeper;
+    const { why, todo } = {
+      busy: { why: reason, todo: "wait; the agent replaces the keeper as soon as the node is idle" },
+      queued: { why: "nodes replace their keepers one at a time", todo: "wait; each node takes a few seconds" },
+      failed: {
+        why: `replacing it has failed: ${reason}`,
+        todo: `the agent retries automatically; if this persists, check \`roost log\` on ${name}`,
+      },
+    }[state];
+    const what = `it is still running version ${build}, because ${why}`;
+    return [{ code: "old-keeper", severity: "warning", where: name, subject: "keeper", about: { kind: "node", name }, what, do: todo }];
   });
 }
 

@@ -175,6 +175,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       driver,
       keeper: keeper.client,
       ensureKeeper: () => keeper.ensure(),
+      keeperProcesses: keeper.processes,
       volumes: createVmVolumes(context, store, pools, {
         waitForImages: (vm, signal) => waitForImages(store, nodeId, vm, signal),
         releaseDisks: (vm) => captures.releaseDisks(vm.id),

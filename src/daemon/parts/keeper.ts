@@ -1,13 +1,22 @@
 /** This node's keeper: a separate process that enforces claim deadlines by stopping VMs, whatever happens to the agent. */
 import { KeeperClient } from "../../agent/keeper/client.ts";
 import { parseGuardian } from "../../agent/keeper/guardian.ts";
-import { type ServiceRunner, ensureKeeper, getKeeperLimits } from "../../agent/keeper/process.ts";
+import {
+  type ServiceRunner,
+  type SpawnOptions,
+  ensureKeeper,
+  getBuild,
+  getKeeperLimits,
+  startSuccessor,
+} from "../../agent/keeper/process.ts";
+import type { KeeperProcesses } from "../../agent/keeper/replacement.ts";
 import { asRoostError, invalid } from "../../base/errors.ts";
 import { getKeeperStallLimitMs } from "../../model/ha/timing.ts";
 import type { View } from "../../model/view.ts";
 import { resolveGuardian } from "../host/preflight.ts";
 import { selfCommand } from "../../base/process/self.ts";
 import { startKeeperUnit, isService } from "../systemd/systemd.ts";
+import { KEEPER_UNIT, nameSuccessorUnit } from "../systemd/units.ts";
 import type { PartContext } from "./context.ts";
 import { checkKeeper } from "./health-checks.ts";
 
@@ -17,10 +26,14 @@ export interface KeeperPart {
   guardian: string;
   /** Starts or replaces the process, and resolves when it responds. */
   ensure(): Promise<void>;
+  processes: KeeperProcesses;
 }
 
 /** @param view at first, the state as the previous agent left it */
-export async function startKeeper({ config, identity, stopping, components, log }: PartContext, view: () => View): Promise<KeeperPart> {
+export async function startKeeper(
+  { config, identity, stopping, components, clock, log }: PartContext,
+  view: () => View,
+): Promise<KeeperPart> {
   const limits = () => getKeeperLimits(getKeeperStallLimitMs(view(), identity.nodeId));
   const guardian = resolveGuardian(config);
   if (parseGuardian(guardian) === null) throw invalid("--guardian", `unknown guardian ${guardian}`);
@@ -36,10 +49,17 @@ export async function startKeeper({ config, identity, stopping, components, log 
     ...(cluster === null ? [] : ["--claim", String(cluster.settings["ha.claimMs"])]),
   ];
   const { ROOST_LOG_FORMAT: format } = process.env;
-  const asService: ServiceRunner = (words, env) =>
-    startKeeperUnit(words, format === undefined ? env : { ...env, ROOST_LOG_FORMAT: format });
-  const how = isService(config) ? { asService } : {};
-  const start = () => ensureKeeper({ dataDir: config.data, command: buildCommand(view()), ...how, ...limits(), log });
+  const buildOptions = (unit: string): SpawnOptions => {
+    const asService: ServiceRunner = (words, env) =>
+      startKeeperUnit(unit, words, format === undefined ? env : { ...env, ROOST_LOG_FORMAT: format });
+    return { dataDir: config.data, command: buildCommand(view()), ...(isService(config) && { asService }), ...limits(), log };
+  };
+  const start = () => ensureKeeper(buildOptions(KEEPER_UNIT));
+  const processes: KeeperProcesses = {
+    build: getBuild(),
+    startSuccessor: ({ pid }, signal) => startSuccessor(buildOptions(nameSuccessorUnit(clock.wallMs())), pid, signal),
+    runExclusive: (run) => client.runExclusive(run),
+  };
   const ensure = async (): Promise<void> => {
     if ((await start()) === "started") log.warn("started a new keeper, because the last one had exited or was not responding");
   };
@@ -50,5 +70,5 @@ export async function startKeeper({ config, identity, stopping, components, log 
     await client.shutdown().catch((thrown: unknown) => log.warn("keeper is not responding", { reason: asRoostError(thrown).message }));
     client.close();
   });
-  return { client, guardian, ensure };
+  return { client, guardian, ensure, processes };
 }

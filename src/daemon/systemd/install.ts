@@ -12,7 +12,7 @@ import { readIdentity } from "../../cluster/joining/identity.ts";
 import { removeStaleNetworks } from "../../network/cleanup.ts";
 import { findRunningAgent } from "../startup/pid-file.ts";
 import { ADMIN_UNIT_DIR, isSystemdBooted, systemctl } from "./systemd.ts";
-import { AGENT_UNIT, agentUnit, KEEPER_UNIT, SERVICE_DATA_DIR, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "./units.ts";
+import { AGENT_UNIT, agentUnit, KEEPER_UNITS, SERVICE_DATA_DIR, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "./units.ts";
 
 const STANDALONE_PATH = "/usr/local/bin/roost";
 /** npm may own /usr/local/bin/roost, and would delete whatever is there along with its package. */
@@ -115,15 +115,15 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
 
 async function listLeftovers(): Promise<string[]> {
   const known = (await readIdentity(SERVICE_DATA_DIR))?.identity ?? null;
-  const keeper = await systemctl("show", "--property=ActiveState", "--value", KEEPER_UNIT);
+  const keeper = await systemctl("list-units", "--no-legend", "--state=active", KEEPER_UNITS);
   const ceph = await systemctl("list-units", "--no-legend", `${SERVICE_PREFIX}*`);
   const lines: [stays: boolean, why: string][] = [
     [existsSync(SERVICE_DATA_DIR), `Kept ${SERVICE_DATA_DIR}: it holds this node's data, and possibly the only copy of some VM disks`],
     [existsSync(ETC), `Kept ${ETC}: it holds the node's options and its key, which decrypts the secrets in cluster backups`],
     [existsSync("/sys/module/softdog"), "The softdog module stays loaded until the next boot; it is inactive unless a process opens it"],
     [
-      keeper.trim() === "active",
-      `${KEEPER_UNIT} is still running for this node's HA VMs. Unless the agent starts again within 10 minutes, those VMs will be stopped and restarted on other nodes`,
+      keeper.trim() !== "",
+      "The keeper is still running for this node's HA VMs. Unless the agent starts again within 10 minutes, those VMs will be stopped and restarted on other nodes",
     ],
     [
       ceph.trim() !== "",

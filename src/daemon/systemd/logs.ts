@@ -9,7 +9,7 @@ import { streamLines } from "../../base/process/output-lines.ts";
 import { ignore } from "../../base/failures.ts";
 import type { PartContext } from "../parts/context.ts";
 import { isService } from "./systemd.ts";
-import { AGENT_UNIT, KEEPER_UNIT } from "./units.ts";
+import { AGENT_UNIT, KEEPER_UNITS } from "./units.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { isInRange, type TimeRange } from "../../base/time-range.ts";
 
@@ -38,7 +38,7 @@ export async function* readLogs(
 ): AsyncGenerator<LogLine> {
   const parse = (text: string): LogLine[] => [parseLogLine(text)].filter(({ timeMs }) => isInRange(timeMs || 0, { sinceMs, untilMs }));
   if (isService(config)) {
-    const units = [AGENT_UNIT, KEEPER_UNIT].map((unit) => `--unit=${unit}`);
+    const units = [AGENT_UNIT, KEEPER_UNITS].map((unit) => `--unit=${unit}`);
     const words = [...units, `--lines=${lines}`, "--output=json", "--output-fields=MESSAGE,PRIORITY", "--no-pager", "--quiet"];
     // With --since, journalctl would return the first lines of the range instead of the last.
     if (untilMs !== 0) words.push(`--until=@${untilMs / 1_000}`);

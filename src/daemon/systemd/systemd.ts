@@ -7,7 +7,7 @@ import { confine } from "../../base/process/jail.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { ServiceLauncher } from "../../base/process/services.ts";
-import { AGENT_UNIT, KEEPER_UNIT, SERVICE_DATA_DIR } from "./units.ts";
+import { AGENT_UNIT, SERVICE_DATA_DIR } from "./units.ts";
 
 /** The directories for units of packages, and for those of an administrator. */
 export const ADMIN_UNIT_DIR = "/etc/systemd/system";
@@ -75,10 +75,14 @@ export async function isHostShuttingDown(mark?: string): Promise<boolean> {
  * memory pressure and from busy guests.
  * @param env added to systemd's environment
  */
-export async function startKeeperUnit(command: readonly string[], env: Readonly<Record<string, string>>): Promise<DetachedProcess> {
+export async function startKeeperUnit(
+  unit: string,
+  command: readonly string[],
+  env: Readonly<Record<string, string>>,
+): Promise<DetachedProcess> {
   // In system.slice, the memory protection would be limited by that of the slice, which has none.
   const protection = ["Slice=-.slice", "OOMScoreAdjust=-1000", "MemoryMin=64M", "MemorySwapMax=0", "CPUWeight=10000"];
-  await runTransientUnit(KEEPER_UNIT, command, env, ["RefuseManualStop=yes", ...protection]);
+  await runTransientUnit(unit, command, env, ["RefuseManualStop=yes", ...protection]);
   // Only systemd knows whether it has exited. The caller notices that it does not respond.
   return { exitReason: () => null };
 }

@@ -4,7 +4,14 @@ import { daemonEnvironment } from "../../base/process/environment.ts";
 
 export const AGENT_UNIT = "roost.service";
 export const KEEPER_UNIT = "roost-keeper.service";
+/** Also matches the unit of a keeper that has replaced another one. */
+export const KEEPER_UNITS = "roost-keeper*.service";
 export const WATCHDOG_UNIT = "roost-watchdog.service";
+
+/** A successor starts while the old keeper's unit is still active, so it needs a name of its own. */
+export function nameSuccessorUnit(wallMs: number): string {
+  return `roost-keeper-${Math.floor(wallMs / 1_000)}.service`;
+}
 
 /** The data directory of the node that the host's service runs. */
 export const SERVICE_DATA_DIR = "/var/lib/roost";

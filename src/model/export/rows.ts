@@ -87,6 +87,7 @@ const NODE_INFO: Exported<NodeInfo> = {
   deviceGroups: { members: keep("address", "id"), problem: SENTENCE },
   blockDevices: keep("path", "device"),
   notReady: sentences("why", "do"),
+  oldKeeper: { ...keep("build", "state"), reason: SENTENCE },
   plugins: NODE_PLUGIN,
   pools: {
     ...keep("poolId", "lunId"),

@@ -71,6 +71,7 @@ const TITLES = {
   "newer-data": ({ subject }) => `${capitalize(subject)} may be newer than the restored state`,
   "no-backup": () => "Some VMs have no backup",
   "cpu-baseline": ({ where }) => `The CPU of ${where} limits VMs`,
+  "old-keeper": ({ where }) => `The keeper on ${where} has not been replaced yet`,
   "cpu-shares": ({ where }) => `CPU shares are not enforced on ${where}`,
   "controller-failing": ({ where, subject }) => `The ${subject} on ${where} keeps failing`,
   "unhandled-error": ({ where }) => `The agent on ${where} has hit a bug`,

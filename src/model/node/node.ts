@@ -330,6 +330,16 @@ const networkStatusSchema = object({
   isLinkDown: optional(oneOf(true)),
 });
 
+const oldKeeperSchema = object({
+  build: text,
+  /** `busy`: the node cannot replace it now. `queued`: it is waiting for its turn, or has it. `failed`: it tries again later. */
+  state: oneOf("busy", "queued", "failed"),
+  /** What the node is busy with, or what has failed. */
+  reason: text,
+  /** Raft index at which the node joined the queue. The applier sets it. */
+  queueIndex: optional(wholeNumber),
+});
+
 /** What the agent discovered about its node. Each report replaces the previous one. */
 export type NodeInfo = Infer<typeof nodeInfoSchema>;
 export const nodeInfoSchema = object({
@@ -414,6 +424,8 @@ export const nodeInfoSchema = object({
   keeperCannotKill: optional(oneOf(true)),
   /** The time-out of the watchdog that its keeper uses; absent: it uses none. */
   watchdogMs: optional(number),
+  /** Set while its keeper is of another build than its agent. */
+  oldKeeper: optional(oldKeeperSchema),
   /** The node's maximum election timeout. */
   electionMs: optional(number),
   pools: list(poolStatusSchema),

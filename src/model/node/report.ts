@@ -20,6 +20,7 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   values: "drop",
   probeProblems: "drop",
   cpuShareProblem: "drop",
+  oldKeeper: "drop",
   rebootProblem: "drop",
   unhandledError: "drop",
   failingControllers: "drop",

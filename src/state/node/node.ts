@@ -211,7 +211,16 @@ export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; af
 }
 
 function sanitizeInfo(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
-  return withUniqueKey(tx, node, info.deviceGroups ? { ...info, deviceGroups: sanitizeDeviceGroups(info.deviceGroups) } : info);
+  const sanitized = info.deviceGroups ? { ...info, deviceGroups: sanitizeDeviceGroups(info.deviceGroups) } : info;
+  return withKeeperQueueIndex(tx, node, withUniqueKey(tx, node, sanitized));
+}
+
+/** The log orders the nodes that want to replace their keepers, so that none can overtake one that has begun. */
+function withKeeperQueueIndex(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
+  if (info.oldKeeper === undefined) return info;
+  const { queueIndex: _, ...reported } = info.oldKeeper;
+  const queueIndex = node.info?.oldKeeper?.queueIndex ?? tx.index;
+  return { ...info, oldKeeper: reported.state === "queued" ? { ...reported, queueIndex } : reported };
 }
 
 /** WireGuard identifies peers by key, so a node that claimed another's key would cut it off. */

@@ -20,9 +20,12 @@ const RESET: [Trial, string][] = [
   ["keeper-dies-later", "the keeper dies shortly before it would have frozen the VM"],
   ["keeper-stalls", "the keeper stalls while a VM runs"],
   ["new-keeper-alone", "a new keeper starts, and no agent tells it of the VM"],
+  ["successor-stalls", "a successor stalls as soon as it has taken over"],
 ];
 const NOT_RESET: [Trial, string, Seen["notes"]][] = [
   ["new-keeper", "the agent replaces a keeper that died", ["live", WATCHDOG]],
+  ["successor", "a successor takes over from a running keeper", ["3000 ms", WATCHDOG, "live"]],
+  ["successor-alone", "a successor gets no heartbeat, and freezes the VM", ["3000 ms", "frozen"]],
   ["blip", "a VM is frozen, and goes on", ["frozen", "live"]],
   ["cut-off", "a VM is killed in time", ["gone"]],
   ["slow-leader", "acknowledgements take more than a second", ["live"]],
@@ -39,6 +42,7 @@ async function boot(work: string): Promise<Machine> {
     bundle: true,
     platform: "node",
     format: "esm",
+    define: { __ROOST_VERSION__: '"trial"' },
     outfile,
   });
   const programs = await withLibraries(

@@ -37,7 +37,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
   const claimed = vm?.claim?.nodeId === nodeId && vm.claim.generation === generation;
   const replied = (answer: KeeperResponse): void => {
     if (answer.ok) return done(null);
-    done(answer.reason === "dead" ? "dead" : answer.reason === "invalid" || answer.reason === "frozen" ? "passing" : "refused");
+    done(answer.reason === "dead" ? "dead" : ["invalid", "frozen", "not-registered"].includes(answer.reason) ? "passing" : "refused");
   };
   /** Told until there is an outcome; one that comes too late is as good. */
   const tell = (command: Command): void => {

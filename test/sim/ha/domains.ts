@@ -50,11 +50,12 @@ export function newDomain(vmId: string, generation: number, incoming: boolean): 
 }
 
 export function domainState(
-  { running, halted, signalled, asked }: Domain,
+  { running, halted, signalled, asked, pushed }: Domain,
   adoptsFrozen: boolean,
 ): Pick<DomainStatus, "state" | "stoppedBy"> {
   if (signalled) return asked ? { state: "running", stoppedBy: "signal" } : { state: "paused", stoppedBy: "freeze" };
   if (running) return { state: "running" };
+  if (pushed && !halted) return { state: "paused", stoppedBy: "migration" };
   return { state: "paused", ...(halted && !adoptsFrozen ? { stoppedBy: "freeze" } : {}) };
 }
 

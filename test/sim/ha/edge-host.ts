@@ -40,6 +40,14 @@ export class SimEdges {
     for (const local of this.#locals.values()) local.isStarted = false;
   }
 
+  get isBusy(): boolean {
+    return this.#busy.size > 0;
+  }
+
+  listLocals(): { vmId: string; generation: number }[] {
+    return [...this.#locals].map(([id, { generation }]) => ({ vmId: toClaimId(id), generation }));
+  }
+
   /** The keeper's kill. */
   withdraw(id: string, done: () => void): void {
     const { world, mutation } = this.#shared;

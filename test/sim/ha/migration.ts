@@ -8,12 +8,13 @@ import { cutOff } from "./faults.ts";
 import type { World } from "./world.ts";
 
 const STEP_MS = 3_000;
+const SLOW_COPY_MS = 6_000;
 const PING_MS = 500;
 const SILENT_MS = 3_000;
 
 /** The source's side. `done(true)`: paused here, whole there. */
 export function push(
-  { world, freezes }: Pick<Shared, "world" | "freezes">,
+  { world, freezes, slowMigrations }: Pick<Shared, "world" | "freezes" | "slowMigrations">,
   source: SimHost,
   target: SimHost,
   vm: { vmId: string; generation: number; incoming: number },
@@ -26,7 +27,8 @@ export function push(
     over = true;
     done(ok);
   };
-  const limit = (): void => world.afterIn(source.peer.process, STEP_MS, () => end(false));
+  const extraMs = slowMigrations ? SLOW_COPY_MS : 0;
+  const limit = (): void => world.afterIn(source.peer.process, STEP_MS + extraMs, () => end(false));
   const toTarget = (run: () => void): void => world.send(source.peer.id, target.peer.id, target.peer.process, run);
   const toSource = (run: () => void): void => world.send(target.peer.id, source.peer.id, source.peer.process, () => !over && run());
   limit();
@@ -35,7 +37,7 @@ export function push(
     target.migrateIn(source, vmId, incoming, () =>
       toSource(() => {
         // QEMU goes on with it whatever becomes of the agent.
-        world.afterIn(source.hostProcess, world.chance(0.1) ? world.between(500, 2_500) : world.between(20, 300), () => {
+        world.afterIn(source.hostProcess, extraMs + (world.chance(0.1) ? world.between(500, 2_500) : world.between(20, 300)), () => {
           // An agent that gave up has aborted it; one that died has not.
           if (over || !source.pause(vmId, vm.generation)) return;
           if (freezes && world.chance(0.1)) world.after(world.between(0, 20), () => cutOff(world, source, world.between(3_000, 9_000)));

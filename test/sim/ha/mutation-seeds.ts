@@ -2,6 +2,7 @@
 import { runHaSeed } from "./simulation.ts";
 import { runEdgeSeed } from "./edges.ts";
 import { runFencingSeed } from "./fencing.ts";
+import { runKeeperSeed } from "./keepers.ts";
 import { runHearingSeed } from "./one-way-links.ts";
 import type { Mutation } from "./mutations.ts";
 import { runRecoverSeed } from "./recover.ts";
@@ -28,6 +29,10 @@ export async function detectMutation(mutation: NonNullable<Mutation>, seed: numb
     case "release-before-stop":
     case "restart-released":
       return runEdgeSeed(seed, mutation).fault;
+    case "register-after-plans":
+    case "kill-before-successor":
+    case "hand-over-nothing":
+      return runKeeperSeed(seed, mutation).fault;
     default: {
       const { ok, detail } = runHaSeed(seed, mutation);
       return ok ? null : detail;

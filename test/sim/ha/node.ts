@@ -9,13 +9,15 @@ import {
   wakeAtMs,
 } from "../../../src/agent/keeper/machine.ts";
 import type { Acknowledgement } from "../../../src/model/ha/heartbeat.ts";
-import type { KeeperRequest, KeeperResponse, RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
+import type { Handover, KeeperRequest, KeeperResponse, RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
 import { ReconcileCache } from "../../../src/agent/vm/reconcile-cache.ts";
-import { isStillWanted, isUnguarded, jobId, planCancel, reconcile } from "../../../src/agent/vm/reconcile.ts";
+import { isStillWanted, jobId, planCancel, reconcile } from "../../../src/agent/vm/reconcile.ts";
 import { listDispatchedJobs } from "../../../src/agent/vm/pending-jobs.ts";
 import type { DomainStatus } from "../../../src/hypervisor/driver.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
-import { deadlineRules } from "../../../src/model/ha/quorum-loss.ts";
+import { applyHandover } from "../../../src/agent/keeper/successor.ts";
+import { listUnguarded, listVmsToRegister } from "../../../src/agent/vm/pass.ts";
+import { SimKeeperSupervisor, WATCH_MS } from "./keeper-supervisor.ts";
 import type { Peer } from "./consensus.ts";
 import { act, afterFailure, type Failure } from "./actions.ts";
 import { actOnDomain, type Domain, domainState, newDomain } from "./domains.ts";
@@ -59,6 +61,7 @@ export class SimHost {
   readonly edges: SimEdges;
   readonly #shared: Shared;
   keeper: KeeperState | null = null;
+  supervisor: SimKeeperSupervisor;
   feed: { bootId: string; feed: Feed } | null = null;
   boot = 0;
   #bootedAtMs = 0;
@@ -78,10 +81,7 @@ export class SimHost {
   #memory = this.#freshMemory();
   #runs = 0;
   #lookComing = false;
-  #keeperSilentMs = 0;
   #sentSeq = 0;
-  /** What its keeper was told last to do at the deadline. */
-  #greeted = "";
   #isPrompted = false;
 
   constructor(peer: Peer, shared: Shared) {
@@ -90,6 +90,7 @@ export class SimHost {
     const { world } = shared;
     this.lastWrites = new PendingWrites(world, this.hostProcess, shared.mutation !== "forget-last-writes");
     this.edges = new SimEdges(this, shared, (request, done) => this.#ask(request, done));
+    this.supervisor = this.#createSupervisor();
     this.rate = [1 - RATE_ERROR, 1, 1 + RATE_ERROR, 1 + world.between(-RATE_ERROR, RATE_ERROR)][world.random.below(4)] as number;
     this.#bootedAtMs = -world.between(10_000, 1_000_000);
   }
@@ -178,7 +179,7 @@ export class SimHost {
     this.#memory = this.#freshMemory();
     this.#runs++;
     this.edges.startAgent();
-    this.#keeperSilentMs = 0;
+    this.supervisor = this.#createSupervisor();
     this.#every(HEARTBEAT_MS, () => {
       this.#isPrompted = false;
       this.#beat();
@@ -186,9 +187,9 @@ export class SimHost {
     this.#every(120, () => this.#look());
     this.#lookComing = false;
     this.peer.onApplied = () => this.#lookSoon();
-    this.#every(300, () => this.#watchKeeper());
+    this.#every(WATCH_MS, () => this.supervisor.watch());
     this.#refresh();
-    this.#watchKeeper();
+    this.supervisor.watch();
     this.#shared.agentStarted(this);
   }
 
@@ -245,7 +246,7 @@ export class SimHost {
 
   // The keeper's process around the real machine.
 
-  #startKeeper(): void {
+  #startKeeper(handover?: Handover): void {
     this.keeperProcess.restart();
     const { mutation, world } = this.#shared;
     if (mutation === "keeper-forgets") {
@@ -255,6 +256,7 @@ export class SimHost {
     }
     const feed = this.feed?.bootId === this.bootId ? this.feed.feed : null;
     this.keeper = initialKeeperState({ bootId: this.bootId, nonce: `${this.peer.id}-${++this.#nonces}`, killLeadMs: KILL_LEAD_MS, feed });
+    if (handover !== undefined) this.keeper = applyHandover(this.keeper, handover, this.bootMs());
     this.#keeperStep({ kind: "tick" });
   }
 
@@ -301,29 +303,14 @@ export class SimHost {
     world.afterIn(this.peer.process, 1_000, () => finish({ ok: false, reason: "invalid", detail: "no answer in time" }));
   }
 
-  #watchKeeper(): void {
-    const { world } = this.#shared;
-    if (this.keeperProcess.works) {
-      this.#keeperSilentMs = 0;
-      if (this.keeper !== null) return this.#greetKeeper(this.keeper);
-    }
-    this.#keeperSilentMs += 300;
-    if (this.#keeperSilentMs >= 900 || !this.keeperProcess.alive || this.keeper === null) {
-      this.#keeperSilentMs = 0;
-      this.killKeeper();
-      world.afterIn(this.peer.process, world.between(20, 200), () => {
-        if (this.keeper === null) this.#startKeeper();
-      });
-    }
-  }
-
-  /** As agent/keeper/supervisor.ts. */
-  #greetKeeper({ nonce }: KeeperState): void {
-    const rules = this.#shared.freezes ? deadlineRules(this.peer.state, this.peer.nodeId) : null;
-    const greeting = `${nonce} ${JSON.stringify(rules)}`;
-    if (rules === null || greeting === this.#greeted) return;
-    this.#greeted = greeting;
-    this.#ask({ op: "hello", ...rules }, () => {});
+  #createSupervisor(): SimKeeperSupervisor {
+    return new SimKeeperSupervisor(this, this.#shared, {
+      ask: (request, done) => this.#ask(request, done),
+      startKeeper: (handover) => this.#startKeeper(handover),
+      isReady: () => this.peer.state.nodes.get(this.peer.nodeId)?.run === this.#agentRun && !this.#needsHello,
+      listBusyVms: () => [...this.#busy.keys()],
+      hasEnded: ({ vmId, generation }) => this.#memory.vms.get(vmId)?.generation === generation && this.#memory.vms.get(vmId)!.ended,
+    });
   }
 
   #beat(): void {
@@ -382,7 +369,7 @@ export class SimHost {
     const { keeper, peer } = this;
     const { consensus } = peer;
     const { mutation } = this.#shared;
-    if (keeper === null || !this.keeperProcess.works || peer.state.cluster === null) return;
+    if (keeper === null || !this.keeperProcess.works || this.supervisor.isSwitching || peer.state.cluster === null) return;
     const clusterId = peer.state.cluster.id;
     const registered = new Map<string, RegisteredVm>([...keeper.vms].filter(([vmId]) => toEdgeId(vmId) === null));
     const areEdgesGuarded = this.edges.look(keeper, this.#agentRun);
@@ -413,7 +400,6 @@ export class SimHost {
       cache: memory.vms,
     };
     const plans = reconcile(input);
-    const isWriting = [...plans, ...[...this.#busy.values()].map((work) => work.plan)].some((plan) => isUnguarded(plan, input));
     for (const plan of plans) {
       if (this.#busy.has(plan.vmId) || memory.isBackingOff(plan.vmId)) continue;
       const work: Work = { plan, cancel: null };
@@ -431,12 +417,10 @@ export class SimHost {
       work.unwanted = true;
       if (work.plan.goal === "immigrate") this.#endImmigration(vmId, work.plan.generation);
     }
-    const known = (domain: Domain): boolean => {
-      const vm = peer.state.vms.get(domain.vmId);
-      const held = vm === undefined ? null : findClaim(vm, nodeId);
-      return held?.generation === domain.generation && registered.get(domain.vmId)?.generation === domain.generation;
-    };
-    if (!this.#fresh || (isWriting && mutation !== "settle-while-writing") || ![...this.domains.values()].every(known)) return;
+    const running = [...this.#busy.values()].map((work) => work.plan);
+    if (!keeper.settled) this.supervisor.register(listVmsToRegister(input, running));
+    const unguarded = mutation === "settle-while-writing" ? listUnguarded(input, []) : listUnguarded(input, running, plans);
+    if (!this.#fresh || unguarded.length > 0) return;
     if (!areEdgesGuarded) return;
     if (!keeper.settled) this.#ask({ op: "settled" }, () => {});
     if (peer.state.nodes.get(nodeId)?.state === "fenced") this.#needsHello = true;
@@ -560,6 +544,7 @@ export class SimHost {
     const vm = this.peer.state.vms.get(vmId);
     const wanted = vm?.migration?.phase === "incoming" && findClaim(vm, this.peer.nodeId)?.generation === generation;
     if (!wanted || !this.#fresh || this.#needsHello || this.#busy.has(vmId) || this.domains.has(vmId)) return;
+    if (this.supervisor.isSwitching) return;
     const plan: Plan = { vmId, generation, goal: "immigrate", job: null, actions: [] };
     const work: Work = { plan, cancel: null };
     this.#busy.set(vmId, work);

@@ -10,6 +10,10 @@ export interface Shared {
   mutation: Mutation;
   /** VMs migrate all the time; only in every third history, so that the others keep to what a plain failover can do wrong. */
   moving: boolean;
+  /** Each migration takes longer than a claim lasts. */
+  slowMigrations: boolean;
+  /** A successor has taken over from a keeper. */
+  replaced: () => void;
   /** VMs are frozen at their deadline, as far as they can be; else all are killed. */
   freezes: boolean;
   /** The cluster has edges. */

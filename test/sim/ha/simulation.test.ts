@@ -2,8 +2,9 @@
 import t from "tap";
 import { runEdgeSeed } from "./edges.ts";
 import { runFencingSeed } from "./fencing.ts";
+import { runKeeperSeed } from "./keepers.ts";
 import { LINK_FAULTS, runHearingSeed } from "./one-way-links.ts";
-import { EDGE_MUTATIONS, FREEZE_MUTATIONS, HA_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
+import { EDGE_MUTATIONS, FREEZE_MUTATIONS, HA_MUTATIONS, KEEPER_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
 import { detectMutation } from "./mutation-seeds.ts";
 import { runRecoverSeed } from "./recover.ts";
 import { runHaSeed } from "./simulation.ts";
@@ -15,6 +16,7 @@ const FENCING_SEEDS = Math.min(40, Math.ceil(SEEDS / 2));
 const RECOVER_SEEDS = Math.min(30, Math.ceil(SEEDS / 3));
 const HEARING_SEEDS = Math.min(30, Math.ceil(SEEDS / 3));
 const EDGE_SEEDS = Math.min(12, Math.ceil(SEEDS / 6));
+const KEEPER_SEEDS = Math.min(30, Math.ceil(SEEDS / 3));
 
 t.setTimeout(3_600_000);
 t.test("no history runs a VM twice, and the cluster always recovers", async (t) => {
@@ -87,10 +89,26 @@ t.test("no history has an address on two nodes, and the cluster always recovers"
   t.ok(activations > 10 * EDGE_SEEDS, `${activations} activations`);
 });
 
+t.test("keepers that are replaced or killed disturb no guest, and no history with them runs a VM twice", async (t) => {
+  let replacements = 0;
+  for (let seed = 1; seed <= KEEPER_SEEDS; seed++) {
+    const result = runKeeperSeed(seed);
+    if (result.fault !== null) t.fail(`seed ${seed}: ${result.fault}`);
+    replacements += result.replacements;
+  }
+  t.ok(replacements > 2 * KEEPER_SEEDS, `${replacements} replacements`);
+});
+
 /** The seed that found it last is tried first; a change of the product may have moved it. */
 const PATIENCE = 400;
 
-for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS, ...POOL_MUTATIONS, ...EDGE_MUTATIONS]) {
+for (const { name, takes, seed: first } of [
+  ...HA_MUTATIONS,
+  ...FREEZE_MUTATIONS,
+  ...POOL_MUTATIONS,
+  ...EDGE_MUTATIONS,
+  ...KEEPER_MUTATIONS,
+]) {
   t.test(`detects the mutation ${name}, which removes ${takes}`, async (t) => {
     let seed: number = first;
     let found = await detectMutation(name, seed);

@@ -48,6 +48,7 @@ export interface History {
   migrations: number;
   thaws: number;
   activations: number;
+  replacements: number;
   pool: FencedPool | null;
   /** From its next start on the host's agent is of that consensus, and has nothing of the one before. */
   move: (host: SimHost, consensus: Consensus) => Peer;
@@ -56,6 +57,7 @@ export interface History {
 interface Wish {
   /** VMs migrate all the time. */
   moving: boolean;
+  slowMigrations?: boolean;
   freezes?: boolean;
   lingers?: boolean;
   fenced?: boolean;
@@ -93,6 +95,7 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     migrations: 0,
     thaws: 0,
     activations: 0,
+    replacements: 0,
     pool,
     move,
   };
@@ -100,6 +103,8 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     world,
     mutation,
     moving: wish.moving,
+    slowMigrations: wish.slowMigrations === true,
+    replaced: () => void history.replacements++,
     freezes: wish.freezes === true,
     lingers: wish.lingers === true,
     edges: wish.edges === true,

@@ -4,6 +4,8 @@ import { Agent } from "../../../src/agent/agent.ts";
 import type { Keeper, KeeperReply } from "../../../src/agent/keeper/client.ts";
 import { initialKeeperState, type KeeperState, keeperStatus, step } from "../../../src/agent/keeper/machine.ts";
 import type { KeeperResponse, KeeperRequest } from "../../../src/agent/keeper/protocol.ts";
+import type { KeeperProcesses } from "../../../src/agent/keeper/replacement.ts";
+import { applyHandover } from "../../../src/agent/keeper/successor.ts";
 import type { VmVolumes } from "../../../src/agent/vm/operations.ts";
 import { type Clock, systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -29,6 +31,28 @@ export class TestKeeper implements Keeper {
   nowMs = 1_000;
   guardian: string | null = "file";
   asked: string[] = [];
+  /** The agent replaces a keeper of any other. */
+  build = "current";
+  readonly processes: KeeperProcesses = {
+    build: "current",
+    runExclusive: (run) => run(this),
+    startSuccessor: async () => ({
+      build: "current",
+      watchdogMs: 0,
+      takeOver: async (handover) => {
+        this.restart();
+        this.state = applyHandover(this.state, handover, this.nowMs);
+        this.build = "current";
+        this.nowMs++;
+        this.renew();
+      },
+      close() {},
+    }),
+  };
+  /** As after SIGKILL: only the guardian's feed is left. */
+  restart(): void {
+    this.state = initialKeeperState({ bootId: "b", nonce: `${this.state.nonce}+`, killLeadMs: 500, feed: this.state.fed });
+  }
   #ask(request: KeeperRequest): KeeperResponse {
     this.asked.push(request.op);
     const result = step(this.state, { kind: "request", request }, this.nowMs);
@@ -64,7 +88,8 @@ export class TestKeeper implements Keeper {
   settled: Keeper["settled"] = async () => void (await this.#reply({ op: "settled" }));
   park: Keeper["park"] = (seq, durationMs) => this.#reply({ op: "park", seq, durationMs });
   unpark: Keeper["unpark"] = () => this.#reply({ op: "unpark" });
-  list: Keeper["list"] = () => Promise.resolve(keeperStatus(this.state, this.nowMs, { pid: 1, guardian: this.guardian }));
+  list: Keeper["list"] = () =>
+    Promise.resolve(keeperStatus(this.state, this.nowMs, { pid: 1, guardian: this.guardian, build: this.build }));
   shutdown: Keeper["shutdown"] = () => this.#reply({ op: "shutdown" });
   close(): void {}
 }
@@ -124,6 +149,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
         clock,
         log: silentLogger,
         ensureKeeper: () => Promise.resolve(),
+        keeperProcesses: keeper.processes,
         volumes: {
           prepare: (vm, call) =>
             tuned.prepared

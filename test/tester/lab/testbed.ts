@@ -47,7 +47,7 @@ const READ_LIMIT = { timeout: 10_000, killSignal: "SIGKILL", stdio: "pipe" } as 
 const LOCAL_DIR = "/var/lib/libvirt/fast";
 /** The lab has no LAN and one clock, cannot break a file system or run out of memory, and would take too long to boot UEFI. It has no service manager, BMC, vCenter or chat server. */
 const UNSUPPORTED =
-  /^(jump-clock|guest-shutdown|fail-call|fill|stall|foreign-backup|hide-store|hide-manifests) |\blan\b|--firmware|--s3 |--memory 4G|roost (down|cloud|pool|receiver|node fencing|cluster (address|rotate-ca))\b/;
+  /^(jump-clock|kill-keeper|guest-shutdown|fail-call|fill|stall|foreign-backup|hide-store|hide-manifests) |\blan\b|--firmware|--s3 |--memory 4G|roost (down|cloud|pool|receiver|node fencing|cluster (address|rotate-ca))\b/;
 /** A self-test's canary has too little memory for the Linux that checks the disks here, and so would a copy of it. */
 const CANARY_VM = /\bcanary-\w+-\d/;
 

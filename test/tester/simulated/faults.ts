@@ -27,6 +27,7 @@ function findFilesystem({ cluster }: FaultTarget, name: string): Filesystem {
 
 export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args: string[]) => void>> = {
   "kill-agent": ({ cluster }, node) => cluster.getMachine(node).find("agent")?.exit(),
+  "kill-keeper": ({ cluster }, node) => cluster.getMachine(node).find("keeper")?.exit(),
   "kill-upgrade"({ cluster }) {
     for (const machine of cluster.machines) machine.find("upgrade")?.exit();
   },

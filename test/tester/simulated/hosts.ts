@@ -1,4 +1,5 @@
 /** What the procedures do to the simulated hosts. */
+import { getKeeperHost, type ReplacementStage } from "../platform/roost/keeper.ts";
 import { getVsphereVms } from "../platform/roost/vsphere.ts";
 import type { Hosts } from "../testbed.ts";
 import type { FaultTarget } from "./faults.ts";
@@ -34,6 +35,13 @@ export function createHosts({ cluster, guests, stores }: FaultTarget): Hosts {
       const machine = cluster.getMachine(node);
       const agent = machine.find("agent");
       return agent && readBinary(machine.mounts.get(`/proc/${agent.pid}/exe`)).version;
+    },
+    readKeeperVersion: (node) => cluster.getMachine(node).find("keeper") && getKeeperHost(cluster.getMachine(node)).build,
+    outdateKeeper: (node) => void (getKeeperHost(cluster.getMachine(node)).build = "0.1.0"),
+    planKeeperKill(node, stage, victim) {
+      const { plannedKills } = getKeeperHost(cluster.getMachine(node));
+      plannedKills.set(stage as ReplacementStage, victim);
+      return () => plannedKills.clear();
     },
     isUpgrading: (node) => cluster.isUpgrading(cluster.getMachine(node)),
 

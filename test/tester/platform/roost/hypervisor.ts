@@ -293,12 +293,17 @@ const PULLS = {
   },
 } satisfies Partial<Session>;
 
+/** What a migration takes to send under a bandwidth limit. */
+const MIGRATED_MIB = 30;
+
 /** Guest memory has no content, so this only needs the tunnel to last. */
-export const pushBytes: typeof migration.pushBytes = async (openChannel, totalBytes, _stepMs, _clock, { signal, progress }) => {
+export const pushBytes: typeof migration.pushBytes = async (openChannel, totalBytes, _stepMs, _clock, options) => {
+  const { signal, progress, bandwidthMibPerSecond } = options;
   const { random } = currentProcess().simulation;
   const socketPath = await openChannel({ socketPath: `/run/migration-${random.hex(6)}`, owner: null });
   progress({ sentBytes: 0, leftBytes: totalBytes });
-  await sleep(random.below(2_000), null, { signal }).catch(() => signal.throwIfAborted());
+  const throttledMs = bandwidthMibPerSecond === null ? 0 : (MIGRATED_MIB / bandwidthMibPerSecond) * 1_000;
+  await sleep(throttledMs + random.below(2_000), null, { signal }).catch(() => signal.throwIfAborted());
   if (!isListening(socketPath)) throw unavailable("unreachable", "the migration stream was closed");
 };
 
