@@ -39,6 +39,6 @@ await t.test("an upgrade from 0.1.0", { timeout: 1_800_000 }, async (t) => {
   await scene.switchDuringBackup();
   t.equal(await scene.readLevel(), PROGRAM_LEVEL);
   t.same(await scene.onAll((host) => scene.readAgentLevel(host)), [PROGRAM_LEVEL, PROGRAM_LEVEL, PROGRAM_LEVEL]);
-  await scene.onAll((host) => host.until("cmp /proc/$(systemctl show -p MainPID --value roost-keeper)/exe /usr/bin/roost"));
+  await scene.onAll((host) => host.until("cmp /proc/$(systemctl show -p MainPID --value 'roost-keeper-*')/exe /usr/bin/roost"));
   await scene.expectGuestsUndisturbed();
 });
