@@ -17,6 +17,11 @@ export const HANDLERS: Handlers = {
   uninstall: async (options) => (await loadServer(() => import("./daemon/systemd/install.ts"))).uninstall(options),
   upgrade: async (...args) => (await loadServer(() => import("./daemon/upgrade/upgrade.ts"))).upgradeLocalNode(...args),
   watchStagedRelease: async (data) => (await loadServer(() => import("./daemon/upgrade/switch/watcher.ts"))).watchStagedRelease(data),
+  planUpgrade: async (file, data) => (await loadServer(() => import("./daemon/upgrade/upgrade.ts"))).planUpgrade(file, data),
+  verifyRelease: async (sha256, signature) => {
+    const { releaseKeyDirectory, verifyRelease } = await loadServer(() => import("./daemon/upgrade/verify-release.ts"));
+    await verifyRelease(sha256, signature, releaseKeyDirectory(process.env));
+  },
   inspectRelease: async (path) => (await loadServer(() => import("./daemon/upgrade/program-file.ts"))).inspectRelease(path),
   findLocalNodeId: async (data) =>
     (await (await loadServer(() => import("./cluster/joining/identity.ts"))).readIdentity(data))?.identity.nodeId ?? null,

@@ -86,7 +86,6 @@ const HOST_STEPS: Readonly<Record<string, string>> = {
   install: "install roost as a service on this host",
   installProvider: "install the Terraform provider on this machine",
   uninstall: "remove the roost service and its networks from this host",
-  upgrade: "upgrade roost on this host and restart its agent",
   readdress: "write the new addresses to this host's data directory",
 } satisfies Partial<Record<keyof Handlers, string>>;
 
@@ -204,6 +203,9 @@ export class DryRun implements ActiveDryRun {
     // Without `yes`, these only report what they would do.
     const allowed: Partial<Handlers> = {
       openToSend: (path) => handlers.openToSend(path),
+      planUpgrade: (file, dataDir) => handlers.planUpgrade(file, dataDir),
+      verifyRelease: (sha256, signature) => handlers.verifyRelease(sha256, signature),
+      inspectRelease: (path) => handlers.inspectRelease(path),
       packVmdk: (path) => handlers.packVmdk(path),
       readImport: (path, options) => handlers.readImport(path, options),
       recover: (options) => this.#preview(handlers.recover({ ...options, yes: false })),

@@ -1,4 +1,5 @@
 /** Higher-layer functions that the CLI calls. src/handlers.ts supplies them and loads each one lazily. */
+import type { ReleaseSignature } from "../base/crypto/release-signature.ts";
 import type { LogLine } from "../base/log-format.ts";
 import type { DescribedVm } from "../model/import/request.ts";
 import type { ConfigKey } from "../model/node/config.ts";
@@ -11,7 +12,7 @@ import type {
   RejoinReport,
   RestoreReport,
 } from "../model/cluster/offline-reports.ts";
-import type { LocalUpgrade, Release } from "../model/upgrade/release.ts";
+import type { LocalUpgrade, PlannedUpgrade, Release } from "../model/upgrade/release.ts";
 import type { Io } from "./io.ts";
 import type { GlobalOptions, Session } from "./client/session.ts";
 
@@ -44,6 +45,10 @@ export interface Handlers {
   upgrade: (file: string, dataDir: string, waitUntilSpared: () => Promise<void>) => Promise<LocalUpgrade>;
   /** Waits for the switch to this release, and carries it out on this host. */
   watchStagedRelease: (dataDir: string) => Promise<void>;
+  /** What `upgrade` would do. Throws if it would refuse the file. */
+  planUpgrade: (file: string, dataDir: string) => Promise<PlannedUpgrade>;
+  /** Throws unless this host trusts a release with this checksum. */
+  verifyRelease: (sha256: string, signature: ReleaseSignature) => Promise<void>;
   /** Runs a binary or package to learn its version. */
   inspectRelease: (path: string) => Promise<Release>;
   /** The ID of the node in this data directory, or null. */

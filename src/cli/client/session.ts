@@ -1,6 +1,7 @@
 /** What client commands share: global options, a connection, and running an action on several items. */
 import type { Command } from "commander";
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
+import { ANY_OPERATIONAL, ignore, isExpected } from "../../base/failures.ts";
 import { rejectShortPrefix } from "../../base/ids.ts";
 import type { jsonEncoder } from "../../base/rpc/json.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
@@ -14,7 +15,7 @@ import { type Column, type Format, isHumanFormat, parseFormat, printList, printV
 import { sanitizingClient } from "./sanitizing-client.ts";
 import { consentingClient } from "./consent.ts";
 import { parseDurationOption } from "../../base/text/option-values.ts";
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, unavailable } from "../../base/errors.ts";
 
 export interface GlobalOptions {
   output: string;
@@ -127,9 +128,23 @@ async function runSession<T>(
     waitMs: timeoutMs ?? WAIT_TIMEOUT_MS,
     givenTimeoutMs: timeoutMs,
     withTarget: (other, work) => runSession(io, options, other, work),
+  }).catch(async (thrown: unknown) => {
+    throw isExpected(thrown, "unreachable") && (await isUpgrading(io, target)) ? agentRestartingError() : thrown;
   });
   if (!isDryRun(io)) await refreshIfStale(io, target);
   return result;
+}
+
+/** Between two agents, nothing listens on the socket. */
+async function isUpgrading(io: Io, { endpoints: [socket = ""] }: Target): Promise<boolean> {
+  if (!socket.startsWith("/")) return false;
+  const last = await io.readFile(socket.replace(/[^/]*$/, "upgrade/last.json")).catch(ignore(ANY_OPERATIONAL, ""));
+  return last.includes('"phase":"running"');
+}
+
+function agentRestartingError(): RoostError {
+  const hint = "try again in a few seconds; VMs keep running. If the upgrade was interrupted, start the agent with `roost up`";
+  return unavailable("unreachable", "this node is being upgraded, and its agent is restarting", hint);
 }
 
 function addRequestId<T>(io: Io, request: T): T {

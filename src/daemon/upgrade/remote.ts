@@ -36,9 +36,9 @@ function createUnlockedHook(data: string, keyDirectory: string): Upgrades {
     // Planning already runs the file, to ask for its version.
     await verifyRelease(sha256, release, keyDirectory);
     await requireChecksum(pathOf(sha256), sha256);
-    const { from, to, isSame } = await planUpgrade(pathOf(sha256), data);
+    const { from, to, action } = await planUpgrade(pathOf(sha256), data);
     rejectDowngrade({ from, to });
-    return { phase: isSame ? "same" : "planned", from, to, reason: "", hint: "", sha256, beganMs: 0, endedMs: 0 };
+    return { phase: action === "none" ? "same" : "planned", from, to, reason: "", hint: "", sha256, beganMs: 0, endedMs: 0 };
   };
   return {
     async receive({ sha256, size, offset, data: bytes }) {

@@ -16,7 +16,7 @@ import { formatBytes } from "../../base/units.ts";
 import type { UpgradeState } from "../../api/subsystems.ts";
 import { readIdentity } from "../../cluster/joining/identity.ts";
 import { describeCost, isObstacle } from "../../model/disruption/cost.ts";
-import type { LocalUpgrade } from "../../model/upgrade/release.ts";
+import type { LocalUpgrade, PlannedUpgrade } from "../../model/upgrade/release.ts";
 import { logLocation, restartAgent } from "../startup/detached.ts";
 import { type RunningAgent, findRunningAgent } from "../startup/pid-file.ts";
 import { PACKAGE_PATH } from "../systemd/install.ts";
@@ -42,17 +42,17 @@ const BINARY_COPIES = 4;
 
 interface PreparedUpgrade extends AsyncDisposable {
   upgrade: Omit<LocalUpgrade, "result">;
-  action: "none" | "restart" | "stage" | "undo";
+  action: PlannedUpgrade["action"];
   next: ProgramFile;
   agent: RunningAgent;
   job: UpgradeJob;
 }
 
 /** Plans an upgrade without changing anything. Throws if the file is incompatible or the agent cannot be stopped now. */
-export async function planUpgrade(file: string, data: string): Promise<{ from: string; to: string; isSame: boolean }> {
+export async function planUpgrade(file: string, data: string): Promise<PlannedUpgrade> {
   await using prepared = await prepare(file, data);
   if (prepared.action === "restart") await requireQuorumWithout(prepared.job);
-  return { ...prepared.upgrade, isSame: prepared.action === "none" };
+  return { ...prepared.upgrade, action: prepared.action };
 }
 
 /**
@@ -64,7 +64,8 @@ export async function upgradeLocalNode(file: string, data: string, waitUntilSpar
   const { upgrade, action, next, agent, job } = prepared;
   if (action === "none") {
     // It may replace a staged release.
-    await replaceBinary(next.program, job.program);
+    if ((await sha256File(job.program).catch(ignore("ENOENT"))) !== (await sha256File(next.program)))
+      await installRelease(next, job.program);
     return { ...upgrade, result: "same" };
   }
   const running = beginUpgrade({ ...upgrade, sha256: await sha256File(file) });

@@ -22,6 +22,10 @@ export interface LocalUpgrade {
   result: "done" | "same" | "staged";
 }
 
+export interface PlannedUpgrade extends Omit<LocalUpgrade, "result"> {
+  action: "none" | "restart" | "stage" | "undo";
+}
+
 /** The first level whose agents can stage a release. An earlier one can only restart with it. */
 export const FIRST_STAGING_LEVEL = 8;
 

@@ -3,6 +3,7 @@ import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Command as CliCommand } from "commander";
+import { notFound } from "../../../src/base/errors.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
 import { startApi } from "../../../src/api/server.ts";
 import type { Handlers } from "../../../src/cli/handlers.ts";
@@ -99,10 +100,12 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
       await note("upgrade")(file, data);
       return { node: "n1", from: "0.1.0 (a)", to: "0.2.0 (b)", result: "done" };
     },
+    planUpgrade: async () => ({ node: "n1", from: "0.1.0 (a)", to: "0.2.0 (b)", action: "restart" }),
+    verifyRelease: () => Promise.reject(new Error("not here")),
     watchStagedRelease: () => Promise.reject(new Error("not here")),
     inspectRelease: () => Promise.reject(new Error("not here")),
     findLocalNodeId: async () => null,
-    openToSend: () => Promise.reject(new Error("not here")),
+    openToSend: (path) => Promise.reject(notFound("file", path)),
     packVmdk: async (path) => (await import("../../../src/storage/import/pack-vmdk.ts")).packVmdk(path),
     readImport: async (path, options) => (await import("../../../src/offline/read-import.ts")).readImport(path, options),
     licenses: () => Promise.resolve("yaml 2.9.1  ISC\n"),

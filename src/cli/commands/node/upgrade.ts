@@ -8,13 +8,13 @@ import type { Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { connectWithFailover, connectToNode } from "../../client/context.ts";
 import type { Handlers } from "../../handlers.ts";
-import { type Io, isDryRun, printWarnings } from "../../io.ts";
+import { type Io, isDryRun } from "../../io.ts";
 import { printList } from "../../output/format.ts";
 import { type GlobalOptions, type Session, withLocalSession, withSession } from "../../client/session.ts";
-import { applyConsent, type Consent, explainCosts } from "../../../model/disruption/cost.ts";
 import { type LocalUpgrade, SWITCH_HINT } from "../../../model/upgrade/release.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
-import { requireNoRefusal, waitUntilSpared } from "./restart-wait.ts";
+import { waitUntilSpared } from "./restart-wait.ts";
+import { previewAll, previewLocal } from "./upgrade/preview.ts";
 import { upgradeOneByOne } from "./upgrade/rolling.ts";
 import { stageEverywhere } from "./upgrade/stage.ts";
 import { switchTogether } from "./upgrade/switch.ts";
@@ -70,8 +70,10 @@ Examples:
         throw invalid("FILE", "is required", "to switch to a release that is staged on every node, run `roost upgrade --all`");
       const wait = (): Promise<void> => withLocalSession(io, command, (session) => waitUntilSpared(session, readConsents(options)));
       // A context would name another host.
-      await (isDryRun(io) ? wait() : withLocalSession(io, command, () => Promise.resolve()));
-      await print(io, command.outputFormat(), [await handlers.upgrade(path, findDataDir(io, command), wait)]);
+      await withLocalSession(io, command, () => Promise.resolve());
+      const dataDir = findDataDir(io, command);
+      if (isDryRun(io)) await previewLocal(io, await handlers.planUpgrade(path, dataDir), wait);
+      else await print(io, command.outputFormat(), [await handlers.upgrade(path, dataDir, wait)]);
     });
 }
 
@@ -141,8 +143,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   const nodes = await fetchNodes(session.client, session);
   const away = nodes.filter(isUnreachable);
   const ordered = upgradeOrder(nodes.filter((one) => !isUnreachable(one)));
-  if (isDryRun(io) && path !== undefined) await previewCosts(session, ordered, accepted);
-  io.dryRun?.()?.skip(`upgrade ${ordered.map(({ name }) => name).join(", ")}, in this order, or all together to a new feature level`);
+  if (isDryRun(io)) return await previewAll(session, handlers, { path, nodes: ordered, accepted });
   using clients = new DisposableStack();
   const lasting = clients.use(await connectWithFailover(io, flags, session));
   const targets: Target[] = [];
@@ -176,12 +177,6 @@ async function installEverywhere(upgrade: ClusterUpgrade, path: string, dataDir:
   } finally {
     await file.close();
   }
-}
-
-async function previewCosts({ io, call }: Session, nodes: readonly Node__Output[], accepted: readonly Consent[]): Promise<void> {
-  const answers = await Promise.all(nodes.map(({ id }) => call("NodeService", "GetNode", { node: id })));
-  for (const { node } of answers) if (node !== null) requireNoRefusal(node, accepted);
-  printWarnings(io, explainCosts(answers.flatMap(({ node }) => applyConsent(node?.restartCosts ?? [], accepted))));
 }
 
 /** Non-voters first and the leader last, so that there is only one election. */

@@ -4,7 +4,7 @@
  */
 import { sleep } from "../../../../base/async/timeout.ts";
 import { asRoostError } from "../../../../base/errors.ts";
-import { formatDurationExact, parseDuration } from "../../../../base/units.ts";
+import { formatDurationExact } from "../../../../base/units.ts";
 import { FIRST_STAGING_LEVEL } from "../../../../model/upgrade/release.ts";
 import { printWarnings } from "../../../io.ts";
 import type { ClusterUpgrade } from "./targets.ts";
@@ -20,10 +20,7 @@ export async function extendClaims({ session: { io, call }, lasting }: ClusterUp
   const { level, voters } = await call("ClusterService", "GetCluster", {});
   if (level >= FIRST_STAGING_LEVEL || voters === 1) return null;
   const { settings } = await call("ClusterService", "ListSettings", {});
-  const readMs = (key: string): number => {
-    const parsed = parseDuration(settings.find((setting) => setting.key === key)?.value ?? "");
-    return parsed.ok ? parsed.value : 0;
-  };
+  const readMs = (key: string): number => Number(settings.find((setting) => setting.key === key)?.value);
   const claimMs = Math.min(LONG_CLAIM_MS, MAX_CLAIM_IN_MARGINS * readMs("ha.marginMs"));
   if (claimMs <= readMs(KEY)) return null;
   const value = formatDurationExact(readMs(KEY));
