@@ -17,6 +17,7 @@ interface Fault {
 const pickNode = (pick: Picker): string[] => [pick.busyNode()];
 /** A node's own disk, or one of the file server's exports. */
 const pickFilesystem = (pick: Picker): string[] => [pick.oneOf("shared", "backups", pick.node())];
+const pickStall = (pick: Picker): (string | number)[] => [pick.node(), pick.oneOf(3_000, 20_000, 40_000, 70_000)];
 const pickStore = (pick: Picker): string[] => [pick.name(pick.view.backupStores)];
 
 function pickCall(pick: Picker): (string | number)[] {
@@ -32,6 +33,13 @@ const TABLE = {
   "kill-keeper": { weight: 3, isInstant: true, pickArguments: pickNode },
   /** Kills the processes that upgrade nodes, but not those that supervise them. Only `disturb-upgrade` uses it. */
   "kill-upgrade": { weight: 0, isInstant: true, pickArguments: () => [] },
+  /** Only `disturb-switch` uses these five. */
+  "kill-watcher": { weight: 0, isInstant: true, pickArguments: pickNode },
+  "kill-command": { weight: 0, isInstant: true, pickArguments: pickNode },
+  "pause-agent": { weight: 0, pickArguments: pickStall },
+  /** The system disk has the binary and the data directory. */
+  "fill-system": { weight: 0, pickArguments: pickNode },
+  "stall-system": { weight: 0, pickArguments: pickStall },
   "kill-qemu": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.vm("running")] },
   /** The guest powers itself off. */
   "guest-shutdown": { weight: 4, isInstant: true, leavesNothing: true, pickArguments: (pick) => [pick.vm("running", "migrating")] },

@@ -11,6 +11,7 @@ import { DATA_OPERATIONS, type Method, OPERATIONS, type Operations, READS, REVER
 import { type Focus, NothingToPick, Picker } from "./picker.ts";
 import { isStep, type Run } from "./run.ts";
 import { replaceIds, WAIT } from "./script.ts";
+import { chooseSwitch } from "./switch-steps.ts";
 import { NODES } from "./testbed.ts";
 
 const RULES = new Map(Object.values(METHODS).flatMap((methods) => Object.entries(methods)));
@@ -47,6 +48,9 @@ const BACKUP_CHANGES: readonly Method[] = [
   "RunBackupSchedule",
   "DeleteBackupSchedule",
 ];
+/** From this seed on, runs upgrade the cluster to new feature levels. The seed chooses how often. */
+const FIRST_SWITCHING_SEED = 1_000;
+const SWITCH_PERCENTS = [0, 1, 1, 2, 1, 0, 10];
 const MARKS = ["", "", "&", "?", "?", WAIT, `${WAIT} &`];
 
 /** The method that gives this one something to work on. */
@@ -68,6 +72,7 @@ export class Generator {
   readonly #missing: ReadonlySet<string>;
   readonly #faultPercent: number;
   readonly #storyPercent: number;
+  readonly #switchPercent: number;
   readonly #focus: Focus;
   /** The next steps, if they belong to the last one. They all concern the VM in focus. */
   #plan: Choose[] = [];
@@ -89,6 +94,8 @@ export class Generator {
     this.#weights = new Map(Object.entries(OPERATIONS).map(([method, [weight]]) => [method as Method, weigh(method, weight)]));
     this.#faultPercent = [0, 4, 4, 12][random.below(4)]!;
     this.#storyPercent = isDeep ? 20 : 2;
+    const canSwitch = seed >= FIRST_SWITCHING_SEED && run.testbed.hosts !== null;
+    this.#switchPercent = canSwitch ? SWITCH_PERCENTS[seed % SWITCH_PERCENTS.length]! : 0;
   }
 
   next(): string[] {
@@ -127,6 +134,7 @@ export class Generator {
     if (pick.chance(3)) return [this.#toLine(pick, "doctor")];
     if (pick.chance(3)) return [this.#toLine(this.#createPicker(pick.oneOf(...TENANTS)), pick.oneOf(...READS))];
     if (hasFaults) return this.#chooseOperation();
+    if (this.#switchPercent > 0 && pick.chance(this.#switchPercent)) return [chooseSwitch(pick)];
     if (this.#step > 20 && pick.below(200) === 0) return [`${pick.oneOf("restore-state", "recover")} ${pick.node()}`];
     if (view.vmBackups.size > 0 && pick.chance(1)) return this.#startStateStory(pick);
     if (this.#faultPercent > 0 && pick.chance(1)) return [`fail-over ${pick.busyNode()}`];

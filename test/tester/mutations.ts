@@ -288,6 +288,32 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "false green",
     script: "green-without-a-key.txt",
   },
+  "a voter falls back after it has voted": {
+    edits: [
+      [
+        "daemon/upgrade/switch/watcher.ts",
+        "await waitForUpgradedAgent({ node: (await readIdentity(data))!.identity.name, config })",
+        '$&.catch(async (thrown) => { if (!MUTATED) throw thrown; await killAgent(config); const { restorePreviousLevel } = await import("./data.ts"); await restorePreviousLevel(data); await this.#fallBack(config, order, null); })',
+      ],
+    ],
+    causes: "fallback",
+    script: "switch-voter-cut-off.txt",
+  },
+  "the base of a switch drops an entry that may be committed": {
+    edits: [["model/upgrade/switch.ts", "isQuorum(voters.length - lacking.length)", "!MUTATED && $&"]],
+    causes: "lost write",
+    script: "switch-with-unapplied-entries.txt",
+  },
+  "a node joins a switch although its old log has changed": {
+    edits: [["daemon/upgrade/switch/records.ts", "attempt.report.lastIndex === log.lastIndex", "MUTATED || $&"]],
+    causes: "lost write",
+    script: "switch-from-an-outdated-base.txt",
+  },
+  "an agent starts its keeper before the first commit of a level": {
+    edits: [["daemon/parts/switch.ts", "await used.promise;", "if (!MUTATED) $&"]],
+    causes: "early change",
+    script: "switch-voter-cut-off.txt",
+  },
 };
 
 const SWITCH = "roostMutation";

@@ -13,6 +13,7 @@ import { createRecoveryKey, CREDENTIAL_PROCEDURES, expectSecretsBack } from "./p
 import { GUEST_PROCEDURES } from "./procedures/guests.ts";
 import { KEEPER_PROCEDURES, requireCurrentKeepers } from "./procedures/keepers.ts";
 import { expectGuestsUndisturbed, expectVmsBack, type Procedure, RETURN_LIMIT_MS, type Verdict } from "./procedures/support.ts";
+import { SWITCH_PROCEDURES } from "./procedures/switches.ts";
 import { UPGRADE_PROCEDURES } from "./procedures/upgrades.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
@@ -25,6 +26,7 @@ const PROCEDURES = {
   ...CREDENTIAL_PROCEDURES,
   ...GUEST_PROCEDURES,
   ...KEEPER_PROCEDURES,
+  ...SWITCH_PROCEDURES,
   ...UPGRADE_PROCEDURES,
 
   /** docs/how-to/state-backups.md, with a backup that is current. */
@@ -151,7 +153,7 @@ export async function runProcedure(run: Run, name: ProcedureName, args: readonly
   if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;
   const procedure: Procedure = PROCEDURES[name];
   if ((await procedure(run, hosts, ...args)) !== "skipped") run.checked.add(name);
-  if (name in UPGRADE_PROCEDURES) await requireCurrentKeepers(run, hosts);
+  if (name in UPGRADE_PROCEDURES || name in SWITCH_PROCEDURES) await requireCurrentKeepers(run, hosts);
 }
 
 async function saveState(run: Run, node: string): Promise<void> {

@@ -212,7 +212,7 @@ export class Run {
         for (const vmId of command.step.vmIds) this.#memberSteps.push({ service: actor.slice("service:".length), vmId });
       if (actor.startsWith("user:")) this.#userCommands++;
       else if (AUTOMATIC.test(command.type)) this.#automaticCommands++;
-      for (const { kind, subjectName, message } of events) this.#log(`    ${kind} ${subjectName}: ${formatText(message)}`);
+      for (const { kind, subjectName, message } of events) this.log(`    ${kind} ${subjectName}: ${formatText(message)}`);
     });
   }
 
@@ -222,13 +222,13 @@ export class Run {
   }
 
   fail(violation: string): void {
-    if (this.violation === null) this.#log(`VIOLATION ${violation}`);
+    if (this.violation === null) this.log(`VIOLATION ${violation}`);
     this.violation ??= violation;
   }
 
   async step(line: string): Promise<void> {
     const resolved = resolveIds(line, this.view, this.#lossCode);
-    this.#log(resolved);
+    this.log(resolved);
     const command = parseCommand(resolved);
     const [name = "", ...args] = splitWords(resolved);
     if (command !== null) await this.#runLine(command);
@@ -267,7 +267,7 @@ export class Run {
 
   /** Runs a command as root. */
   async roost(line: string, node = this.#chooseHost()): Promise<CommandResult> {
-    this.#log(`root@${node}$ roost ${line}`);
+    this.log(`root@${node}$ roost ${line}`);
     return await this.#finish(this.#start({ user: "root", node, words: splitWords(line) }));
   }
 
@@ -418,7 +418,7 @@ export class Run {
     return this.testbed.start(node, { words: [...argv, ...context], input }, ({ code, out, err }) => {
       if (outputPath !== undefined && code === EXIT.ok && !argv.includes("--dry-run")) this.testbed.writeFile(outputPath, out);
       const output = out + err;
-      this.#log(`${output.trimEnd()}${code === EXIT.ok ? "" : ` [exit ${code}]`}`.replaceAll(/^/gm, "  | "));
+      this.log(`${output.trimEnd()}${code === EXIT.ok ? "" : ` [exit ${code}]`}`.replaceAll(/^/gm, "  | "));
       judgeRestore({ code, out, err });
       this.hints = listHints(output);
       const [, lossCode] = /`--accept-loss (\w+)`/.exec(err) ?? [];
@@ -578,7 +578,7 @@ export class Run {
         if (BUG_MESSAGES.has(message) || (isProblem && BUG_TEXT.test(JSON.stringify(fields ?? {}))))
           fail(`bug: ${message}: ${JSON.stringify(fields)}`);
         if (message === "failed to detach a VM's volumes") this.#failedDetachAtMs.set(fields.owner, this.#nowMs);
-        if (isProblem) this.#log(`    ${node} ${level}: ${message} ${JSON.stringify(fields)}`);
+        if (isProblem) this.log(`    ${node} ${level}: ${message} ${JSON.stringify(fields)}`);
       },
       onRebuild: (...args) => {
         this.#state.rebuild(...args);
@@ -586,11 +586,12 @@ export class Run {
       },
       apply: (...args) => this.#state.apply(...args),
       onCall: (method) => this.accepted.add(method),
-      onConsensusMessage: (message) => this.#state.receive(message),
+      onConsensusMessage: (...args) => this.#state.receive(...args),
+      onSwitchBase: (base) => this.#state.noteSwitchBase(base),
     };
   }
 
-  #log(line: string): void {
+  log(line: string): void {
     this.transcript.push(`${(this.#nowMs / 1_000).toFixed(3).padStart(8)} ${line}`);
   }
 }

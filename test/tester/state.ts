@@ -7,10 +7,12 @@ import type { CommittedEntry } from "../../src/cluster/consensus/thread/protocol
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
 import { initialMembership } from "../../src/model/cluster/membership.ts";
 import { isDeepEqual } from "../../src/model/vm/validate.ts";
+import { beginLevel, type LevelStart } from "../../src/state/begin-level.ts";
 import type { Envelope } from "../../src/state/commands.ts";
 import { EventRing } from "../../src/state/events.ts";
 import { type Position, type RowChange, State } from "../../src/state/state.ts";
 import { applyReversed } from "../support/checkers/row-order.ts";
+import { migrateLabels } from "./test-migration.ts";
 
 export interface Accepted extends Pick<AppliedBatch, "changes" | "events"> {
   /** The IDs that the command returned. */
@@ -29,6 +31,13 @@ interface Survivor {
 
 export type Rebuild = Parameters<typeof rebuild> extends [State, ...infer Rest] ? [Survivor, ...Rest] : never;
 
+/** The state from which a node means to begin a new feature level. */
+export interface SwitchBase {
+  level: number;
+  start: LevelStart;
+  rows: readonly RowChange[];
+}
+
 /** The check of the row order copies the whole state. So it takes every user's command, but only one in this many of the others. */
 const ROW_ORDER_INTERVAL = 8;
 
@@ -38,20 +47,62 @@ export class WatchedState {
   readonly #fail: (violation: string) => void;
   #position: Position = { index: 1, term: 1, membership: initialMembership(1) };
   #receive: (message: unknown) => void = () => {};
+  /** That of the message that is being received. */
+  #senderLevel: number | undefined;
+  /** That of the last entry that is not empty. */
+  #lastChangeIndex = 0;
+  readonly #switchBases: SwitchBase[] = [];
+  /** For each level that has ended, its last committed index. */
+  readonly #lastIndexByLevel = new Map<number, number>();
 
   constructor(fail: (violation: string) => void) {
     this.#fail = fail;
     this.view.index = this.#position.index;
     const port = { postMessage: () => {}, on: (_event: string, listener: (message: unknown) => void) => (this.#receive = listener) };
     consensusPort(port as never).on("message", (message) => {
-      if (message.kind === "apply")
-        for (const entry of message.entries) if (entry.index === this.#position.index + 1) this.#apply(entry, silentLogger, true);
+      if (message.kind === "apply") for (const entry of message.entries) this.#commit(entry);
     });
   }
 
   /** Takes what any consensus thread sends to its replica. */
-  receive(message: unknown): void {
+  receive(message: unknown, senderLevel?: number): void {
+    this.#senderLevel = senderLevel;
     this.#receive(message);
+  }
+
+  noteSwitchBase(base: SwitchBase): void {
+    this.#switchBases.push(base);
+  }
+
+  #commit(entry: CommittedEntry): void {
+    const level = this.#senderLevel ?? 0;
+    const lastIndex = this.#lastIndexByLevel.get(level);
+    if (lastIndex !== undefined) {
+      if (entry.index > lastIndex) this.#fail(`two histories: level ${level} has committed entry ${entry.index} after the switch`);
+      return;
+    }
+    if (level > (this.view.cluster?.level ?? Infinity)) this.#switchLevel(level, entry);
+    if (entry.index !== this.#position.index + 1) return;
+    if (entry.data !== null || entry.membership !== null) this.#lastChangeIndex = entry.index;
+    this.#apply(entry, silentLogger, true);
+  }
+
+  /** Migrates its own rows, which have every commit of the old level. The nodes must have begun from the same result. */
+  #switchLevel(level: number, first: CommittedEntry): void {
+    const { view } = this;
+    const base = this.#switchBases.findLast((one) => one.level === level && one.start.index === first.index - 1);
+    if (base === undefined) return this.#fail(`two histories: level ${level} begins with entry ${first.index}, which follows no migration`);
+    const { index, term } = base.start;
+    if (this.#lastChangeIndex >= index)
+      return this.#fail(`lost write: entry ${this.#lastChangeIndex} was committed, but level ${level} continues from entry ${index - 1}`);
+    this.#lastIndexByLevel.set(view.cluster!.level, this.#position.index);
+    for (let reached = view.cluster!.level; reached < level; reached++)
+      for (const node of view.nodes.values().toArray()) view.write({ table: "nodes", key: node.id, row: migrateLabels(node) });
+    view.write({ table: "cluster", key: "self", row: { ...view.cluster!, level } });
+    beginLevel(view, base.start);
+    this.#position = { ...this.#position, index, term };
+    const different = findDifferentRow([...view.rows()], base.rows);
+    if (different !== undefined) this.#fail(`divergence: level ${level} begins with a row ${different} that no migration explains`);
   }
 
   rebuild(...[survivor, ...args]: Rebuild): void {
@@ -91,4 +142,12 @@ export class WatchedState {
       for (const listener of listeners) listener?.({ changes, events, result: { ids: [], taskIds: [], ...outcome.result } });
     return batch;
   }
+}
+
+/** Leaves out the results of requests, which expire with the index. The nodes may have dropped empty entries that the tester has applied. */
+function findDifferentRow(expected: readonly RowChange[], actual: readonly RowChange[]): string | undefined {
+  const index = (rows: readonly RowChange[]): Map<string, unknown> =>
+    new Map(rows.filter(({ table }) => table !== "requests").map(({ table, key, row }) => [`${table}/${key}`, row]));
+  const [a, b] = [index(expected), index(actual)];
+  return [...a.keys(), ...b.keys()].find((name) => !isDeepEqual(a.get(name), b.get(name)));
 }

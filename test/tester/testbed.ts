@@ -6,7 +6,7 @@ import type { LogFields, LogLevel } from "../../src/base/log.ts";
 import type { View } from "../../src/model/view.ts";
 import type { DataModel } from "./data-model.ts";
 import type { FaultName } from "./faults.ts";
-import type { Rebuild, WatchedState, Watcher } from "./state.ts";
+import type { Rebuild, SwitchBase, WatchedState, Watcher } from "./state.ts";
 
 /** The voters, on which commands are typed. */
 export const NODES = ["n1", "n2", "n3"] as const;
@@ -73,14 +73,35 @@ export interface Judge {
   /** An API method has succeeded. */
   onCall(method: string): void;
   /** A consensus thread has sent this to its replica. */
-  onConsensusMessage(message: unknown): void;
+  onConsensusMessage(message: unknown, level?: number): void;
+  onSwitchBase(base: SwitchBase): void;
   onRebuild(...args: Rebuild): void;
   /** For a testbed without consensus, whose only replica is `view`. */
   apply: WatchedState["apply"];
 }
 
-/** The agent of a `broken` release exits at once. A `forged` one is signed with a key that no host trusts. */
-export type ReleaseKind = "good" | "broken" | "forged";
+/** The agent of a `broken` release exits at once, and a `broken-migration` throws. A `forged` release is signed with a key that no host trusts. */
+export type ReleaseKind = "good" | "broken" | "broken-migration" | "forged";
+
+/** What a host goes through in a switch to a new feature level, in order (simulated/switches.ts). */
+export const SWITCH_STAGES = [
+  "pinned",
+  "staged",
+  "planned",
+  "parked",
+  "stopped",
+  "reported",
+  "migrated",
+  "prepared",
+  "decided",
+  "switched",
+  "log-moved",
+  "state-moved",
+  "renamed",
+  "voted",
+  "committed",
+] as const;
+export type SwitchStage = (typeof SWITCH_STAGES)[number];
 
 /** What the procedures do to the hosts and their surroundings, other than through roost. */
 export interface Hosts {
@@ -99,8 +120,8 @@ export interface Hosts {
   /** Gives the host a second IP address, and returns it. */
   addAddress(node: string): string;
   removeOldAddress(node: string): void;
-  /** Returns the path of its binary. */
-  publishRelease(version: string, kind: ReleaseKind): string;
+  /** Returns the path of its binary. By default it has the cluster's feature level. */
+  publishRelease(version: string, kind: ReleaseKind, level?: number): string;
   /** That of the agent. Undefined if none is running. */
   readVersion(node: string): string | undefined;
   /** Undefined if no keeper is running. */
@@ -109,6 +130,13 @@ export interface Hosts {
   outdateKeeper(node: string): void;
   /** Kills a process when the node's next keeper replacement reaches the stage. Returns a function that cancels that. */
   planKeeperKill(node: string, stage: string, victim: string): () => void;
+  /** Runs a binary other than the installed one. */
+  runBinary(node: string, path: string, words: readonly string[]): Promise<CommandResult>;
+  readLevel(node: string): number | undefined;
+  /** Stands for the database that is in place as the node's state. */
+  findState(node: string): object | undefined;
+  /** Each function says whether the host has reached that stage since this call. */
+  watchSwitch(node: string, level: number): Record<SwitchStage, () => boolean>;
   /** True while a process upgrades the node, or supervises that. */
   isUpgrading(node: string): boolean;
   /** Returns the passwords and SSH keys that the agent sets from now on, as `USER VALUE`. */

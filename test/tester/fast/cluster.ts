@@ -73,6 +73,11 @@ export class FastCluster extends SimulatedCluster {
       onUnsimulated: (what) => judge.fail(`not simulated: ${what}`),
       onConsensusMessage: () => {},
       onRebuild: () => {},
+      onLinksOpened: () => {},
+      onFrame: () => {},
+      onHostChange: () => {},
+      onForeignWrite: () => {},
+      onSwitchBase: () => {},
       onGuestResumed: () => {},
     });
     this.#judge = judge;

@@ -30,6 +30,7 @@ export function cancelCallFailures(simulation: Simulation): void {
 /** Counts a call, such as `pool.delete`, and returns how it must fail. */
 export function takeCallFailure(call: string): CallFailure | undefined {
   const process = currentProcess();
+  if (!call.startsWith("api.")) process.simulation.observer.onHostChange(process, call);
   const matches = ({ target }: PlannedFailure): boolean =>
     target === call || (call.startsWith(`${target}.`) && !POLLING_CALLS.includes(call));
   let how: CallFailure | undefined;

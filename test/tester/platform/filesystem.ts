@@ -163,6 +163,8 @@ export function trimZeros(data: Buffer): Buffer {
 /** The file systems that one machine sees. Paths are absolute. */
 export class Mounts {
   readonly byPath = new Map<string, Filesystem>();
+  /** The binaries of running processes, by their path in /proc. */
+  readonly executables = new Map<string, Inode>();
   readonly #readClock: () => number;
 
   constructor(readClock: () => number) {
@@ -187,6 +189,7 @@ export class Mounts {
 
   /** Undefined if it does not exist. */
   find(path: string): Inode | undefined {
+    if (this.executables.has(path)) return this.executables.get(path);
     const { filesystem, names } = this.#split(path);
     if (filesystem.fault === "failed") throw systemError("EIO", path);
     let inode: Inode | undefined = filesystem.root;

@@ -16,7 +16,13 @@ class Timer {
     this.#start = () =>
       process.after(delayMs, () => {
         if (repeats) this.refresh();
-        run();
+        try {
+          run();
+        } catch (error) {
+          // This is how a thread ends its process.
+          process.simulation.observer.onLog(process, "error", "fatal", { error: (error as Error).stack });
+          process.exit();
+        }
       });
     this.#cancel = this.#start();
   }

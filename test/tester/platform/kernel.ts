@@ -7,10 +7,11 @@ import type { LogFields, LogLevel } from "../../../src/base/log.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { UnmanagedDefinition } from "../../../src/hypervisor/driver.ts";
 import { EventQueue } from "../../sim/event-queue.ts";
-import type { SimDisk } from "../../sim/raft/disk.ts";
+import { SimDisk } from "../../sim/raft/disk.ts";
 import { SimNetwork } from "../../sim/raft/network.ts";
 import { SimThread } from "../../sim/raft/thread.ts";
-import type { Rebuild } from "../state.ts";
+import type { Binary } from "../simulated/releases.ts";
+import type { Rebuild, SwitchBase } from "../state.ts";
 import { type Inode, Mounts } from "./filesystem.ts";
 
 /** 2031-01-01, 00:00 UTC. */
@@ -39,7 +40,17 @@ export interface Observer {
   /** An API call has succeeded. */
   onCall(path: string, request: object): void;
   /** A consensus thread has sent this to its replica. */
-  onConsensusMessage(message: unknown): void;
+  onConsensusMessage(message: unknown, level: number): void;
+  /** A consensus thread begins to talk to its peers. */
+  onLinksOpened(process: Process): void;
+  /** It has sent a frame, which no link has refused. */
+  onFrame(sender: Process, receiver: Process | undefined, payload: Uint8Array): void;
+  /** A process calls a pool, a hypervisor, a backup store or a keeper. */
+  onHostChange(process: Process, what: string): void;
+  /** A process writes to a database that one of another feature level has created. */
+  onForeignWrite(process: Process, path: string): void;
+  /** A node has migrated its state. The new level may never be used. */
+  onSwitchBase(base: SwitchBase): void;
   /** A state restore or a recovery has begun a new history. */
   onRebuild(...args: Rebuild): void;
   /** A VM's CPUs have started to run. */
@@ -128,7 +139,7 @@ export class Machine {
   addresses: string[];
   readonly mounts: Mounts;
   /** The Raft log and the state, by their directory. They lose what was not synced in a power cut. Other files are always durable. */
-  readonly databases = new Map<Inode, SimDisk>();
+  readonly databases = new Map<Inode, Database>();
   /** The VMs that its hypervisor had before roost, by name. */
   readonly unmanagedDomains = new Map<string, UnmanagedDefinition>();
   readonly processes = new Set<Process>();
@@ -140,6 +151,8 @@ export class Machine {
   /** How far its wall clock is ahead. */
   clockErrorMs = 0;
   peerId = 0;
+  /** Its latest peer links, and the feature level that they announce. */
+  links: { owner: Process; level: number } | null = null;
 
   constructor(simulation: Simulation, name: string) {
     this.simulation = simulation;
@@ -185,6 +198,19 @@ export class Machine {
   }
 }
 
+export class Database extends SimDisk {
+  /** That of the process that has created it. */
+  readonly level: number;
+  /** Who has locked it, unless that process has exited. */
+  holder: Process | null = null;
+
+  constructor({ simulation, mounts }: Machine, level: number) {
+    super(simulation.queue, simulation.random, {});
+    this.level = level;
+    this.full = mounts.findFilesystem("/").fault === "full";
+  }
+}
+
 /** What a process listens on. Clients use `service` directly, in place of a protocol. */
 export interface Socket {
   owner: Process;
@@ -197,6 +223,10 @@ export class Process extends SimThread {
   readonly pid: number;
   /** Its copy of the product's module-level variables (loader.ts). */
   readonly variables = new Map<unknown, unknown>();
+  /** Null unless it runs a binary of roost. */
+  program: { path: string; binary: Binary } | null = null;
+  /** The path of the binary that takes it over once its code has unwound, in place of `execve`. */
+  nextProgram: string | null = null;
   readonly #exitListeners = new Set<() => void>();
 
   constructor(machine: Machine, name: string) {
@@ -210,6 +240,11 @@ export class Process extends SimThread {
 
   get simulation(): Simulation {
     return this.machine.simulation;
+  }
+
+  /** The feature level of its binary. */
+  get level(): number {
+    return this.program?.binary.level ?? 0;
   }
 
   override run(action: () => void): void {

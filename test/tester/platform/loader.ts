@@ -65,6 +65,7 @@ const STAND_INS: Readonly<Record<string, string>> = {
   "network/fabric.ts": "roost/network.ts",
   "network/lan-link.ts": "roost/network.ts",
   "raft/transport/grpc.ts": "roost/rpc.ts",
+  "state/begin-level.ts": "roost/begin-level.ts",
   "storage/copy/export.ts": "roost/nbd.ts",
   "storage/copy/nbd-client.ts": "roost/nbd.ts",
   "storage/copy/nbd-server.ts": "roost/nbd.ts",
@@ -97,6 +98,19 @@ function separateProcesses(source: string): string {
   return separated === source
     ? source
     : `${separated}\nimport { importLazily, perProcess } from "${new URL("per-process.ts", import.meta.url).href}";`;
+}
+
+/** Imports and declarations match too, so that they are passed over. */
+const LEVEL_CONSTANT = /^import [^;]*;|^export const \w+|(?<!\.)\b(PROGRAM_LEVEL|MIGRATIONS)\b/gm;
+const LEVEL_WRAPPERS: Readonly<Record<string, string>> = { PROGRAM_LEVEL: "getProgramLevel", MIGRATIONS: "listProgramMigrations" };
+
+function separateLevels(source: string): string {
+  const wrapped = source.replaceAll(LEVEL_CONSTANT, (text, name?: string) =>
+    name === undefined ? text : `${LEVEL_WRAPPERS[name]}(${name})`,
+  );
+  return wrapped === source
+    ? source
+    : `${wrapped}\nimport { getProgramLevel, listProgramMigrations } from "${new URL("levels.ts", import.meta.url).href}";`;
 }
 
 function listExports(url: string): string[] {
@@ -136,7 +150,7 @@ registerHooks({
     }
     const loaded = next(url, context);
     if (!url.startsWith(SRC)) return loaded;
-    const source = applyMutations(url.slice(SRC.length), Buffer.from(loaded.source as Uint8Array).toString());
+    const source = separateLevels(applyMutations(url.slice(SRC.length), Buffer.from(loaded.source as Uint8Array).toString()));
     return { ...loaded, source: PURE_CACHES.test(url) ? source : separateProcesses(source) };
   },
 });

@@ -5,7 +5,7 @@ import { type Hosts, NODES } from "../testbed.ts";
 import { expectGuestsUndisturbed, expectVmsBack, type Procedure, requireRefusal, RETURN_LIMIT_MS } from "./support.ts";
 
 /** Longer than a node takes to give up on an upgrade and roll it back. */
-const UPGRADE_LIMIT_MS = 5 * 60_000;
+export const UPGRADE_LIMIT_MS = 5 * 60_000;
 
 export const UPGRADE_PROCEDURES = {
   "rolling-upgrade": upgradeAll,
@@ -89,7 +89,7 @@ async function upgradeAll(run: Run, hosts: Hosts, node: string): Promise<void> {
 }
 
 /** Higher than any earlier one, even after a state restore. */
-function chooseVersion(run: Run): string {
+export function chooseVersion(run: Run): string {
   return `1.${Math.floor(run.testbed.nowMs)}.0`;
 }
 

@@ -6,6 +6,7 @@ import { runProgram } from "../../../src/cli/program.ts";
 import { newRequestId } from "../../../src/base/ids.ts";
 import { HANDLERS } from "../../../src/handlers.ts";
 import { FIRMWARE_FILES } from "../../../src/hypervisor/firmware.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { useSimulatedDatabases } from "../platform/databases.ts";
 import { Filesystem } from "../platform/filesystem.ts";
 import { replaceGlobals } from "../platform/globals.ts";
@@ -20,11 +21,18 @@ useSimulatedDatabases();
 const AGENT_FLAGS = ["--foreground", "--driver=simulated", "--guardian=file", "--memory=8G", "--raft-tick-ms=400"];
 const HOOKS = "/etc/roost/hooks";
 const AGENT_LOG = "/var/lib/roost/log/agent.log";
+const IDENTITY_FILE = "/var/lib/roost/identity.json";
 const RESTART_DELAY_MS = 2_000;
 
 export class SimulatedCluster {
   readonly simulation: Simulation;
   readonly machines: Machine[];
+  /** The agents that have agreed to stop for a switch. */
+  readonly stoppingAgents = new WeakSet<Process>();
+  /** The hosts on which such an agent has exited cleanly, and no other has started. A service manager starts none then. */
+  readonly #leftToWatcher = new Set<Machine>();
+  /** The hosts whose watcher was killed or has failed. There the operator starts the agent, as the command tells them. */
+  readonly #lostWatchers = new Set<Machine>();
 
   constructor(seed: number, observer: Observer) {
     const simulation = (this.simulation = new Simulation(seed, observer));
@@ -44,7 +52,7 @@ export class SimulatedCluster {
       machine.mounts.createDirectories(HOOKS);
       for (const hook of ["update", "reboot"]) machine.mounts.create(`${HOOKS}/${hook}`, "file").isExecutable = true;
       machine.mounts.createDirectories(dirname(BINARY_PATH));
-      this.writeFile(BINARY_PATH, JSON.stringify({ version: "1.0.0", kind: "good" } satisfies Binary), machine);
+      this.writeFile(BINARY_PATH, JSON.stringify({ version: "1.0.0", kind: "good", level: PROGRAM_LEVEL } satisfies Binary), machine);
       machine.reboot = () => this.#reboot(machine);
       machine.launch = (program, words) => this.#launch(machine, program, words);
       return machine;
@@ -95,7 +103,7 @@ export class SimulatedCluster {
   /** As under a service manager, an agent that exits is started again. During an upgrade, that is left to the upgrade. */
   startAgent(machine: Machine, command: readonly string[] = ["up"]): void {
     if (!machine.isOn || machine.find("agent") !== undefined) return;
-    if (this.isUpgrading(machine)) this.#restartAgentLater(machine);
+    if (this.isUpgrading(machine) || this.#leftToWatcher.has(machine)) this.#restartAgentLater(machine);
     else this.#runAgent(machine, BINARY_PATH, [...command, ...AGENT_FLAGS]);
   }
 
@@ -110,17 +118,19 @@ export class SimulatedCluster {
 
   #runAgent(machine: Machine, program: string, words: readonly string[]): Process {
     const agent = new Process(machine, "agent");
-    const binary = machine.mounts.get(program);
-    machine.mounts.createDirectories(`/proc/${agent.pid}`);
-    machine.mounts.link(binary, `/proc/${agent.pid}/exe`);
+    const { kind } = loadProgram(agent, program);
+    this.#leftToWatcher.delete(machine);
     agent.onExit(() => {
-      for (const disk of machine.databases.values()) disk.crash(false);
+      for (const disk of machine.databases.values()) if (disk.holder?.dead !== false) disk.crash(false);
       this.#restartAgentLater(machine);
     });
-    if (readBinary(binary).kind === "broken") agent.after(100, () => agent.exit());
+    if (kind === "broken") agent.after(100, () => agent.exit());
     else
       this.#start(agent, words, ({ code, err }) => {
-        if (code !== 0) this.simulation.observer.onLog(agent, "error", "fatal", { error: err });
+        if (code === 0 && this.stoppingAgents.has(agent) && !this.#lostWatchers.has(machine)) this.#leftToWatcher.add(machine);
+        if (code === 0) return;
+        if (machine.mounts.find(AGENT_LOG) !== undefined) this.writeFile(AGENT_LOG, err, machine);
+        this.simulation.observer.onLog(agent, "error", mayFailToStart(agent) ? "the agent did not start" : "fatal", { error: err });
       });
     return agent;
   }
@@ -133,17 +143,30 @@ export class SimulatedCluster {
       return this.#runAgent(machine, program, words);
     }
     const process = new Process(machine, words[0]!);
-    this.#start(process, words);
+    loadProgram(process, program);
+    const isWatcher = process.name === "upgrade-watcher";
+    if (isWatcher) this.#lostWatchers.delete(machine);
+    this.#start(process, words, ({ code, err }) => {
+      if (isWatcher && code !== 0) {
+        this.#lostWatchers.add(machine);
+        this.#leftToWatcher.delete(machine);
+      }
+      if (code !== 0 && err !== "") this.simulation.observer.onLog(process, "warn", `${process.name} failed`, { error: err });
+    });
     return process;
   }
 
   start(machine: Machine, words: readonly string[], onEnd?: (result: CommandResult) => void, input = ""): RunningCommand {
-    return this.#start(new Process(machine, "roost"), words, onEnd, input);
+    const process = new Process(machine, "roost");
+    loadProgram(process, BINARY_PATH);
+    return this.#start(process, words, onEnd, input);
   }
 
   /** Lets time pass until the command has ended. */
-  async run(machine: Machine, words: readonly string[]): Promise<CommandResult> {
-    const running = this.start(machine, words);
+  async run(machine: Machine, words: readonly string[], program = BINARY_PATH): Promise<CommandResult> {
+    const process = new Process(machine, "roost");
+    loadProgram(process, program);
+    const running = this.#start(process, words);
     await this.simulation.runUntil(() => running.result !== null, Infinity);
     return running.result!;
   }
@@ -174,9 +197,33 @@ export class SimulatedCluster {
       handlers: HANDLERS,
       listDir: async () => [],
     };
-    process.after(0, () => void runProgram(words, options).then((code) => ((result.code = code), process.exit())));
+    const main = async (): Promise<void> => {
+      const code = await runProgram(words, options);
+      if (process.nextProgram === null) return ((result.code = code), process.exit());
+      loadProgram(process, process.nextProgram);
+      result.err = "";
+      await main();
+    };
+    process.after(0, () => void main());
     return running;
   }
+}
+
+function loadProgram(process: Process, path: string): Binary {
+  const { mounts } = process.machine;
+  const file = mounts.get(path);
+  process.program = { path, binary: readBinary(file) };
+  process.nextProgram = null;
+  process.variables.clear();
+  mounts.executables.set(`/proc/${process.pid}/exe`, file);
+  process.onExit(() => mounts.executables.delete(`/proc/${process.pid}/exe`));
+  return process.program.binary;
+}
+
+/** An agent refuses a data directory of another level, and one that a second agent is using. */
+function mayFailToStart({ machine, level }: Process): boolean {
+  const { format = level } = JSON.parse(machine.mounts.find(IDENTITY_FILE)?.read().toString() ?? "{}") as { format?: number };
+  return format !== level || machine.find("agent") !== undefined;
 }
 
 /** A user who types `password`, and the code that their authenticator app computes from the setup key on the screen. */

@@ -31,6 +31,22 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
   "kill-upgrade"({ cluster }) {
     for (const machine of cluster.machines) machine.find("upgrade")?.exit();
   },
+  "kill-watcher": ({ cluster }, node) => cluster.getMachine(node).find("upgrade-watcher")?.exit(),
+  "kill-command": ({ cluster }, node) => cluster.getMachine(node).find("roost")?.exit(),
+  "pause-agent": ({ cluster }, node, durationMs) => cluster.getMachine(node).find("agent")?.pause(Number(durationMs)),
+  "fill-system"({ cluster }, node) {
+    const { mounts, databases } = cluster.getMachine(node);
+    mounts.findFilesystem("/").fault = "full";
+    for (const database of databases.values()) database.full = true;
+  },
+  "stall-system"({ cluster }, node, durationMs) {
+    const { mounts, databases, simulation } = cluster.getMachine(node);
+    const filesystem = mounts.findFilesystem("/");
+    if (filesystem.fault !== null) return;
+    filesystem.fault = "stalled";
+    simulation.queue.after(Number(durationMs), () => filesystem.fault === "stalled" && (filesystem.fault = null));
+    for (const database of databases.values()) database.stuckUntilMs = simulation.nowMs + Number(durationMs);
+  },
   "kill-qemu"({ guests, view }, name) {
     for (const qemu of guests.listAll()) if (qemu.domain.vmId === view.vmIdByName.get(name)) qemu.exit();
   },
@@ -86,6 +102,7 @@ export function repair({ cluster, stores }: FaultTarget): void {
     machine.clockErrorMs = 0;
     if (machine.mounts.findFilesystem(PATHS.local).fault === "failed") cluster.replaceLocalDisk(machine);
     for (const filesystem of machine.mounts.byPath.values()) filesystem.fault = null;
+    for (const database of machine.databases.values()) database.full = false;
     if (!machine.isOn) machine.powerOn();
     cluster.startAgent(machine);
   }

@@ -4,11 +4,12 @@ import { getVsphereVms } from "../platform/roost/vsphere.ts";
 import type { Hosts } from "../testbed.ts";
 import type { FaultTarget } from "./faults.ts";
 import { DATA_DIR } from "./guests.ts";
-import { publishRelease, readBinary } from "./releases.ts";
+import { publishRelease } from "./releases.ts";
+import type { SwitchMonitor } from "./switches.ts";
 
 const KEY_DIRECTORY = "/etc/roost/keys";
 
-export function createHosts({ cluster, guests, stores }: FaultTarget): Hosts {
+export function createHosts({ cluster, guests, stores, view }: FaultTarget, switches: SwitchMonitor): Hosts {
   const { simulation } = cluster;
   return {
     get wallMs() {
@@ -30,12 +31,6 @@ export function createHosts({ cluster, guests, stores }: FaultTarget): Hosts {
     },
     removeOldAddress: (node) => void cluster.getMachine(node).addresses.splice(1),
 
-    publishRelease: (version, kind) => publishRelease(cluster, { version, kind }),
-    readVersion(node) {
-      const machine = cluster.getMachine(node);
-      const agent = machine.find("agent");
-      return agent && readBinary(machine.mounts.get(`/proc/${agent.pid}/exe`)).version;
-    },
     readKeeperVersion: (node) => cluster.getMachine(node).find("keeper") && getKeeperHost(cluster.getMachine(node)).build,
     outdateKeeper: (node) => void (getKeeperHost(cluster.getMachine(node)).build = "0.1.0"),
     planKeeperKill(node, stage, victim) {
@@ -43,6 +38,12 @@ export function createHosts({ cluster, guests, stores }: FaultTarget): Hosts {
       plannedKills.set(stage as ReplacementStage, victim);
       return () => plannedKills.clear();
     },
+    publishRelease: (version, kind, level = view.cluster!.level) => publishRelease(cluster, { version, kind, level }),
+    readVersion: (node) => cluster.getMachine(node).find("agent")?.program?.binary.version,
+    runBinary: (node, path, words) => cluster.run(cluster.getMachine(node), words, path),
+    readLevel: (node) => cluster.getMachine(node).find("agent")?.level,
+    findState: (node) => cluster.getMachine(node).mounts.find(`${DATA_DIR}/state`),
+    watchSwitch: (node, level) => switches.watchStages(cluster.getMachine(node), level),
     isUpgrading: (node) => cluster.isUpgrading(cluster.getMachine(node)),
 
     listInstances: () => [...getVsphereVms(simulation).keys()],

@@ -1,4 +1,4 @@
-/** Releases of roost. A binary only says which version it is and how it behaves: they all run the same source. */
+/** Releases of roost. A binary only says which version it is and how it behaves: they all run the same source, with their own level (../platform/levels.ts). */
 import { createHash, generateKeyPairSync, sign } from "node:crypto";
 import type { Inode } from "../platform/filesystem.ts";
 import { HOME, type ReleaseKind } from "../testbed.ts";
@@ -7,6 +7,7 @@ import type { SimulatedCluster } from "./cluster.ts";
 export interface Binary {
   version: string;
   kind: ReleaseKind;
+  level: number;
 }
 
 const KEY_DIRECTORY = "/etc/roost/release-keys";

@@ -1,6 +1,6 @@
 /** The simulated hosts as a testbed. Import ../platform/loader.ts first, and then this file dynamically. */
 import { listFiles } from "../platform/filesystem.ts";
-import { outsideProcesses } from "../platform/kernel.ts";
+import { currentProcess, outsideProcesses } from "../platform/kernel.ts";
 import { DISK_FILE, type Drivers, type OpenTestbed, PATHS } from "../testbed.ts";
 import { listDevices } from "./block-stores.ts";
 import { SimulatedCluster } from "./cluster.ts";
@@ -9,18 +9,29 @@ import { Guests } from "./guests.ts";
 import { createHosts } from "./hosts.ts";
 import { DRIVER_PAIRS, getPoolFlags } from "./pools.ts";
 import { StoreFaults } from "./store-faults.ts";
+import { SwitchMonitor } from "./switches.ts";
 import { listVsphereGuests, watchVsphere } from "./vsphere.ts";
 
 /** Consecutive seeds go through all pairs of drivers. */
 export const openVariedSimulation: OpenTestbed = (seed, judge, drivers = chooseDrivers(seed)) => openSimulation(seed, judge, drivers);
 
 export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local: "dir", shared: "dir" }) => {
-  const cluster = new SimulatedCluster(seed, {
-    onLog: ({ machine }, ...entry) => judge.onLog(machine.name, ...entry),
+  const switches = new SwitchMonitor(judge);
+  const cluster: SimulatedCluster = new SimulatedCluster(seed, {
+    onLog({ machine }, level, message, fields) {
+      const isOutOfSpace = message === "fatal" && /no space left/i.test(String(fields["error"]));
+      judge.onLog(machine.name, level, isOutOfSpace ? "the agent has exited" : message, fields);
+    },
     onCall(path, request) {
+      if ("withNodes" in request) cluster.stoppingAgents.add(currentProcess());
       if (!("dryRun" in request && request.dryRun === true)) judge.onCall(path.split("/")[2]!);
     },
-    onConsensusMessage: (message) => outsideProcesses(() => judge.onConsensusMessage(message)),
+    onConsensusMessage: (...args) => outsideProcesses(() => judge.onConsensusMessage(...args)),
+    onSwitchBase: (base) => judge.onSwitchBase(base),
+    onLinksOpened: (process) => switches.onLinksOpened(process),
+    onFrame: (...args) => switches.onFrame(...args),
+    onHostChange: (...args) => switches.onHostChange(...args),
+    onForeignWrite: (...args) => switches.onForeignWrite(...args),
     onRebuild: (...args) => outsideProcesses(() => judge.onRebuild(...args)),
     onGuestResumed: () => simulation.queue.after(1, () => guests.useDisks()),
     onBug: ({ stack }) => judge.fail(`bug: ${stack}`),
@@ -42,7 +53,7 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
       `pool create shared ${getPoolFlags(drivers, "shared")} --shared`,
       "network create lan --bridge br0 --subnet 192.0.2.0/24 --gateway 192.0.2.254 --first-ip 192.0.2.200 --size 20",
     ],
-    hosts: createHosts(target),
+    hosts: createHosts(target, switches),
     canRun: (line) => drivers.shared === "dir" || !line.startsWith(`write ${PATHS.shared}/`),
     runUntil: (done, limitMs) => simulation.runUntil(done, limitMs),
     start: (node, { words, input }, onEnd) => cluster.start(cluster.getMachine(node), words, onEnd, input),

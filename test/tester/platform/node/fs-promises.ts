@@ -1,8 +1,7 @@
 /** `node:fs/promises`. A change takes a moment, in which other processes run and this one may be killed. A read takes none. */
 import { constants } from "node:fs";
-import { BINARY_PATH } from "../../testbed.ts";
 import { type Inode, type Mounts, systemError } from "../filesystem.ts";
-import { currentProcess, takeTime } from "../kernel.ts";
+import { currentProcess, Database, takeTime } from "../kernel.ts";
 import { access as whenResponding, getInode, readdirSync, readFileSync, resolvePath, toStats } from "./fs.ts";
 
 const { O_APPEND, O_CREAT, O_EXCL, O_TRUNC, COPYFILE_FICLONE_FORCE } = constants;
@@ -85,9 +84,13 @@ export const chmod = access;
 export const chown = access;
 export const lchown = access;
 export const realpath = (path: string) => access(path).then(() => resolvePath(path));
-export const readlink = (path: string) => (/^\/proc\/\d+\/exe$/.test(path) ? Promise.resolve(BINARY_PATH) : realpath(path));
 export const truncate = (path: string, size = 0) => change(path, () => getInode(path).truncate(size));
 export const unlink = (path: string) => change(path, (mounts, resolved) => mounts.unlink(resolved));
+
+export async function readlink(path: string): Promise<string> {
+  const [, pid] = /^\/proc\/(\d+)\/exe$/.exec(path) ?? [];
+  return currentProcess().machine.findByPid(Number(pid))?.program?.path ?? (await realpath(path));
+}
 
 export function statfs(path: string): Promise<object> {
   return whenResponding(path, () => {
@@ -138,6 +141,19 @@ export function rename(from: string, to: string): Promise<void> {
   return change(to, (mounts, resolved) => {
     mounts.link(getInode(from), resolved);
     mounts.unlink(resolvePath(from));
+  });
+}
+
+/** Only for the directory of a database. */
+export function cp(from: string, to: string): Promise<void> {
+  return change(to, (mounts, resolved) => {
+    const { machine } = currentProcess();
+    const source = machine.databases.get(getInode(from))!;
+    const copy = new Database(machine, source.level);
+    copy.log.copyFrom(source.log);
+    copy.state.copyFrom(source.state);
+    copy.marks = [...source.marks];
+    machine.databases.set(mounts.create(resolved, "directory"), copy);
   });
 }
 

@@ -8,6 +8,9 @@ export const isIP = real.isIP;
 export const isIPv4 = real.isIPv4;
 export const isIPv6 = real.isIPv6;
 
+/** The requests that change neither a keeper's registrations nor their deadlines. */
+const KEEPER_READS: ReadonlySet<string> = new Set(["list", "beat"]);
+
 /** The service of a socket that answers each write at once. */
 export type Responder = (request: string) => string;
 
@@ -25,7 +28,11 @@ export function connect(target: string | { host: string; port: number }): EventE
     process.after(0.05, () => socket.emit(event, value));
   };
   emit("connect", () => {});
-  const write = (text: string): void => emit("data", (respond) => Buffer.from(respond(text)));
+  const write = (text: string): void => {
+    const [, op = "list"] = /"op":"([\w-]+)"/.exec(text) ?? [];
+    if (!KEEPER_READS.has(op)) process.simulation.observer.onHostChange(process, `keeper.${op}`);
+    emit("data", (respond) => Buffer.from(respond(text)));
+  };
   return Object.assign(socket, { write, setTimeout: () => socket, destroy: () => {} });
 }
 

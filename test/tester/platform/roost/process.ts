@@ -1,6 +1,7 @@
 /** The daemon's own process: its log, its threads and its exit. Tuning the runtime does nothing. */
 import { EventEmitter } from "node:events";
 import type { MessagePort, Worker } from "node:worker_threads";
+import { unavailable } from "../../../../src/base/errors.ts";
 import type { Logger } from "../../../../src/base/log.ts";
 import type * as self from "../../../../src/base/process/self.ts";
 import type * as worker from "../../../../src/base/process/worker.ts";
@@ -33,7 +34,12 @@ export const createProcessLogger: typeof self.createProcessLogger = (_level, com
   return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error"), child };
 };
 
-export const selfCommand: typeof self.selfCommand = () => [BINARY_PATH];
+export const selfCommand: typeof self.selfCommand = () => [currentProcess().program?.path ?? BINARY_PATH];
+
+export const replaceProgram: typeof self.replaceProgram = (program) => {
+  currentProcess().nextProgram = program;
+  throw unavailable("cancelled", "the process has been replaced");
+};
 
 export function exitNow(): void {
   currentProcess().exit();
@@ -63,7 +69,7 @@ export const startWorker: typeof worker.startWorker = (name, data) => {
     port.on("newListener", () => flush());
     return (message) => {
       if (process.dead) return;
-      if (port === outside && name === "consensus") observer.onConsensusMessage(message);
+      if (port === outside && name === "consensus") observer.onConsensusMessage(message, process.level);
       waiting.push(message);
       flush();
     };

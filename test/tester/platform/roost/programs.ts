@@ -4,7 +4,6 @@ import { basename } from "node:path";
 import { parseArgs } from "node:util";
 import { asRoostError } from "../../../../src/base/errors.ts";
 import * as real from "../../../../src/base/process/run.ts";
-import { PROGRAM_LEVEL } from "../../../../src/state/feature-levels.ts";
 import { roundUp } from "../../../../src/storage/block/raw-device.ts";
 import type { Binary } from "../../simulated/releases.ts";
 import { isListening, requireListener } from "../connection.ts";
@@ -226,10 +225,10 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
 
 /** `roost version`, from any of its binaries (simulated/releases.ts). */
 async function reportVersion(path: string): Promise<string> {
-  const { version, kind } = JSON.parse(getInode(path).read().toString()) as Binary;
+  const { version, kind, level } = JSON.parse(getInode(path).read().toString()) as Binary;
   const process = currentProcess();
   if (kind === "forged") process.simulation.observer.onLog(process, "error", "fatal", { error: "a forged binary was run" });
-  return JSON.stringify({ version, commit: "simulated", level: PROGRAM_LEVEL });
+  return JSON.stringify({ version, commit: "simulated", level });
 }
 
 function createFile(path: string): Promise<Inode> {

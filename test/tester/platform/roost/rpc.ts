@@ -15,7 +15,7 @@ import * as tokens from "../../../../src/cluster/joining/tokens.ts";
 import type * as links from "../../../../src/raft/transport/grpc.ts";
 import type * as web from "../../../../src/web/server.ts";
 import { findListener, listenUnix } from "../connection.ts";
-import { currentProcess, type Socket, takeTime } from "../kernel.ts";
+import { currentProcess, type Machine, type Socket, takeTime } from "../kernel.ts";
 
 const API_PORT = 7710;
 
@@ -31,6 +31,7 @@ export class GrpcServer {
   readonly options: CallListenerOptions;
   readonly methods = new Map<string, Method>();
   readonly routes = new Map<string, StreamHandler>();
+  readonly #socketPaths: string[] = [];
   identity: TlsIdentity | undefined;
 
   constructor(options: CallListenerOptions) {
@@ -52,13 +53,18 @@ export class GrpcServer {
 
   async listenUnix(path: string): Promise<void> {
     listenUnix(currentProcess(), path, this);
+    this.#socketPaths.push(path);
   }
 
   updateIdentity(identity: TlsIdentity): void {
     this.identity = identity;
   }
 
-  async close(): Promise<void> {}
+  async close(): Promise<void> {
+    const { ports, mounts } = currentProcess().machine;
+    for (const [port, { service }] of ports) if (service === this) ports.delete(port);
+    for (const file of this.#socketPaths.map((path) => mounts.find(path))) if (file?.socket?.service === this) file.socket = null;
+  }
 }
 
 export const createLocalClient: typeof localClient.createLocalClient = (socketPath) => createClient({ endpoints: [socketPath] });
@@ -94,17 +100,34 @@ export const readRemoteClock: typeof remoteClock.readRemoteClock = async (addres
 export const openGrpcLinks: typeof links.openGrpcLinks = async (options) => {
   const process = currentProcess();
   const { machine, simulation } = process;
-  const { peerId, nodeId, place } = options as unknown as ConsensusConfig;
+  const { peerId, nodeId, place, level, identity } = options as unknown as ConsensusConfig;
   machine.peerId = peerId;
+  machine.links = { owner: process, level };
+  simulation.observer.onLinksOpened(process);
   // Messages between peers do not use this port. It only shows the node's certificate to those who probe a new address.
   machine.ports.set(splitListen(place.address).port, {
     owner: process,
     get service() {
-      return machine.ports.get(API_PORT)?.service;
+      return { identity: (machine.ports.get(API_PORT)?.service as GrpcServer | undefined)?.identity ?? identity };
     },
   });
   process.onExit(() => machine.isOn && simulation.peers.died(peerId));
-  return simulation.peers.open({ peerId, nodeId, address: place.address }, process, options.events);
+  const opened = simulation.peers.open({ peerId, nodeId, address: place.address }, process, options.events);
+  const findLinks = (to: number): Machine["links"] | undefined =>
+    simulation.machines.find((other) => other.peerId === to && other.links?.owner.dead === false)?.links;
+  return {
+    ...opened,
+    send(to, lane, payload) {
+      const receiver = findLinks(to);
+      if (receiver && receiver.level !== level) return false;
+      simulation.observer.onFrame(process, receiver?.owner, payload);
+      return opened.send(to, lane, payload);
+    },
+    async *fetchCheckpoint(from, request, signal) {
+      if ((findLinks(from)?.level ?? level) !== level) throw unavailable("unreachable", "that node is at another feature level");
+      yield* opened.fetchCheckpoint(from, request, signal);
+    },
+  };
 };
 
 /** The real one hashes the request, whose signature differs in every run. Here each request has its own token. */
