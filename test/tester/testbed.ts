@@ -94,6 +94,7 @@ export const SWITCH_STAGES = [
   "migrated",
   "prepared",
   "decided",
+  "identity-saved",
   "switched",
   "log-moved",
   "state-moved",

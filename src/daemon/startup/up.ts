@@ -51,7 +51,7 @@ import { nodeRemovedError } from "../../model/node/node.ts";
 import { type RunningAgent, findRunningAgent, requireNoOtherAgent } from "./pid-file.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { resumeInterruptedUpgrade } from "../upgrade/resume.ts";
-import { restorePreviousLevel } from "../upgrade/switch/data.ts";
+import { hasPreviousLevel, restorePreviousLevel } from "../upgrade/switch/data.ts";
 import { chooseOrder, planUnorderedStart } from "../upgrade/switch/launcher.ts";
 import { isService, lacksService } from "../systemd/systemd.ts";
 import { installNpmService } from "./npm-package.ts";
@@ -277,7 +277,8 @@ async function runForeground(config: NodeConfig, kept: SavedOptions | null, how:
   try {
     running = await startDaemon(config, identity, effects, entry);
   } catch (thrown) {
-    if (entry === null) await stopKeeper(config.data);
+    // Until a new level is in use, the keeper belongs to the previous one.
+    if (entry === null && identity.switching === undefined && !hasPreviousLevel(config.data)) await stopKeeper(config.data);
     if (isUnconfirmed(identity) && !isBegun) await deleteJoinFiles(config.data);
     throw thrown;
   }

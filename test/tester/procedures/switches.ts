@@ -103,6 +103,8 @@ class LevelUpgrade {
   readonly #hosts: Hosts;
   readonly #version: string;
   readonly #nodes: { name: string; version: string | undefined; state: object | undefined; stages: ReturnType<Hosts["watchSwitch"]> }[];
+  /** A repair does not end a stall early. */
+  #stalledUntilMs = 0;
 
   constructor(run: Run, hosts: Hosts, kind: ReleaseKind = "good") {
     this.#run = run;
@@ -129,6 +131,8 @@ class LevelUpgrade {
     for (const template of words.length === 0 ? [] : words.join(" ").split(", ")) {
       const step = template.replaceAll(/\b[ABC]\b/g, (letter) => order["ABC".indexOf(letter)]!);
       const [name, stage, node] = step.split(" ");
+      const [, stallMs] = /^(?:pause-agent|stall-system) \w+ (\d+)/.exec(step) ?? [];
+      this.#stalledUntilMs = Math.max(this.#stalledUntilMs, this.#run.testbed.nowMs + Number(stallMs ?? 0));
       if (name === "reach") {
         const first = (await this.#reach(stage as SwitchStage, node!)) ?? order[0]!;
         order = [first, ...NODES.filter((other) => other !== first)];
@@ -151,6 +155,7 @@ class LevelUpgrade {
     const listStrays = (): string[] => NODES.filter((name) => this.#hosts.readLevel(name) !== run.view.cluster!.level);
     const isParked = (): boolean => [...run.view.nodes.values()].some(({ parkedMs, state }) => parkedMs > 0 && state !== "removed");
     const isSettled = (): boolean => run.isIdle && !isParked() && listStrays().length === 0;
+    await run.waitUntil(() => run.testbed.nowMs >= this.#stalledUntilMs, Infinity);
     if (await run.waitUntil(isSettled, SETTLE_MS)) return;
     for (const name of listStrays()) await this.#followHint(name);
     if (!(await run.waitUntil(isSettled, UPGRADE_LIMIT_MS)))

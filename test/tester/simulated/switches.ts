@@ -60,6 +60,7 @@ export class SwitchMonitor {
       migrated: isReplaced("upgrade/next-state"),
       prepared: isReplaced("upgrade/attempt.json", "baseTerm"),
       decided: isReplaced("upgrade/previous-level"),
+      "identity-saved": isReplaced("upgrade/previous-level/identity.json"),
       switched: isReplaced("identity.json", `"format": ${level},`),
       "log-moved": isReplaced("upgrade/previous-level/raft"),
       "state-moved": isReplaced("upgrade/previous-level/state"),

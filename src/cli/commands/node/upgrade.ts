@@ -27,6 +27,7 @@ import {
   sendRelease,
   type Target,
   type UpgradeResult,
+  waitForEarlierUpgrades,
 } from "./upgrade/targets.ts";
 
 /** How long a host whose package was upgraded waits for its turn to restart. */
@@ -149,6 +150,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   const targets: Target[] = [];
   for (const node of ordered) targets.push({ node, client: clients.use(await connectToNode(io, flags, session, node)) });
   const upgrade = { session, handlers, accepted, targets, away, lasting };
+  await waitForEarlierUpgrades(upgrade);
   const results = await (path === undefined ? switchTogether(upgrade) : installEverywhere(upgrade, path, findDataDir(io, command)));
   await print(io, format, [...away.map(({ name }) => ({ node: name, from: "", to: "", result: "away" as const })), ...results]);
 }

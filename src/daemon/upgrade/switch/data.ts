@@ -71,8 +71,9 @@ export async function finishSwitch(data: string, { switching: _, ...identity }: 
   return identity;
 }
 
+/** The saved identity would not tell: a node that loses power just before it switches has one too. */
 export function hasPreviousLevel(data: string): boolean {
-  return existsSync(join(previousPath(data), IDENTITY_FILE));
+  return existsSync(join(previousPath(data), "state"));
 }
 
 /** Undoes the switch. The identity is marked first and replaced last, so that a start after a crash calls this again. */

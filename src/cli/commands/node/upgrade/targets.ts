@@ -8,8 +8,10 @@ import { formatList } from "../../../../base/text/words.ts";
 import { formatBytes } from "../../../../base/units.ts";
 import type { Node__Output, Upgrade__Output } from "../../../../gen/roost/v1/node.ts";
 import type { Consent } from "../../../../model/disruption/cost.ts";
+import { PLAN_VALID_MS } from "../../../../model/upgrade/switch.ts";
 import type { Session } from "../../../client/session.ts";
 import type { Handlers, UploadSource } from "../../../handlers.ts";
+import { printChanges } from "../../../io.ts";
 
 /** Half of the maximum request size. */
 const CHUNK_BYTES = 2 * 2 ** 20;
@@ -106,6 +108,17 @@ export async function sendRelease(session: Session, target: Target, { file, sign
 /** Null while the agent is restarting. */
 export async function fetchUpgrade({ client }: Target, timeoutMs = CHUNK_TIMEOUT_MS): Promise<Upgrade__Output | null> {
   return (await client.call("NodeService", "GetUpgrade", {}, { timeoutMs }).catch(ignore("RoostError", null)))?.upgrade ?? null;
+}
+
+/** After a command has ended between the plan of a switch and its first stop, the nodes keep waiting for that stop until the plan expires. */
+export async function waitForEarlierUpgrades({ session: { io }, targets }: ClusterUpgrade): Promise<void> {
+  const report = printChanges(io);
+  const endMs = io.nowMs() + PLAN_VALID_MS;
+  for (const target of targets)
+    while ((await fetchUpgrade(target))?.phase === "running" && io.nowMs() < endMs && !io.signal.aborted) {
+      report(`Waiting for an earlier upgrade of ${target.node.name} to end`);
+      await sleep(POLL_MS);
+    }
 }
 
 /** Resolves once the node's upgrade has reached the phase. */
