@@ -47,6 +47,6 @@ await t.test("upgrades to later versions", { timeout: 1_800_000 }, async (t) => 
   t.equal(await scene.readLevel(), PROGRAM_LEVEL + 1);
   await scene.onAll((host) => host.until(`test $(roost --stale vm list -o json | grep -c '${MIGRATED}') -ge 3`));
   await t.rejects(h3.type(`roost upgrade ${patch}`), { message: /can no longer be downgraded/ });
-  await t.rejects(h3.type(`apt-get -y install --allow-downgrades ${patch}`), { message: /but this node is at level/ });
+  await t.rejects(h3.type(`apt-get -y install --allow-downgrades ${patch} >&2`), { message: /but this node is at level/ });
   await scene.expectGuestsUndisturbed();
 });

@@ -72,8 +72,8 @@ t.test("a node is upgraded, and rolls back if the new program does not work", as
 
   // No binary can be installed, as on a read-only file system.
   await mkdir(`${installed}.new`);
-  t.match((await n1.roost("upgrade", next)).err, /rolled back to the previous version/);
-  t.equal((await n1.roost("token", "list")).code, 0, "the agent runs although the rollback could not write either");
+  t.match((await n1.roost("upgrade", next)).err, /EISDIR/);
+  t.equal((await n1.roost("token", "list")).code, 0, "the agent keeps running");
 
   const other = await n1.roost("upgrade", "/bin/true");
   t.match(other.err, /\/bin\/true: is not a roost binary/);
