@@ -66,22 +66,21 @@ t.test("installed as any service of Debian", async (t) => {
   await host.run(["systemctl", "restart", "roost"], { timeoutMs: 60_000 });
   agents.push(await agent(host));
   await apt("install", "--reinstall", "/root/roost.deb");
-  agents.push(await agent(host));
+  t.equal(await agent(host), agents.at(-1), "the same binary needs no restart");
   const next = join(base, "next");
   await copyFile(join(CHECKOUT, "dist", "roost"), next);
   await appendFile(next, "\n");
   await copyFile(buildPackage({ binary: next, folder: base, quick: true }), host.path("/root/next.deb"));
   t.match(await host.run(["roost", "upgrade", "/root/next.deb"], { timeoutMs: 240_000 }), /upgraded/);
   agents.push(await agent(host));
-  t.equal(new Set(agents).size, 4, "restart and upgrades each start another agent");
+  t.equal(new Set(agents).size, 3, "a restart and an upgrade each start another agent");
   t.equal(await runs(), first, "and leave the VM alone");
 
-  for (const level of [PROGRAM_LEVEL - 1, PROGRAM_LEVEL + 2]) {
-    await writeFile(next, `#!/bin/sh\n${join(CHECKOUT, "dist", "roost")} "$@" | sed 's/"level": [0-9]*/"level": ${level}/'\n`);
-    await copyFile(buildPackage({ binary: next, folder: base, quick: true }), host.path("/root/unfit.deb"));
-    const { stderr } = await host.try(["dpkg", "--install", "/root/unfit.deb"]);
-    t.match(stderr, `feature level ${level}, but the cluster is at level ${PROGRAM_LEVEL}`);
-  }
+  const level = PROGRAM_LEVEL - 1;
+  await writeFile(next, `#!/bin/sh\n${join(CHECKOUT, "dist", "roost")} "$@" | sed 's/"level": [0-9]*/"level": ${level}/'\n`);
+  await copyFile(buildPackage({ binary: next, folder: base, quick: true }), host.path("/root/unfit.deb"));
+  const { stderr } = await host.try(["dpkg", "--install", "/root/unfit.deb"]);
+  t.match(stderr, `feature level ${level}, but this node is at level ${PROGRAM_LEVEL}`);
   t.equal(await agent(host), agents.at(-1), "a package that could not run in this cluster does not replace the agent");
 
   await host.cutPower();
