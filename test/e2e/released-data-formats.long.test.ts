@@ -4,6 +4,7 @@
 import { writeFile } from "node:fs/promises";
 import t, { type Test } from "tap";
 import type { DebianHost } from "../../scripts/lab/debian.ts";
+import { waitFor } from "../../scripts/lab/wait.ts";
 import { listRecordedFormats, omitNewDefaults, readArchive, SAMPLE_PATHS as PATHS, type SampleKind } from "../support/releases/formats.ts";
 import { startSan } from "../support/releases/sample-data.ts";
 import { bootHost, LISTEN } from "../support/releases/sample-host.ts";
@@ -17,7 +18,9 @@ for (const format of formats) {
     await using booted = await bootHost((line) => t.comment(line));
     const { host } = booted;
     await unpack(host, format, "single");
+    await checkUnappliedLog(t, host);
     await host.type("roost up");
+    await waitForLine(host, "roost vm list");
     await checkHost(t, host);
   });
 
@@ -32,14 +35,38 @@ for (const format of formats) {
       `roost state restore ${PATHS.stateBackup} --recovery-key-file - --node h1 --off h2,h3,h4 ${LISTEN} --yes <${PATHS.recoveryKey}`,
     );
     await host.type(`roost up ${LISTEN}`);
+    // A restored state cannot know whether the open rollback has finished, so that VM does not start.
+    await waitForLine(host, "roost vm show rollback | grep 'may be out of date'");
+    await host.type(`rm ${PATHS.consoles}/rollback`);
     await checkHost(t, host);
   });
+}
+
+/** Gives up much sooner than `host.until`. */
+async function waitForLine(host: DebianHost, line: string): Promise<void> {
+  const succeeds = async (saw: (what: string) => void): Promise<boolean> => {
+    const { code, stdout, stderr } = await host.try(["sh", "-c", line]);
+    saw(stdout + stderr);
+    return code === 0;
+  };
+  await waitFor(line, succeeds, 45_000, { everyMs: 1_000 });
 }
 
 async function unpack(host: DebianHost, format: number, kind: SampleKind): Promise<void> {
   await writeFile(host.path("/root/sample.tar"), readArchive(format, kind));
   await host.type("tar -C / -xf /root/sample.tar");
   await startSan(host);
+}
+
+async function checkUnappliedLog(t: Test, host: DebianHost): Promise<void> {
+  const hashFiles = `cd ${PATHS.data} && find identity.json raft* state disks -type f | sort | xargs sha256sum`;
+  await host.type(`cd ${PATHS.data} && mkdir /root/clean && mv raft* /root/clean && cp -a ${PATHS.unappliedLog}/* .`);
+  const before = await host.type(hashFiles);
+  const { code, stderr } = await host.try(["roost", "up"], { timeoutMs: 60_000 });
+  t.not(code, 0, "a log with unapplied entries is refused");
+  t.match(stderr, /has not applied[^]*start the previous binary/);
+  t.equal(await host.type(hashFiles), before, "and nothing is changed");
+  await host.type(`cd ${PATHS.data} && rm -r raft* && mv /root/clean/* .`);
 }
 
 async function checkHost(t: Test, host: DebianHost): Promise<void> {
@@ -58,7 +85,7 @@ async function checkHost(t: Test, host: DebianHost): Promise<void> {
 async function checkGuest(t: Test, host: DebianHost, name: string): Promise<void> {
   const recorded = await host.type(`cat ${PATHS.consoles}/${name}`);
   const findBoot = `cat ${PATHS.data}/serial/${name}-????????* | grep -a -m1 'ready.*disk=........'`;
-  await host.until(`${findBoot} || { roost vm start ${name} --wait; roost vm show ${name}; false; }`);
+  await waitForLine(host, `${findBoot} || { roost vm start ${name}; roost vm show ${name}; false; }`);
   const [, guest, counter = ""] = /name=(\S+) disk=(\w+)/.exec(await host.type(findBoot))!;
   t.match(recorded, `name=${guest} `, `${name} boots from its disk`);
   const lastMark = Number.parseInt(/n=(\w+) tick/.exec(recorded)![1]!, 16);

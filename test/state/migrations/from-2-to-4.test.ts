@@ -52,6 +52,8 @@ t.test("restore tests keep their verdicts", async (t) => {
   ] as const) {
     const { restorable, test } = getBackupEvidence(state, getVm(name).id);
     t.match(test, { passed, backupId: restorable[0]!.id }, name);
+    const remembered = state.vmBackupStatus.get(getVm(name).id)?.[passed ? "passedTest" : "failedTest"];
+    t.match(remembered, { passed, backupId: restorable[0]!.id, backupOrderMs: restorable[0]!.atMs }, "also once the backup is gone");
   }
 });
 

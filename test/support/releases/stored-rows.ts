@@ -86,6 +86,6 @@ export function addRareFieldsOfFormat2(sample: StoredTables): StoredTables {
   tables = edit(tables, "nodes", ({ info }) => ({ info: { ...(info as object), problems: ["a disk is stuck"] } }));
   tables = edit(tables, "backupStores", () => ({ failure: { action: "collect-garbage", taskId: "t1", message: "no", hint: "retry" } }));
   const backups = getRows<{ vmId: string }>(tables, "vmBackups");
-  const deleting = { ...[...backups.values()].find(({ vmId }) => vmId === web.id), id: "deleting", deleting: true };
+  const deleting = { ...[...backups.values()].find(({ vmId }) => vmId === web.id), id: "deleting", deleting: true, test: undefined };
   return setRows(tables, "vmBackups", [...backups, ["deleting", deleting]]);
 }
