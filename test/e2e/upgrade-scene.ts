@@ -61,7 +61,7 @@ export class UpgradeScene {
     const [h1, ...others] = this.hosts;
     await this.onAll(async (host) => {
       await host.boot();
-      await host.install("ceph-mon", "ceph-mgr", "ceph-osd", "qemu-block-extra");
+      await host.install("ceph-mon", "ceph-mgr", "ceph-osd", "qemu-block-extra", "busybox");
       await host.type(`apt-get -y install --no-install-recommends ${debianPackage}`);
     });
     await h1.type("roost up");
@@ -80,7 +80,13 @@ export class UpgradeScene {
       await host.until(`grep -aq mark ${SERIAL_LOG}`);
       await host.type("systemd-run --unit=events -p StandardOutput=file:/root/events virsh --readonly event --event lifecycle --loop");
     }
+    await h1.type(`roost cluster address create main --ip ${this.#clusterIp}`);
+    await h1.until(`busybox ping -c 1 ${this.#clusterIp}`);
     this.#processes = await this.onAll((host) => host.type(LIST_PROCESSES));
+  }
+
+  get #clusterIp(): string {
+    return this.hosts[0].ip.replace(/\d+$/, "200");
   }
 
   async readLevel(): Promise<number> {
@@ -98,7 +104,11 @@ export class UpgradeScene {
     const t = this.#t;
     const [h1] = this.hosts;
     const [{ taskId }] = JSON.parse(await h1.type("roost backup create on-h2 -o json")) as [{ taskId: string }];
+    const probe = `until [ -e /root/switched ]; do busybox ping -c 1 -W 5 ${this.#clusterIp} >/dev/null && echo up || echo down; sleep 0.3; done`;
+    const probes = this.onAll((host) => host.type(probe));
     t.comment(await h1.type(`until [ $(${COUNT_CHUNKS}) -gt 0 ]; do sleep 0.1; done; roost upgrade --all --accept backup 2>&1`));
+    await this.onAll((host) => host.type("touch /root/switched"));
+    t.same(new Set((await probes).join("\n").split("\n")), new Set(["up"]), "an edge kept serving");
     await t.resolves(h1.type(`roost task watch ${taskId} && roost backup verify on-h2 --store nas --wait`), "the backup is complete");
     t.match(await h1.type("roost events"), /cluster\.level[^]*[Bb]ackup.*on-h2/, "it was in progress at the switch");
     await t.resolves(h1.type("roost cluster verify"), "all nodes have the same state");

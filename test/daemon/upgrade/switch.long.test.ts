@@ -98,7 +98,7 @@ await t.test("a release that fails on one node returns all to 0.1.0, and a node 
   // Its new agent cannot write.
   await mkdir(join(n2.data, "upgrade", "attempt.json.new", "in-the-way"), { recursive: true });
   const failed = await n1.roost("upgrade", "--all");
-  t.match(failed.err, /^Raising ha\.claimMs/);
+  t.match(failed.err, /^Raised ha\.claimMs/);
   t.match(failed.err, /the switch failed: .*n2[^]*roost 0\.1\.0 .* is running again on n\d, n\d, n\d/);
   for (const host of all) t.ok((await readFile(host.program[0]!)).equals(await readFile(OLD)), `${host.name} has its binary back`);
   await n1.until("at the old level", async () => (await show(n1)).level === 7);

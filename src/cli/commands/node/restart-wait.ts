@@ -55,16 +55,19 @@ export async function waitUntilSpared(
 }
 
 /** @throws RoostError `precondition` if restarting the node's agent has a cost that waiting does not remove */
-export function requireNoRefusal(node: Node__Output, accepted: readonly Consent[]): void {
-  const obstacle = findObstacle(listRestartCosts(node, accepted, ["quorum"]));
+export function requireNoRefusal(node: Node__Output, accepted: readonly Consent[], ignored: readonly Cause[]): void {
+  const obstacle = findObstacle(listRestartCosts(node, accepted, ignored));
   if (obstacle?.status === "refused") throw cannotStop(node, obstacle);
 }
 
 function listRestartCosts(node: Node__Output, accepted: readonly Consent[], ignored: readonly Cause[]): Cost[] {
-  return applyConsent(node.restartCosts, accepted).filter(({ cause }) => !ignored.includes(cause));
+  return applyConsent(node.restartCosts, accepted).filter(({ cause }) => cause && !ignored.includes(cause));
 }
 
 function cannotStop(node: Node__Output, obstacle: Cost): RoostError {
-  const hint = `try again later, wait longer with \`--timeout\`, or pass \`--accept ${obstacle.cause}\``;
+  const hint =
+    obstacle.cause === "quorum"
+      ? "bring the other voters back first"
+      : `try again later, wait longer with \`--timeout\`, or pass \`--accept ${obstacle.cause}\``;
   return precondition("disruption-refused", `${node.name} cannot stop now: ${describeCost(obstacle)}`, hint);
 }

@@ -30,9 +30,10 @@ import {
   waitForEarlierUpgrades,
 } from "./upgrade/targets.ts";
 
-/** How long a host whose package was upgraded waits for its turn to restart. */
-const TURN_TIMEOUT_MS = 5 * 60_000;
+/** Hosts that see their turn at the same moment compete for it. */
+const TURN_ATTEMPTS = 10;
 const TURN_POLL_MS = 1_000;
+const FINAL_CODES = ["disruption-refused", "upgrade-rolled-back", "upgrade-rollback-failed", "upgrade-failed", "upgrade-incompatible"];
 
 export function addUpgradeCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   addInternalCommands(program, io, handlers);
@@ -91,22 +92,21 @@ function addInternalCommands(program: RoostCommand, io: Io, handlers: Handlers):
     .command("upgrade-installed <file>", { hidden: true })
     .requiredOption("--data <dir>")
     .action(async (file: string, { data }: { data: string }, command: RoostCommand) => {
-      const wait = (): Promise<void> => withLocalSession(io, command, (session) => waitUntilSpared(session, []));
-      const upgrade = await upgradeInTurn(io, () => handlers.upgrade(file, data, wait));
+      const wait = (): Promise<void> => withLocalSession(io, command, (session) => waitUntilSpared(session, [], session.client, []));
+      const upgrade = await upgradeInTurn(() => handlers.upgrade(file, data, wait));
       if (upgrade?.result === "staged") io.out(`roost ${upgrade.to} is staged, and ${upgrade.from} keeps running; ${SWITCH_HINT}\n`);
     });
 }
 
 /** For the package's script. All hosts may run it at once, and the cluster lets only as many voters stop as it can spare. */
-async function upgradeInTurn(io: Io, upgrade: () => Promise<LocalUpgrade>): Promise<LocalUpgrade | null> {
-  for (const endMs = io.nowMs() + TURN_TIMEOUT_MS; ; await sleep(TURN_POLL_MS)) {
+async function upgradeInTurn(upgrade: () => Promise<LocalUpgrade>): Promise<LocalUpgrade | null> {
+  for (let attempt = 1; ; attempt++, await sleep(TURN_POLL_MS)) {
     try {
       return await upgrade();
     } catch (thrown) {
       // `roost upgrade` has called apt, and restarts the agent itself. Or the operator has stopped it.
       if (isExpected(thrown, ["upgrade-in-progress", "agent-not-running"])) return null;
-      const isFinal = isExpected(thrown, ["upgrade-rolled-back", "upgrade-rollback-failed", "upgrade-failed", "upgrade-incompatible"]);
-      if (isFinal || !isExpected(thrown, "RoostError") || io.nowMs() > endMs) throw thrown;
+      if (isExpected(thrown, FINAL_CODES) || !isExpected(thrown, "RoostError") || attempt === TURN_ATTEMPTS) throw thrown;
     }
   }
 }

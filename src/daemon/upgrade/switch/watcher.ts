@@ -122,19 +122,22 @@ class Watcher {
   async #inspectCluster(): Promise<SwitchOrder | null> {
     using client = createClient({ endpoints: [socketPath(this.#data)] });
     const limits = { timeoutMs: CALL_TIMEOUT_MS };
-    const log = await client.call("ClusterService", "InspectRaftLog", {}, limits);
-    if (log.hasQuorum) this.#leaderSeenMs = performance.now();
-    if (log.hasQuorum && this.#hasSeenNodes) return null;
-    const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, limits);
+    const stale = { consistency: "CONSISTENCY_STALE" } as const;
+    const { hasQuorum, generation } = await client.call("ClusterService", "GetCluster", stale, limits);
+    if (hasQuorum) this.#leaderSeenMs = performance.now();
+    if (hasQuorum && this.#hasSeenNodes) return null;
+    const { nodes } = await client.call("NodeService", "ListNodes", stale, limits);
     const members = nodes.filter(({ state }) => state !== "removed");
-    const others = members.filter(({ id }) => id !== log.nodeId);
-    if (log.hasQuorum) {
+    if (hasQuorum) {
       this.#hasSeenNodes = true;
       return members.length === 1 ? { kind: "switch", plan: planSwitch(newId(), members) } : null;
     }
-    const switchId = performance.now() - this.#leaderSeenMs > ELECTION_MS ? await findOpenSwitch(this.#data, log.nodeId, log) : null;
-    const { tls } = (await readIdentity(this.#data))!.identity;
-    return (await findSwitchedVoter(others, tls, { generation: log.generation, switchId })) === null ? null : { kind: "catch-up" };
+    const { nodeId, tls } = (await readIdentity(this.#data))!.identity;
+    const isLeaderless = performance.now() - this.#leaderSeenMs > ELECTION_MS;
+    const log = isLeaderless ? await client.call("ClusterService", "InspectRaftLog", {}, limits).catch(ignore("RoostError")) : undefined;
+    const switchId = log === undefined ? null : await findOpenSwitch(this.#data, nodeId, log);
+    const others = members.filter(({ id }) => id !== nodeId);
+    return (await findSwitchedVoter(others, tls, { generation, switchId })) === null ? null : { kind: "catch-up" };
   }
 
   async #switch(agent: RunningAgent, order: SwitchOrder): Promise<void> {

@@ -4,6 +4,7 @@
  */
 import { sleep } from "../../../../base/async/timeout.ts";
 import { asRoostError } from "../../../../base/errors.ts";
+import { ignore } from "../../../../base/failures.ts";
 import { formatDurationExact } from "../../../../base/units.ts";
 import { FIRST_STAGING_LEVEL } from "../../../../model/upgrade/release.ts";
 import { printWarnings } from "../../../io.ts";
@@ -25,8 +26,11 @@ export async function extendClaims({ session: { io, call }, lasting }: ClusterUp
   if (claimMs <= readMs(KEY)) return null;
   const value = formatDurationExact(readMs(KEY));
   const restoreHint = `\`roost settings set ${KEY} ${value}\``;
-  io.err(`Raising ${KEY} for the switch. If this command is killed, restore it with ${restoreHint}.\n`);
-  await call("ClusterService", "SetSetting", { key: KEY, value: formatDurationExact(claimMs) });
+  const isRaised = await call("ClusterService", "SetSetting", { key: KEY, value: formatDurationExact(claimMs) }).catch(
+    ignore("unsupported"),
+  );
+  if (isRaised === undefined) return null;
+  io.err(`Raised ${KEY} for the switch. If this command is killed, restore it with ${restoreHint}.\n`);
   await sleep(2 * readMs("ha.heartbeatMs"));
   return {
     async [Symbol.asyncDispose]() {

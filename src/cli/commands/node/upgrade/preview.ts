@@ -7,7 +7,8 @@ import type { Session } from "../../../client/session.ts";
 import type { Handlers } from "../../../handlers.ts";
 import { type Io, printWarnings } from "../../../io.ts";
 import { requireNoRefusal } from "../restart-wait.ts";
-import { readSignature } from "./targets.ts";
+import { requireStaged } from "./switch.ts";
+import { FREE_IN_A_SWITCH, readSignature } from "./targets.ts";
 
 export async function previewLocal(io: Io, { action, to }: PlannedUpgrade, printCosts: () => Promise<void>): Promise<void> {
   if (action === "none") return;
@@ -28,13 +29,17 @@ export async function previewAll(
   const { io, call } = session;
   const names = nodes.map(({ name }) => name).join(", ");
   const release = path === undefined ? null : await inspectIfTrusted(handlers, path).catch(ignore("RoostError", null));
-  const { level } = await call("ClusterService", "GetCluster", {});
-  if (path === undefined || (release !== null && release.level > level))
-    io.dryRun?.()?.skip(`switch ${names} to ${release === null ? "the staged release" : `roost ${release.text}`} together`);
+  const { level, read } = await call("ClusterService", "GetCluster", {});
+  // Asking the other nodes would need a certificate, and issuing one is a change.
+  const own = nodes.filter(({ id }) => id === read?.nodeId).map((node) => ({ node, client: session.client }));
+  const switchTo = path === undefined ? (await requireStaged(own)).to : release !== null && release.level > level ? release.text : null;
+  const ignored = switchTo === null ? [] : FREE_IN_A_SWITCH;
   const answers = await Promise.all(nodes.map(({ id }) => call("NodeService", "GetNode", { node: id })));
-  for (const { node } of answers) if (node !== null) requireNoRefusal(node, accepted);
-  printWarnings(io, explainCosts(answers.flatMap(({ node }) => applyConsent(node?.restartCosts ?? [], accepted))));
-  io.dryRun?.()?.skip(`upgrade ${names}, in this order${release === null ? ", or together if the release has a new feature level" : ""}`);
+  for (const { node } of answers) if (node !== null) requireNoRefusal(node, accepted, ["quorum", ...ignored]);
+  const costs = answers.flatMap(({ node }) => applyConsent(node?.restartCosts ?? [], accepted));
+  printWarnings(io, explainCosts(costs.filter(({ cause }) => !ignored.includes(cause))));
+  const unsure = release === null ? ", or together if the release has a new feature level" : "";
+  io.dryRun?.()?.skip(switchTo === null ? `upgrade ${names}, in this order${unsure}` : `switch ${names} to roost ${switchTo} together`);
 }
 
 async function inspectIfTrusted(handlers: Handlers, path: string): Promise<Release> {

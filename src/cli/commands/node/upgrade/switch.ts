@@ -16,6 +16,7 @@ import {
   type ClusterUpgrade,
   fetchNodes,
   fetchUpgrade,
+  FREE_IN_A_SWITCH,
   isUnreachable,
   POLL_MS,
   requireCanStartVms,
@@ -39,8 +40,7 @@ type Outcomes = Map<Target, Upgrade__Output | null>;
 export async function switchTogether(upgrade: ClusterUpgrade, sha256?: string): Promise<UpgradeResult[]> {
   const { session, targets, accepted } = upgrade;
   const { from, to } = await requireStaged(targets, sha256);
-  // All nodes are parked, so nothing depends on the quorum meanwhile.
-  for (const { client } of targets) await waitUntilSpared(session, accepted, client, ["quorum", "downtime"]);
+  for (const { client } of targets) await waitUntilSpared(session, accepted, client, FREE_IN_A_SWITCH);
   const repeated = await waitForTasks(session, { patienceMs: accepted.includes("backup") ? 0 : TASK_WAIT_MS, limitMs: session.waitMs });
   const nodes = await fetchParticipants(upgrade);
   await using _ = await extendClaims(upgrade);
@@ -71,7 +71,7 @@ function formatNames(targets: readonly Target[]): string {
   return formatList(targets.map(({ node }) => node.name));
 }
 
-async function requireStaged(targets: readonly Target[], sha256?: string): Promise<Upgrade__Output> {
+export async function requireStaged(targets: readonly Target[], sha256?: string): Promise<Upgrade__Output> {
   const states = await fetchOutcomes(targets);
   const staged = [...states.values()].findLast((state) => state?.phase === "staged" && state.sha256 === (sha256 ?? state.sha256)) ?? null;
   const missing = targets.filter((target) => states.get(target)?.phase !== "staged" || states.get(target)?.sha256 !== staged?.sha256);

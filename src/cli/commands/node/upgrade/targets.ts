@@ -7,7 +7,7 @@ import type { RpcClient } from "../../../../base/rpc/client.ts";
 import { formatList } from "../../../../base/text/words.ts";
 import { formatBytes } from "../../../../base/units.ts";
 import type { Node__Output, Upgrade__Output } from "../../../../gen/roost/v1/node.ts";
-import type { Consent } from "../../../../model/disruption/cost.ts";
+import type { Cause, Consent } from "../../../../model/disruption/cost.ts";
 import { PLAN_VALID_MS } from "../../../../model/upgrade/switch.ts";
 import type { Session } from "../../../client/session.ts";
 import type { Handlers, UploadSource } from "../../../handlers.ts";
@@ -22,6 +22,9 @@ export const POLL_MS = 500;
 /** Longer than the node's own timeout, after which it rolls back. */
 const UPGRADE_TIMEOUT_MS = 15 * 60_000;
 export const HEALTHY_TIMEOUT_MS = 120_000;
+
+/** In a switch, all nodes are parked, so nothing depends on the quorum. */
+export const FREE_IN_A_SWITCH: readonly Cause[] = ["quorum", "downtime"];
 
 export interface Target {
   node: Node__Output;
