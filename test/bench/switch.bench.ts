@@ -49,6 +49,7 @@ async function formLargeCluster(): Promise<Host[]> {
   const first = await addHost("n0");
   await first.up();
   await writeFile(key, await first.must("cluster", "recovery-key", "create", "--yes"), { mode: 0o600 });
+  await first.must("settings", "set", "bench.enabled", "true");
   await first.must("state", "backup", small);
   await first.kill();
   await enlarge(small, large, { nodes: Number(nodes), vms: Number(vms), rows: 2 * Number(vms) });

@@ -148,6 +148,7 @@ export class WatchedState {
 function findDifferentRow(expected: readonly RowChange[], actual: readonly RowChange[]): string | undefined {
   const index = (rows: readonly RowChange[]): Map<string, unknown> =>
     new Map(rows.filter(({ table }) => table !== "requests").map(({ table, key, row }) => [`${table}/${key}`, row]));
-  const [a, b] = [index(expected), index(actual)];
+  const a = index(expected);
+  const b = index(actual);
   return [...a.keys(), ...b.keys()].find((name) => !isDeepEqual(a.get(name), b.get(name)));
 }
