@@ -4,15 +4,17 @@ import { copyFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import type { DebianHost } from "../../scripts/lab/debian.ts";
+import { buildFirstRelease } from "../support/real/other-builds.ts";
 import { findMissingLines, listReleases, RELEASE_FILES } from "../support/releases/files.ts";
-import { bootHost, GUEST_NAME, LISTEN, listJsonFields } from "../support/releases/sample-host.ts";
+import { bootHost, GUEST_NAME, LISTEN, listJsonFields, WAIT_FOR_AGENT_EXIT } from "../support/releases/sample-host.ts";
 
 const timeout = 400_000;
 const HAS_BOOTED = `grep -aq ${GUEST_NAME} /var/lib/roost/serial/web1-*`;
 /** The store's key is a secret in the state. */
 const READS_SECRETS = "roost backup store show-key nas | cmp - /srv/saved/store-key";
 
-t.setTimeout(3 * timeout);
+t.setTimeout(4 * timeout);
+const firstRelease = await buildFirstRelease();
 for (const { version, directory } of listReleases()) {
   const unpack = async (host: DebianHost, paths: string): Promise<void> => {
     await copyFile(join(directory, RELEASE_FILES.host), host.path("/root/host.tar.gz"));
@@ -23,7 +25,17 @@ for (const { version, directory } of listReleases()) {
     await using booted = await bootHost((line) => t.comment(line));
     const { host } = booted;
     await unpack(host, "var etc srv");
+    if (version === "0.1.0") {
+      // It was archived while its agent was still stopping, so its log has unapplied entries. This follows the error's advice.
+      await t.rejects(host.type("roost up"), /has not applied/);
+      await copyFile(firstRelease.binary, host.path("/root/roost"));
+      // Without `--foreground`, it would start the service, and so this version.
+      await host.type("systemd-run -p KillMode=process /root/roost up --foreground");
+      await host.until("/root/roost backup list");
+      await host.type(`/root/roost down --all && ${WAIT_FOR_AGENT_EXIT}`);
+    }
     await host.type("roost up");
+    await host.until("roost vm list");
     await t.resolves(host.type(READS_SECRETS));
     t.same(findMissingLines(join(directory, RELEASE_FILES.json), await listJsonFields(host)), [], "the CLI prints the same fields");
     await host.type("roost snapshot rollback web1 first --yes --wait && roost vm start web1 --wait");
