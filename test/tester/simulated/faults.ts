@@ -102,7 +102,11 @@ export function repair({ cluster, stores }: FaultTarget): void {
     machine.clockErrorMs = 0;
     if (machine.mounts.findFilesystem(PATHS.local).fault === "failed") cluster.replaceLocalDisk(machine);
     for (const filesystem of machine.mounts.byPath.values()) filesystem.fault = null;
-    for (const database of machine.databases.values()) database.full = false;
+    for (const database of machine.databases.values()) {
+      database.full = false;
+      // After a failed write, an agent exits at its next one. Its error tells the operator to restart it.
+      if (database.failed) database.holder?.exit();
+    }
     if (!machine.isOn) machine.powerOn();
     cluster.startAgent(machine);
   }
