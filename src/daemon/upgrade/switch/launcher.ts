@@ -55,7 +55,7 @@ export async function planUnorderedStart(data: string, old: OldDirectory): Promi
       throw precondition(
         "upgrade-blocked",
         `the log in ${data} has entries that the previous version of roost has not applied, and this version cannot apply them`,
-        "nothing was changed; start the previous binary with `roost up`, stop it with `roost down`, and then start this one again",
+        "nothing was changed; install the previous binary again, start it with `roost up`, and stop it cleanly with `roost down`. Once its agent has exited, install and start this one",
       );
     return { kind: "switch", plan: planSwitch(newId(), [own]) };
   }

@@ -16,6 +16,9 @@ import { pinnedBinaryPath } from "../paths.ts";
 
 const SERVICE = "roost.v1.InternalUpgradeService";
 
+/** After this long, a node that has switched tells users that it needs the others. */
+const FIRST_COMMIT_MS = 15_000;
+
 export class SwitchListener implements AsyncDisposable {
   readonly #data: string;
   readonly #identity: Identity;
@@ -23,6 +26,7 @@ export class SwitchListener implements AsyncDisposable {
   #status: SwitchStatus = { switchId: "", generation: 0, phase: "stopped", report: null, reason: "" };
   /** Encoded once, because every node asks for it. */
   #parts: StatePart[] | null = null;
+  #stuckAtMs = Infinity;
   #memberIds: readonly string[] = [];
 
   constructor(data: string, identity: Identity) {
@@ -36,6 +40,7 @@ export class SwitchListener implements AsyncDisposable {
 
   update(changes: Partial<SwitchStatus>): void {
     this.#status = { ...this.#status, ...changes };
+    if (changes.phase === "switched") this.#stuckAtMs = performance.now() + FIRST_COMMIT_MS;
   }
 
   /** Lets other nodes download this state. */
@@ -74,7 +79,7 @@ export class SwitchListener implements AsyncDisposable {
   }
 
   #admit({ path, certificate }: CallInfo): null {
-    if (!path.startsWith(`/${SERVICE}/`)) throw this.#status.phase === "switched" ? this.#awaitingQuorumError() : switchingError();
+    if (!path.startsWith(`/${SERVICE}/`)) throw performance.now() > this.#stuckAtMs ? this.#awaitingQuorumError() : switchingError();
     if (this.#memberIds.some((id) => certificate?.name === `node:${id}`)) return null;
     throw denied("node-required", "only cluster nodes can call this method");
   }
