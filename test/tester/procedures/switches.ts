@@ -21,6 +21,8 @@ export const SWITCH_PROCEDURES = {
   async "switch-level"(run, hosts, node, ...steps) {
     const upgrade = new LevelUpgrade(run, hosts);
     const checkGuests = expectGuestsUndisturbed(run, "a switch");
+    // Only a guest with an agent is frozen for a snapshot or a backup.
+    for (const { vmId } of run.testbed.listGuests()) hosts.installGuestAgent(vmId);
     await upgrade.start(node);
     await upgrade.follow(steps);
     await upgrade.follow(["reach committed any"]);
