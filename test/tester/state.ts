@@ -97,7 +97,7 @@ export class WatchedState {
       return this.#fail(`lost write: entry ${this.#lastChangeIndex} was committed, but level ${level} continues from entry ${index - 1}`);
     this.#lastIndexByLevel.set(view.cluster!.level, this.#position.index);
     for (let reached = view.cluster!.level; reached < level; reached++)
-      for (const node of view.nodes.values().toArray()) view.write({ table: "nodes", key: node.id, row: migrateLabels(node) });
+      for (const node of view.nodes.values()) view.write({ table: "nodes", key: node.id, row: migrateLabels(node) });
     view.write({ table: "cluster", key: "self", row: { ...view.cluster!, level } });
     beginLevel(view, base.start);
     this.#position = { ...this.#position, index, term };
