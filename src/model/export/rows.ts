@@ -128,6 +128,7 @@ export const EXPORTED_ROWS = {
       problem: SENTENCE,
     },
     outage: { boots: NAMES },
+    lastSwitch: keep("id"),
     startQueue: { vdc: KEEP, vms: NAMES },
   } satisfies Exported<Cluster>,
   nodes: {

@@ -478,7 +478,7 @@ t.test("StopAgent reports whether the cluster would lose its quorum", async (t) 
   const { state } = cluster.store;
   const rows = cluster.nodeIds.map((id) => ({ ...state.nodes.get(id)!, role: "voter" as const }));
   for (const row of rows) state.write({ table: "nodes", key: row.id, row });
-  const request = { parkMs: 0, withoutParking: false, all: false };
+  const request = { parkMs: 0, withoutParking: false, all: false, withNodes: [] };
   t.match(await nodeService.StopAgent(request, cluster.as()), { losesQuorum: false }, "two of three are left");
   state.write({ table: "nodes", key: rows[2]!.id, row: { ...rows[2]!, state: "unreachable" } });
   t.match(await nodeService.StopAgent(request, cluster.as()), { losesQuorum: true });
@@ -494,7 +494,7 @@ t.test("StopAgent lists the node's HA-protected VMs, and refuses to stop the kee
     const claim = { nodeId: name === "elsewhere" ? there : here, generation: 1, deadline: name !== "without-ha", sinceMs: 0 };
     state.write({ table: "vms", key: row.id, row: { ...row, claim } });
   }
-  const request = { parkMs: 0, withoutParking: false };
+  const request = { parkMs: 0, withoutParking: false, withNodes: [] };
   t.match(await nodeService.StopAgent({ ...request, all: false }, cluster.as()), { haVms: ["a", "b"] });
   t.match(await faultOf(nodeService.StopAgent({ ...request, all: true }, cluster.as())), {
     kind: "precondition",
@@ -515,17 +515,12 @@ t.test("fencing needs a device or a confirmation, pools need a plain path, and S
     { kind: "precondition" },
     "it is alive",
   );
-  t.same(await nodeService.StopAgent({ parkMs: 0, withoutParking: false, all: false }, cluster.as()), {
-    parkedMs: 600_000,
-    losesQuorum: false,
-    haVms: [],
-  });
-  t.same(await nodeService.StopAgent({ parkMs: 0, withoutParking: true, all: false }, cluster.as()), {
-    parkedMs: 0,
-    losesQuorum: false,
-    haVms: [],
-  });
-  t.match(await faultOf(nodeService.StopAgent({ parkMs: 1, withoutParking: true, all: false }, cluster.as())), { kind: "invalid" });
+  const stop = (parkMs: number, withoutParking: boolean, withNodes: string[] = []) =>
+    nodeService.StopAgent({ parkMs, withoutParking, all: false, withNodes }, cluster.as());
+  t.same(await stop(0, false), { parkedMs: 600_000, losesQuorum: false, haVms: [] });
+  t.same(await stop(0, true), { parkedMs: 0, losesQuorum: false, haVms: [] });
+  t.match(await faultOf(stop(1, true)), { kind: "invalid" });
+  t.match(await faultOf(stop(0, true, ["n2"])), { kind: "invalid" });
   t.same(cluster.stops, [
     { parkMs: 600_000, actor: "user:root@n1" },
     { parkMs: 0, actor: "user:root@n1" },
