@@ -473,6 +473,8 @@ export class Agent {
   async #sendHelloIfDue(node: Node | undefined): Promise<void> {
     // The cluster revoked the node's claims while it was unreachable. It must prove again that none of those VMs is left here.
     if (node?.state === "fenced") this.#hello.invalidate();
+    // A park that timed out may have been applied only after the hello was written, which then did not end it.
+    if ((node?.parkedMs ?? 0) > 0 && this.#hello.isCurrent) this.#hello.invalidate();
     if (!this.#hello.isDue || node === undefined) return;
     if (!(await this.#hello.sendHello(node))) {
       this.requestReconcile(RETRY_MS);

@@ -19,6 +19,7 @@ const FAULTS = [
   "kill-command all, wait 3000",
   "fill-system A, wait 5000",
   "partition A, wait 50000",
+  "stall-system A 40000",
 ];
 
 for (const [i, fault] of FAULTS.entries())
