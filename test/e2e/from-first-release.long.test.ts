@@ -42,3 +42,22 @@ await t.test("an upgrade from 0.1.0", { timeout: 1_800_000 }, async (t) => {
   await scene.onAll((host) => host.until("cmp /proc/$(systemctl show -p MainPID --value 'roost-keeper-*')/exe /usr/bin/roost"));
   await scene.expectGuestsUndisturbed();
 });
+
+await t.test("one command upgrades hosts with the package and with the standalone binary", { timeout: 900_000 }, async (t) => {
+  const { binary, debianPackage } = await buildFirstRelease();
+  const scene = await UpgradeScene.create(t);
+  const [h1, h2, h3] = scene.hosts;
+  const next = scene.pack(BINARY);
+  await scene.onAll((host) => host.boot());
+  for (const host of [h1, h2]) await host.type(`apt-get -y install --no-install-recommends ${await scene.share(debianPackage)}`);
+  await h3.type(`${await scene.share(binary)} install`);
+  await scene.joinHosts();
+  await scene.sign(next);
+
+  await h1.type(`apt-get -y install --reinstall ${next}`);
+  t.match(await h1.type(`roost upgrade --all ${next}`), /(h\d .* upgraded\n?){3}$/);
+  t.same(await scene.onAll((host) => scene.readAgentLevel(host)), [PROGRAM_LEVEL, PROGRAM_LEVEL, PROGRAM_LEVEL]);
+  await h3.cutPower();
+  await h3.boot();
+  await t.resolves(h3.until("roost cluster verify"), "the service starts the new version at boot");
+});

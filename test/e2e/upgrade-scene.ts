@@ -58,12 +58,16 @@ export class UpgradeScene {
   }
 
   async formCluster(debianPackage: string): Promise<void> {
-    const [h1, ...others] = this.hosts;
     await this.onAll(async (host) => {
       await host.boot();
       await host.install("ceph-mon", "ceph-mgr", "ceph-osd", "qemu-block-extra", "busybox");
       await host.type(`apt-get -y install --no-install-recommends ${debianPackage}`);
     });
+    await this.joinHosts();
+  }
+
+  async joinHosts(): Promise<void> {
+    const [h1, ...others] = this.hosts;
     await h1.type("roost up");
     for (const host of others) await host.type(`echo ${await h1.type("roost token create")} | roost join`);
     await h1.until("[ $(roost node list | grep -cE 'leader|voter') = 3 ]");
