@@ -12,7 +12,7 @@ import { type Logger, silentLogger } from "../../src/base/log.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
 import { packageDefinition } from "../support/package-definition.ts";
-import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
+import { GENERATION_KEY, LEVEL_KEY } from "../../src/raft/transport/generation.ts";
 import { SEND_PATH } from "../../src/raft/transport/sender.ts";
 import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
@@ -112,6 +112,7 @@ function send(
 async function sendFrames(client: grpc.Client, frames: readonly Uint8Array[]): Promise<string> {
   const headers = new grpc.Metadata();
   headers.set(GENERATION_KEY, "1");
+  headers.set(LEVEL_KEY, String(PROGRAM_LEVEL));
   return await new Promise((resolve) => {
     const call = client.makeClientStreamRequest(SEND_PATH, raw, raw, headers, { deadline: Date.now() + LIMIT_MS }, (error) =>
       resolve(grpc.status[error?.code ?? 0] ?? ""),

@@ -18,7 +18,7 @@ import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { MIGRATION_METHOD } from "../../src/agent/migration/protocol.ts";
 import { parseToken } from "../../src/cluster/joining/tokens.ts";
 import { findRunningAgent } from "../../src/daemon/startup/pid-file.ts";
-import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
+import { GENERATION_KEY, LEVEL_KEY } from "../../src/raft/transport/generation.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 
 const [only = "", binary = BINARY] = process.argv.slice(2);
@@ -86,7 +86,12 @@ async function prepared(): Promise<Record<string, Flood>> {
   const joined = await root.call("InternalMembershipService", "Join", { tokenId, tokenSecret, certificateRequest, ...place }, LIMITS);
   root.close();
   const user = { port: API, tls: { cert: issued.certificate, key } };
-  const worker = { tls: { cert: joined.certificate, key }, headers: { [GENERATION_KEY]: "1" }, connections: 4, calls: 10 };
+  const worker = {
+    tls: { cert: joined.certificate, key },
+    headers: { [GENERATION_KEY]: "1", [LEVEL_KEY]: String(PROGRAM_LEVEL) },
+    connections: 4,
+    calls: 10,
+  };
   const rest = { port: WEB, headers: { authorization: `Bearer ${token}` } };
   const get = { ...rest, headers: { ...rest.headers, ":method": "GET" } };
   const once = { connections: 1, calls: 1 };
@@ -96,7 +101,7 @@ async function prepared(): Promise<Record<string, Flood>> {
     body: frameMessage(vms[method]!.requestSerialize(request)),
   });
   const many = { definitions: Array.from({ length: 400_000 }, () => ({})) };
-  const send = serviceDefinition("roost.internal.v1.Peer")["Send"]!.path;
+  const send = serviceDefinition("roost.internal.v1.Peer")["SendFrames"]!.path;
   return {
     "stranger, half requests": { port: API, path: "/roost.v1.InternalMembershipService/Join", connections: 300, calls: 4, ...half(16_000) },
     "stranger, half requests by REST": { port: WEB, path: "/v1/login", connections: 100, calls: 100, ...half(16_000) },

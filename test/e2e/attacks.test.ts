@@ -12,7 +12,8 @@ import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
 import { parseToken } from "../../src/cluster/joining/tokens.ts";
 import { newMessage } from "../../src/raft/core/message.ts";
-import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
+import { GENERATION_KEY, LEVEL_KEY } from "../../src/raft/transport/generation.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { encodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
@@ -75,9 +76,15 @@ await t.test("known attacks by strangers, workers and tenants all fail", { timeo
 
   const peers = http2.connect(`https://127.0.0.1:${Number(n1.api.split(":")[1]) + 1}`, worker.tls).on("error", () => {});
   t.teardown(() => peers.destroy());
-  const { path } = serviceDefinition("roost.internal.v1.Peer")["Send"]!;
+  const { path } = serviceDefinition("roost.internal.v1.Peer")["SendFrames"]!;
   const frames = peers
-    .request({ ":method": "POST", ":path": path, "content-type": "application/grpc", [GENERATION_KEY]: "1" })
+    .request({
+      ":method": "POST",
+      ":path": path,
+      "content-type": "application/grpc",
+      [GENERATION_KEY]: "1",
+      [LEVEL_KEY]: String(PROGRAM_LEVEL),
+    })
     .on("error", () => {});
   let count = 0;
   const propose = (command: Command, actor: string, origin = worker.nodeId): void => {

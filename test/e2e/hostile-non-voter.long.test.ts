@@ -8,7 +8,8 @@ import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
 import { newMessage } from "../../src/raft/core/message.ts";
-import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
+import { GENERATION_KEY, LEVEL_KEY } from "../../src/raft/transport/generation.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { encodeEnvelope } from "../../src/state/codec.ts";
 import { type Host, Hosts } from "../support/real/loopback-hosts.ts";
@@ -54,9 +55,15 @@ await t.test("a non-voter's certificate cannot append to a voter that has long b
   };
   const session = http2.connect(`https://${voter.peerAddress}`, thief.tls).on("error", () => {});
   t.teardown(() => session.destroy());
-  const { path } = serviceDefinition("roost.internal.v1.Peer")["Send"]!;
+  const { path } = serviceDefinition("roost.internal.v1.Peer")["SendFrames"]!;
   session
-    .request({ ":method": "POST", ":path": path, "content-type": "application/grpc", [GENERATION_KEY]: "1" })
+    .request({
+      ":method": "POST",
+      ":path": path,
+      "content-type": "application/grpc",
+      [GENERATION_KEY]: "1",
+      [LEVEL_KEY]: String(PROGRAM_LEVEL),
+    })
     .on("error", () => {})
     .write(encodeWireFrame(encodeFrame({ kind: "raft", message: append })));
   await n1.until("warned of the forgery", async () => n1.log.includes("has not proved that it is one"));

@@ -10,7 +10,7 @@ import {
   encodeCheckpointRequest,
 } from "../../../src/raft/transport/wire.ts";
 
-const { requestDeserialize, requestSerialize } = serviceDefinition("roost.internal.v1.Peer")["Send"]!;
+const { requestDeserialize, requestSerialize } = serviceDefinition("roost.internal.v1.Peer")["SendFrames"]!;
 const checkpoint = serviceDefinition("roost.internal.v1.Peer")["Checkpoint"]!;
 
 t.test("frames match protobuf's encoding at every varint length boundary", async (t) => {
