@@ -59,7 +59,7 @@ function chooseFounder(tx: Transaction): void {
 
 export function advanceStorageTasks(tx: Transaction): void {
   const ceph = tx.get("ceph", "self");
-  const tasks = tx.listOpenTasks(ceph?.fsid ?? "");
+  const tasks = tx.listOpenTasks(ceph?.fsid ?? "").filter(({ object }) => object.kind === "storage");
   if (ceph === undefined || tasks.length === 0) return;
   const byId = <Row extends { id: string }>(rows: Row[]): Map<string, Row> => new Map(rows.map((row) => [row.id, row]));
   const view = { ceph, nodes: byId(tx.rows("nodes")), cephDisks: byId(tx.rows("cephDisks")) };
