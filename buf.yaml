@@ -17,3 +17,7 @@ lint:
 breaking:
   use:
     - PACKAGE
+  # Nodes of different feature levels must not understand each other's streams (docs/design/upgrades.md).
+  ignore_only:
+    RPC_NO_DELETE:
+      - proto/internal
