@@ -12,7 +12,7 @@ import type { Snapshot } from "../../model/snapshot/snapshot.ts";
 import { parseUploadSource } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { type DefinitionInput, type ReceivedDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
-import { withoutIdentity } from "../../model/vm/inherit.ts";
+import { deriveDefinition } from "../../model/vm/inheritance.ts";
 import { validateDefinition } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
@@ -46,7 +46,9 @@ export function findTemplate(view: View, text: string): Snapshot {
 }
 
 function toTemplate(context: CallContext, view: View, row: Snapshot, images = groupImageCopies(view)): Template {
-  const config = row.config && { definition: row.isDefinition ? row.config.definition : withoutIdentity(row.config.definition) };
+  const config = row.config && {
+    definition: row.isDefinition ? row.config.definition : deriveDefinition(row.config.definition, { purpose: "template" }),
+  };
   return { ...toSharedFields(context, view, { ...row, config }, images), source: row.source.name, state: row.state };
 }
 

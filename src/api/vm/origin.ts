@@ -10,8 +10,9 @@ import { findAttachedVolume, type Volume, volumeReference } from "../../model/vo
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
-import { inheritDefinition, withoutIdentity } from "../../model/vm/inherit.ts";
-import { DEFAULT_VDC, type DiskDefinition, type VmDefinition } from "../../model/vm/vm.ts";
+import { type Derivation, deriveDefinition, describeWithheld } from "../../model/vm/inheritance.ts";
+import { inheritDefinition } from "../../model/vm/overrides.ts";
+import { type DiskDefinition, type VmDefinition } from "../../model/vm/vm.ts";
 import { requireRole } from "../auth/authorize.ts";
 import type { CallContext } from "../context.ts";
 import { findVm } from "../lookup.ts";
@@ -20,7 +21,6 @@ import { findTemplate } from "../snapshot/template.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
-import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
 
 interface Origin {
   kind: "template" | "snapshot" | "vm";
@@ -51,13 +51,20 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
     scope: getVdcName(origin.definition),
     what: `copying a ${kind === "vm" ? "VM" : kind}`,
   });
-  const { definition, warnings } = buildBase(view, origin);
-  const base = withDefaults<ReceivedDefinition>("VmDefinition", toDefinition(expandUserData(view, definition), true));
-  const definitions = request.definitions.map((overrides) => inheritDefinition(base, overrides));
+  const references = new Set([...view.volumes.values()].map(volumeReference));
+  const warnings = new Set<string>();
+  const definitions = request.definitions.map((overrides) => {
+    const derivation = toDerivation(view, origin, overrides);
+    const base = buildBase(origin, derivation, references);
+    const withheld = derivation.purpose === "clone" ? describeWithheld(view, origin.definition, base.definition) : [];
+    for (const warning of [...base.warnings, ...withheld]) warnings.add(warning);
+    const received = withDefaults<ReceivedDefinition>("VmDefinition", toDefinition(expandUserData(view, base.definition), true));
+    return inheritDefinition(received, overrides);
+  });
   for (const [i, { disks }] of definitions.entries())
     for (const [k, disk] of disks.entries())
       requireCopyable(origin, disk, `${definitions.length === 1 ? "" : `definitions[${i}].`}disks[${k}]`);
-  if (kind === "template") return { definitions, copyFrom: null, warnings };
+  if (kind === "template") return { definitions, copyFrom: null, warnings: [...warnings] };
   if (origin.hardware !== undefined && findHostDependencies(origin.hardware).length > 0)
     throw precondition(
       "uses-host-resources",
@@ -66,17 +73,13 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
     );
   if (request.hold) throw invalid("hold", "is not supported for a copy of a VM or snapshot", "create the VM stopped instead");
   const copied = [...volumes.values()].filter((volume) => volume !== undefined);
-  const copies = definitions.map((copy) => {
-    // Under the original's name, it takes the original's place.
-    if (copy.name === origin.definition.name) return copy;
-    const identity = { name: copy.name, vdc: copy.vdc || DEFAULT_VDC };
-    // If only its new labels select it, the user has asked for that.
-    if (excludeFromTraffic(view, { ...identity, labels: origin.definition.labels }).warnings.length === 0) return copy;
-    const excluded = excludeFromTraffic(view, { ...identity, labels: copy.labels });
-    warnings.push(...excluded.warnings);
-    return { ...copy, labels: excluded.labels };
-  });
-  return { definitions: copies, copyFrom: { kind, id }, warnings: [...new Set(warnings), ...warnFullCopy(view, copied)] };
+  return { definitions, copyFrom: { kind, id }, warnings: [...warnings, ...warnFullCopy(view, copied)] };
+}
+
+function toDerivation(view: View, { kind, definition }: Origin, { name, vdc, labels }: ReceivedDefinition): Derivation {
+  if (kind === "template") return { purpose: "template" };
+  // Under the original's name, it takes the original's place.
+  return { purpose: "clone", newcomer: { view, name, vdc: vdc || getVdcName(definition), labels, isBeside: name !== definition.name } };
 }
 
 function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequest__Output): Origin | null {
@@ -102,12 +105,16 @@ function toSnapshotOrigin(view: View, { id, name, kind, state, config, disks, is
   return { kind: what, id, definition: config.definition, hardware: config.hardware, volumes, isDefinition };
 }
 
-function buildBase(view: View, { kind, definition, volumes, isDefinition }: Origin): { definition: VmDefinition; warnings: string[] } {
+/** @param references those of all volumes */
+function buildBase(
+  { kind, definition, volumes, isDefinition }: Origin,
+  derivation: Derivation,
+  references: ReadonlySet<string>,
+): { definition: VmDefinition; warnings: string[] } {
   if (isDefinition === true) return { definition, warnings: [] };
-  const anonymous = withoutIdentity(definition);
-  const references = new Set([...view.volumes.values()].map(volumeReference));
+  const derived = deriveDefinition(definition, derivation);
   const warnings: string[] = [];
-  const disks = anonymous.disks.flatMap((disk): DiskDefinition | [] => {
+  const disks = derived.disks.flatMap((disk): DiskDefinition | [] => {
     const obstacle = isOwnDisk(disk)
       ? volumes.has(disk.target)
         ? null
@@ -123,8 +130,8 @@ function buildBase(view: View, { kind, definition, volumes, isDefinition }: Orig
     // A disk that was never created may have no size. The applier rejects it with a better message than the validation would.
     return { ...disk, pool: volume.pool, sizeBytes: volume.sizeBytes ?? disk.sizeBytes ?? 512, source };
   });
-  const bootOrder = anonymous.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry)) ?? [];
-  return { definition: { ...anonymous, disks, bootOrder }, warnings };
+  const bootOrder = derived.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry)) ?? [];
+  return { definition: { ...derived, disks, bootOrder }, warnings };
 }
 
 /** Why a second VM cannot use this file in place, or null if it can. */

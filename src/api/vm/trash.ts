@@ -19,8 +19,7 @@ import { ignoring } from "../../base/failures.ts";
 import { proposeInBatches } from "../batches.ts";
 import { findUsedDisk } from "../../model/snapshot/snapshot.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
-import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
-import { isDeepEqual } from "../../model/vm/validate.ts";
+import { describeWithheld } from "../../model/vm/inheritance.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -63,11 +62,6 @@ function listIdentityChanges(before: Vm, after: Vm): string[] {
   );
 }
 
-function listExclusions(view: View, before: Vm, { definition }: Vm): string[] {
-  if (isDeepEqual(before.definition.labels, definition.labels)) return [];
-  return excludeFromTraffic(view, definition).warnings;
-}
-
 export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
   async UndeleteVm({ vm, name, requestId }, context) {
     if (name !== "" && !isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
@@ -79,7 +73,7 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
     const row = after.vms.get(id);
     if (row === undefined) return { vm: null, warnings: [] };
     const before = view.trash.get(id)?.vm ?? row;
-    const warnings = [...listIdentityChanges(before, row), ...listExclusions(after, before, row)];
+    const warnings = [...listIdentityChanges(before, row), ...describeWithheld(after, before.definition, row.definition)];
     return { vm: toVm(after, row, context.identity), warnings };
   },
 

@@ -31,7 +31,7 @@ import { listUsedFiles, isPrivateFile } from "../../state/volume/file-owners.ts"
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
 import type { Command } from "../../state/commands.ts";
-import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
+import { deriveDefinition, describeWithheld } from "../../model/vm/inheritance.ts";
 
 export interface ConfigRequest {
   /** With what a tenant's view leaves out. Addresses and identities must be unique in the whole cluster. */
@@ -51,6 +51,8 @@ export interface ConfigRequest {
   isIsolated?: boolean;
   /** The original may be running in another cluster, where nothing here can see its identity. */
   isSecondMachine?: boolean;
+  /** The configuration is for the temporary VM of a test. */
+  isTest?: boolean;
   /** Only the disks of the configuration are used. */
   isDiskList?: boolean;
   /** Applied before anything else. */
@@ -108,7 +110,8 @@ class Adapter {
     this.#current = view.vms.get(request.vmId);
   }
 
-  adaptDefinition(original: VmDefinition): VmDefinition {
+  adaptDefinition(stored: VmDefinition): VmDefinition {
+    const original = this.#derive(stored);
     const { bootOrder, boot, smbiosUuid, ...rest } = original;
     const isUuidTaken = smbiosUuid !== undefined && this.#isUuidTaken(smbiosUuid);
     if (isUuidTaken) this.warnings.add(`SMBIOS UUID ${smbiosUuid} is in use, so the VM gets a new one`);
@@ -128,7 +131,6 @@ class Adapter {
       ...rest,
       name: this.#request.name,
       vdc,
-      labels: this.#adaptLabels(original, vdc),
       ha: this.#adaptHa(original),
       boot: boot && { ...boot, kernel: mapBootFile(boot.kernel), initrd: boot.initrd && mapBootFile(boot.initrd) },
       disks,
@@ -138,12 +140,16 @@ class Adapter {
     };
   }
 
-  #adaptLabels({ labels }: VmDefinition, vdc: string): VmDefinition["labels"] {
-    const { name, backup } = this.#request;
-    if (this.#current !== undefined || name === backup.vmName) return labels;
-    const excluded = excludeFromTraffic(this.#view, { name, vdc, labels });
-    for (const warning of excluded.warnings) this.warnings.add(warning);
-    return excluded.labels;
+  #derive(stored: VmDefinition): VmDefinition {
+    const { name, backup, isTest, isDiskList } = this.#request;
+    if (isDiskList === true) return stored;
+    if (isTest === true) return deriveDefinition(stored, { purpose: "restore-test" });
+    if (this.#current !== undefined)
+      return deriveDefinition(stored, { purpose: "restore-in-place", present: this.#current.nextDefinition ?? this.#current.definition });
+    const newcomer = { view: this.#view, name, vdc: this.#chooseVdc(), isBeside: name !== backup.vmName };
+    const derived = deriveDefinition(stored, { purpose: "restore-as-new", newcomer });
+    for (const warning of describeWithheld(this.#view, stored, derived)) this.warnings.add(warning);
+    return derived;
   }
 
   /** A tenant may not name a node outside the VM's partition, and a node that has gone since must not block their restore. */

@@ -34,16 +34,13 @@ export function planTest(view: View, request: TestRequest): Command<"restore.sta
     networkMap: {},
     skipMissing: false,
     isIsolated: true,
+    isTest: true,
     isAdmin: by === "admin",
-    edit: ({ protected: _protected, hostDevices: _devices, ...definition }) => ({
+    edit: (definition) => ({
       ...definition,
       description: `Temporary copy that tests backup ${backup.id}`,
       boot: by === "schedule" && definition.boot !== null ? (original?.boot ?? null) : definition.boot,
       disks: definition.disks.filter((disk) => isOwnDisk(disk) || manifest.disks.some(({ target }) => target === disk.target)),
-      nics: [],
-      labels: {},
-      restart: "never",
-      ha: { enabled: false, priority: 0, onQuorumLoss: "stop" },
     }),
   });
   return {

@@ -56,7 +56,13 @@ export function reallocateLeases(tx: Transaction, vmId: string, definition: VmDe
 export function relinkLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   const isHeld = ({ ip = "" }: NicDefinition): boolean => tx.get("leases", ip)?.vmId === vmId;
   const nics = definition.nics.map((nic) => (isHeld(nic) ? { ...nic, mac: "" } : dropUnavailableAddress(tx, nic)));
-  return updateLeases(tx, vmId, { ...definition, nics });
+  // One whose earlier address is gone keeps today's, instead of getting a third.
+  const spare = tx.requireVm(vmId).definition.nics.filter((nic) => isHeld(nic) && !nics.some(({ ip }) => ip === nic.ip));
+  const linked = nics.map((nic) => {
+    const at = nic.ip === undefined && nic.mac === "" ? spare.findIndex(({ network }) => network === nic.network) : -1;
+    return at < 0 ? nic : { ...nic, ip: spare.splice(at, 1)[0]!.ip! };
+  });
+  return updateLeases(tx, vmId, { ...definition, nics: linked });
 }
 
 function dropUnavailableAddress(tx: Transaction, nic: NicDefinition): NicDefinition {

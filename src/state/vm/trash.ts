@@ -29,7 +29,7 @@ import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
 import { addNameToFirewalls } from "../network/firewalls.ts";
-import { excludeFromTraffic } from "../../model/edge/copy-labels.ts";
+import { deriveDefinition } from "../../model/vm/inheritance.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 
 /** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
@@ -85,7 +85,12 @@ function takeFromTrash(tx: Transaction, vmId: string, why: Message): TrashedVm {
 export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">): CommandResult {
   const member = tx.get("trash", vmId)?.vm.member;
   const { vm, policyIds } = takeFromTrash(tx, vmId, msg("restored-by", { actor: tx.envelope.actor }));
-  const definition = reallocateLeases(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
+  // A VM that was restored from its backup meanwhile has its system UUID.
+  const twin = findTwin(tx, vm);
+  // Beside its successor, it would serve old data.
+  const isBeside = member !== undefined || twin !== undefined || tx.state.vmIdByName.has(vm.definition.name);
+  const newcomer = { view: tx.state, name: name ?? vm.definition.name, vdc: getVdcName(vm.definition), isBeside };
+  const definition = reallocateLeases(tx, vmId, deriveDefinition(vm.definition, { purpose: "undelete", newcomer }));
   if (tx.state.vmIdByName.has(definition.name))
     throw alreadyExists("vm", definition.name, `restore it under another name with \`roost vm undelete ${vmId} --name NAME\``);
   const present = tx.rows("vms").map((other) => other.definition);
@@ -98,13 +103,8 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     throw precondition("mac-in-use", `its MAC address is now used by ${formatList(rivals)}`, hint);
   }
   requireBlockDevicesFree(tx, vmId, { ...definition, disks: listDisksNeedingSource(tx, vm) });
-  // A VM that was restored from its backup meanwhile has its system UUID.
-  const twin = findTwin(tx, vm);
   const uuid = twin !== undefined && { smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) };
-  // Beside its successor, it would serve old data.
-  const isReplaced = member !== undefined || twin !== undefined || tx.state.vmIdByName.has(vm.definition.name);
-  const { labels } = isReplaced ? excludeFromTraffic(tx.state, definition) : definition;
-  const row = reassessHa(tx, { ...vm, definition: { ...definition, ...uuid, labels } });
+  const row = reassessHa(tx, { ...vm, definition: { ...definition, ...uuid } });
   tx.putVm(row);
   addVolumes(tx, row);
   addNameToFirewalls(tx, vm.definition.name, definition.name, getVdcName(definition));

@@ -30,6 +30,7 @@ import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkDisksReplaceable } from "./volumes.ts";
 import { findKeptLocalDisk, requireRestartable, requireStoppable } from "./switch.ts";
+import { deriveDefinition } from "../../model/vm/inheritance.ts";
 
 interface VmCopyRequest extends Placement {
   action: CopyAction;
@@ -66,7 +67,10 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const available = selectDisks(source.disks, targets, formatText(source.label));
   const config = targets === undefined ? source.config : null;
   const copies: DiskCopy[] = [];
-  const wanted = create ?? config?.definition ?? withDisksOf(source, before!.definition, available);
+  const wanted =
+    create ??
+    (config && deriveReplacement(action, config.definition, before!.definition)) ??
+    withDisksOf(source, before!.definition, available);
   const definition = planDefinition(tx, { request, before, vdc, available, copies }, wanted);
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
@@ -100,6 +104,14 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const subject = source.origin.kind === "vm" ? null : { vm };
   const cause = subject === null ? msg("to-vm", { vm: vm.definition.name }) : msg("from-source", { source: source.label });
   return { ids: [vmId], taskIds: [startCopy(tx, action, source, destination, copies, { subject, cause, nodeId, near: vm.homeNodeId })] };
+}
+
+function deriveReplacement(action: CopyAction, origin: VmDefinition, present: VmDefinition): VmDefinition {
+  // A VM that moves home from a cloud has been given its definition for the hosts.
+  if (action === "import") return origin;
+  const derived = deriveDefinition(origin, { purpose: action === "restore" ? "restore-in-place" : "rollback", present });
+  requireValidityKept(origin, derived);
+  return derived;
 }
 
 /** A file that the VM once used in place may since have been replaced by its volume's rollback. It would be deleted with that rollback's undo. */

@@ -4,7 +4,7 @@ import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
 import { exportPlanFile } from "../../../src/controllers/placement/export-planfile.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { checkPlacement } from "../../../src/model/placement/constraints.ts";
-import { withoutIdentity } from "../../../src/model/vm/inherit.ts";
+import { deriveDefinition } from "../../../src/model/vm/inheritance.ts";
 import { createViewValidator } from "../../../src/model/vm/validate-in-cluster.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import { runWhatIf } from "../../../src/offline/planfile/run.ts";
@@ -45,7 +45,7 @@ t.test("VMs are placed only on their own hypervisor", async (t) => {
     }
   log.apply({ type: "vm.place", placements: [{ vmId: "v1", nodeId: "n3", generation: 0 }], rejections: [] });
   t.equal(log.vm("v1").claim, null, "the applier checks it too");
-  t.match(withoutIdentity(log.vm("v0").definition), XEN, "clones and templates keep it");
+  t.match(deriveDefinition(log.vm("v0").definition, { purpose: "template" }), XEN, "clones and templates keep it");
 });
 
 t.test("the other hypervisor's free memory is of no use", async (t) => {

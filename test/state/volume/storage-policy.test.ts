@@ -5,7 +5,7 @@ import { inheritVolumeIds } from "../../../src/model/volume/volume.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
-import { withoutIdentity } from "../../../src/model/vm/inherit.ts";
+import { deriveDefinition } from "../../../src/model/vm/inheritance.ts";
 
 const POOLS = ["cluster", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
 
@@ -61,7 +61,7 @@ await t.test("a disk keeps its policy, and its copies inherit it", async (t) => 
   const policy: StoragePolicy = { replicas: 2, thick: true };
   log.running("v", "n2", { disks: [{ ...diskIn("cluster"), policy }] });
   t.same(log.volume("v").policy, policy);
-  t.same(withoutIdentity(log.vm("v").definition).disks[0]?.policy, policy, "a clone of the VM");
+  t.same(deriveDefinition(log.vm("v").definition, { purpose: "template" }).disks[0]?.policy, policy, "a clone of the VM");
 
   const change = (wanted: object): Command => {
     return { type: "vm.set", vmId: "v", definition: { ...log.vm("v").definition, disks: [{ ...diskIn("cluster"), ...wanted }] } };

@@ -1,49 +1,8 @@
-/** Builds the definition of a VM that is created from a template, a snapshot or another VM. Pure. */
+/** Lays what a user asks for over the definition that a new VM inherits (inheritance.ts). Pure. */
 import { isObject } from "../../base/text/input-shape.ts";
-import { isOwnDisk } from "../volume/own-disk.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
-import type { VmDefinition } from "./vm.ts";
 
 type Disk = ReceivedDefinition["disks"][number];
-
-/** Removes what belongs to the original alone: its volumes, addresses, hostname, SMBIOS UUID, clouds, target, deletion protection and restart priority. */
-export function withoutIdentity(original: VmDefinition): VmDefinition {
-  const { protected: _protected, clouds: _clouds, target: _cloud, smbiosUuid: _uuid, context, ...definition } = original;
-  const { hostname: _hostname, reruns: _reruns, ...firstBoot } = context ?? {};
-  const disks = definition.disks.map((disk) => {
-    const { pool, sizeBytes, format, target, bus, device, readonly, cache, serial, limits, type, policy } = disk;
-    return isOwnDisk(disk)
-      ? {
-          pool,
-          source: null,
-          sizeBytes,
-          clone: true,
-          format,
-          target,
-          bus,
-          device,
-          readonly,
-          cache,
-          // The guest may have mounted the disk by it.
-          ...(serial !== undefined && { serial }),
-          ...(limits && { limits }),
-          ...(type && { type }),
-          ...(policy && { policy }),
-        }
-      : disk;
-  });
-  return {
-    ...definition,
-    disks,
-    nics: definition.nics.map(({ ip: _ip, target: _target, ...nic }) => ({
-      ...nic,
-      mac: "",
-      ...(nic.network !== undefined && { bridge: "" }),
-    })),
-    ha: { ...definition.ha, priority: 0 },
-    ...(context !== undefined && { context: firstBoot }),
-  };
-}
 
 /** Fields that are unset in `overrides` come from `base`. */
 export function inheritDefinition(base: ReceivedDefinition, overrides: ReceivedDefinition): ReceivedDefinition {

@@ -1,7 +1,7 @@
 /** What a VM inherits from a template, and how a request overrides it. */
 import t from "tap";
 import type { DefinitionInput } from "../../../src/model/vm/definition-format.ts";
-import { inheritDefinition } from "../../../src/model/vm/inherit.ts";
+import { inheritDefinition } from "../../../src/model/vm/overrides.ts";
 import { asReceived } from "../../support/api/received-definition.ts";
 
 const own = (target: string) => ({ target, pool: "a", source: `a/${target}`, sizeBytes: 512, clone: true });
