@@ -41,6 +41,19 @@ export type VolumeRole =
   /** What a task has left behind, until it is deleted: the file of a failed attempt, or the `staged` uploads and downloads of an import. */
   | { kind: "leftover"; staged?: { id: string; source: string }[] };
 
+/** What a file must be like to be opened (expected-file.ts). Unlike `Volume.sizeBytes`, it never runs ahead of the storage. */
+export interface MeasuredFile {
+  /** The `POOL/FILE` that was measured. The record says nothing about any other file. */
+  reference: string;
+  format: DiskDefinition["format"];
+  /** The length of a raw file, or the size in a qcow2 header. 0: only the format is known. */
+  lengthBytes: number;
+  /** Another tool has redirected the guest's writes to these files of that node, newest first. */
+  overlay?: { nodeName: string; paths: string[] };
+  /** The stamps of overlays in the pool that were left over while a guest was seen writing to the file itself. */
+  staleOverlays?: string[];
+}
+
 export interface Volume extends CanaryMark {
   id: string;
   role: VolumeRole;
@@ -54,6 +67,8 @@ export interface Volume extends CanaryMark {
   /** The size that a guest sees; null: not known yet. */
   sizeBytes: number | null;
   format: DiskDefinition["format"] | null;
+  /** What nodes have confirmed about its file. Whoever gives the row another file leaves this alone: it follows the file by itself. */
+  measured?: MeasuredFile;
   /** Absent: the pool's default. */
   policy?: StoragePolicy;
   vdc: string;
