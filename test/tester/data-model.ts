@@ -9,6 +9,7 @@ import { isNvram, listNvramDisks } from "../../src/model/volume/nvram.ts";
 import { isOmittedDisk, isOwnDisk } from "../../src/model/volume/own-disk.ts";
 import { diskVolumeId, findOwnerId, isInternalVolume, type Volume, volumeNodeId, volumeReference } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
+import type { JobParams } from "../../src/model/task/worker-jobs.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import { isExcused } from "./excuses.ts";
 import type { Accepted, Watcher } from "./state.ts";
@@ -106,7 +107,29 @@ export class DataModel {
   recordWrite(volumeId: string, content: Content): void {
     this.#givenUp.delete(volumeId);
     this.#set(volumeId, new Set([content]));
+    const volume = this.#view.volumes.get(volumeId);
+    if (volume?.vmId === null) this.#forgetFile(volumeReference(volume), volumeId);
     for (const copy of this.#copies) if (!copy.isOfStoppedVm) this.#observe(copy);
+  }
+
+  /** A named file has changed. That concerns its other rows, and the disks that have yet to copy it. simulated/file-uses.ts judges those. */
+  #forgetFile(reference: string, exceptId?: string): void {
+    for (const volume of this.#view.volumes.values()) {
+      const isUncreatedCopy = volume.source === reference && this.#uncreated.has(volume.id);
+      if (volume.id !== exceptId && (volumeReference(volume) === reference || isUncreatedCopy)) this.#set(volume.id, undefined);
+    }
+  }
+
+  /** The target of a `save` holds the old or the new data until the job has ended. */
+  #followSaves({ changes }: Accepted): void {
+    for (const { table, row } of changes)
+      for (const { name, state, params } of table === "tasks" ? (row?.jobs ?? []) : []) {
+        if (name !== "save-disk") continue;
+        const { to } = params as JobParams<"save-disk">;
+        const targets = [...this.#view.volumes.values()].filter((volume) => volumeReference(volume) === to);
+        if (state === "sent") for (const { id } of targets) this.#giveUp(id);
+        this.#forgetFile(to);
+      }
   }
 
   #giveUp(volumeId: string): void {
@@ -134,6 +157,7 @@ export class DataModel {
         if (this.#view.volumes.get(copyId)?.role.kind === "disk") this.#create(copyId, this.#expected.get(originalId));
       startCopy?.(accepted.result);
       this.#followCommand(envelope, accepted);
+      this.#followSaves(accepted);
       for (const copy of this.#copies) {
         if (!copy.isOfStoppedVm) this.#observe(copy);
         const copied = copy.finish(copy.seen);
@@ -431,8 +455,14 @@ export function listVmVolumes({ vms }: View, vmId: string): Disks<string> {
 /** Also those that it uses in place, which no snapshot or backup contains. */
 export function listGuestVolumes(view: View, vmId: string): Disks<string> {
   const volumes = listVmVolumes(view, vmId);
-  for (const disk of view.vms.get(vmId)?.definition.disks.filter(isOmittedDisk) ?? [])
-    for (const volume of view.volumes.values()) if (volumeReference(volume) === disk.source) volumes.set(disk.target, volume.id);
+  const vm = view.vms.get(vmId);
+  for (const disk of vm?.definition.disks.filter(isOmittedDisk) ?? []) {
+    // Each node of a local pool may have a file with that name.
+    const nodeId = vm!.claim?.nodeId ?? vm!.homeNodeId;
+    const rows = [...view.volumes.values()].filter((row) => volumeReference(row) === disk.source && (row.nodeId ?? nodeId) === nodeId);
+    const row = rows.find(({ id }) => id === diskVolumeId(vmId, disk)) ?? rows.at(-1);
+    if (row !== undefined) volumes.set(disk.target, row.id);
+  }
   return volumes;
 }
 

@@ -2,7 +2,7 @@
 import { isTpmState, listNvramDisks } from "../../src/model/volume/nvram.ts";
 import { diskFileName, type Volume, volumeName, volumeNodeId } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
-import { listVmVolumes } from "./data-model.ts";
+import { listGuestVolumes, listVmVolumes } from "./data-model.ts";
 import type { Picker } from "./picker.ts";
 
 interface Fault {
@@ -19,6 +19,12 @@ const pickNode = (pick: Picker): string[] => [pick.busyNode()];
 const pickFilesystem = (pick: Picker): string[] => [pick.oneOf("shared", "backups", pick.node())];
 const pickStall = (pick: Picker): (string | number)[] => [pick.node(), pick.oneOf(3_000, 20_000, 40_000, 70_000)];
 const pickStore = (pick: Picker): string[] => [pick.name(pick.view.backupStores)];
+
+function pickIdleDisk(pick: Picker): string[] {
+  const disk = pick.vmDisk({ isStopped: true });
+  const snapshots = [...pick.view.snapshots.values()].filter(({ source }) => source.id === pick.view.vmIdByName.get(disk[0]));
+  return snapshots.length > 0 && pick.chance(40) ? [...disk, pick.oneOf(...snapshots).name] : disk;
+}
 
 function pickCall(pick: Picker): (string | number)[] {
   const how = pick.oneOf("refused", "unreachable", "lost", "lost");
@@ -56,6 +62,12 @@ const TABLE = {
   stall: { weight: 2, pickArguments: pickFilesystem },
   "fail-disk": { weight: 1, pickArguments: pickNode },
   "delete-file": { weight: 6, isInstant: true, pickArguments: (pick) => pick.vmDisk({ withTpm: true }) },
+  /** `truncate-file web vda`, or `truncate-file web vda snap1` for that disk in a snapshot. Only runs with named files use these three. */
+  "truncate-file": { weight: 0, pickArguments: pickIdleDisk },
+  /** A raw file becomes a qcow2 image, or the reverse. */
+  "swap-format": { weight: 0, pickArguments: pickIdleDisk },
+  /** As after an external snapshot that was never merged. */
+  "add-overlay": { weight: 0, pickArguments: (pick) => pick.vmDisk({ isStopped: true }) },
   "damage-chunk": {
     weight: 2,
     isInstant: true,
@@ -81,6 +93,15 @@ export function findVolumeToDelete(view: View, vmName: string, target: string): 
   const volume = view.volumes.get(listVmVolumes(view, vmId).get(target) ?? "") ?? (target === "tpm" ? describeTpm(view, vmId) : undefined);
   const open = [...view.tasks.values()].filter(({ endedAtMs }) => endedAtMs === null);
   return volume && open.some(({ object }) => object.id === vmId || object.name === volumeName(volume)) ? undefined : volume;
+}
+
+/** Undefined while any task is open, because it may have checked the file already. A replica may be reading it too. */
+export function findVolumeToDamage(view: View, vmName = "", target = "", snapshotName?: string): Volume | undefined {
+  const vmId = view.vmIdByName.get(vmName) ?? "";
+  if ([...view.tasks.values()].some(({ endedAtMs }) => endedAtMs === null) || view.diskReplicas.has(vmId)) return undefined;
+  if (snapshotName === undefined) return view.volumes.get(listGuestVolumes(view, vmId).get(target) ?? "");
+  const snapshot = [...view.snapshots.values()].find(({ source, name }) => source.id === vmId && name === snapshotName);
+  return view.volumes.get(snapshot?.disks.find((disk) => disk.target === target)?.volumeId ?? "");
 }
 
 /** The TPM's first file has no row. It is stored beside the VM's first disk. */

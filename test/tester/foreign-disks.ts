@@ -1,6 +1,7 @@
 /** Disks that another hypervisor has left in a pool's storage. Each keeps its name until an import or a take-over of it has succeeded. */
+import { createLabelledContent } from "./named-files.ts";
 import type { Watcher } from "./state.ts";
-import type { PoolPlace, Testbed } from "./testbed.ts";
+import { HOME, NODES, type PoolPlace, type Testbed } from "./testbed.ts";
 
 export const FOREIGN_DISK = /^vm-\d+-disk-/;
 
@@ -25,6 +26,16 @@ export class ForeignDisks {
 
   create(testbed: Testbed, place: PoolPlace, name: string): void {
     if (testbed.createForeignDisk(place, name)) this.#disks.set(name, place);
+  }
+
+  /** `place-file NODE POOL NAME LABEL` (named-files.ts). The node may be `all`, and the pool `home`. It overwrites nothing in a pool. */
+  place(testbed: Testbed, [node = "", poolName, name = "", label = ""]: readonly string[]): void {
+    const content = createLabelledContent(label);
+    if (poolName === "home") return testbed.writeFile(`${HOME}/${name}`, content);
+    const pool = poolName === "fast" ? "local" : "shared";
+    for (const one of node === "all" ? NODES : [node])
+      if (!testbed.listPoolFiles(one, pool).includes(name) && testbed.createForeignDisk({ node: one, pool }, name, content))
+        this.#disks.set(name, { node: one, pool });
   }
 
   /** The node's own disk has failed. */

@@ -4,6 +4,7 @@ import { type Random, seededRandom } from "../../src/base/random.ts";
 import { CEPH_OPERATIONS, chooseStorageFault, REPAIR_STORAGE } from "./cluster-storage.ts";
 import { CLOUD_OPERATIONS } from "./clouds.ts";
 import { type FaultName, FAULTS } from "./faults.ts";
+import { FILE_OPERATIONS } from "./file-operations.ts";
 import { fillHint, hasOption, isChange } from "./hints.ts";
 import { isTenant, TENANTS } from "./invariants.ts";
 import { listLockedStores } from "./object-lock.ts";
@@ -12,6 +13,7 @@ import { type Focus, NothingToPick, Picker } from "./picker.ts";
 import { isStep, type Run } from "./run.ts";
 import { replaceIds, WAIT } from "./script.ts";
 import { chooseSwitch } from "./switch-steps.ts";
+import { IS_SWITCHED_OFF } from "./switched-off.ts";
 import { NODES } from "./testbed.ts";
 
 const RULES = new Map(Object.values(METHODS).flatMap((methods) => Object.entries(methods)));
@@ -51,6 +53,18 @@ const BACKUP_CHANGES: readonly Method[] = [
 /** From this seed on, runs upgrade the cluster to new feature levels. The seed chooses how often. */
 const FIRST_SWITCHING_SEED = 1_000;
 const SWITCH_PERCENTS = [0, 1, 1, 2, 1, 0, 10];
+/** From the same seed on, runs use CDs, kernels and files in place. The seed chooses how often. */
+const FILE_PERCENTS = [0, 35, 0, 35, 15, 35, 0, 35, 0, 15, 35];
+/** What meets a file that has been damaged. */
+const DAMAGE_WORK: readonly Method[] = [
+  "StartVm",
+  "CreateBackup",
+  "CreateSnapshot",
+  "RollbackSnapshot",
+  "CreateVm",
+  "MoveDisks",
+  "MigrateVm",
+];
 const MARKS = ["", "", "&", "?", "?", WAIT, `${WAIT} &`];
 
 /** The method that gives this one something to work on. */
@@ -73,6 +87,7 @@ export class Generator {
   readonly #faultPercent: number;
   readonly #storyPercent: number;
   readonly #switchPercent: number;
+  readonly #filePercent: number;
   readonly #focus: Focus;
   /** The next steps, if they belong to the last one. They all concern the VM in focus. */
   #plan: Choose[] = [];
@@ -96,6 +111,7 @@ export class Generator {
     this.#storyPercent = isDeep ? 20 : 2;
     const canSwitch = seed >= FIRST_SWITCHING_SEED && run.testbed.hosts !== null;
     this.#switchPercent = canSwitch ? SWITCH_PERCENTS[seed % SWITCH_PERCENTS.length]! : 0;
+    this.#filePercent = canSwitch ? FILE_PERCENTS[seed % FILE_PERCENTS.length]! : 0;
   }
 
   next(): string[] {
@@ -130,6 +146,7 @@ export class Generator {
     if (view.vms.size > 0 && pick.chance(hasFaults ? this.#faultPercent / 3 : this.#faultPercent)) return this.#aimFault(pick);
     if (view.ceph.size > 0 && view.vms.size > 0 && pick.chance(15)) return this.#chooseStorageStep(pick);
     if (view.clouds.size > 0 && pick.chance(20)) return this.#chooseFrom(CLOUD_OPERATIONS, pick);
+    if (this.#filePercent > 0 && pick.chance(this.#filePercent)) return this.#chooseFileStep(pick);
     if (pick.chance(15)) return [`wait ${pick.oneOf(10, 50, 200, 1_000, 2_000, hasFaults ? 20_000 : 4_000)}`];
     if (pick.chance(3)) return [this.#toLine(pick, "doctor")];
     if (pick.chance(3)) return [this.#toLine(this.#createPicker(pick.oneOf(...TENANTS)), pick.oneOf(...READS))];
@@ -187,6 +204,21 @@ export class Generator {
   #chooseStorageStep(pick: Picker): string[] {
     if (pick.chance(this.#run.hasFaults ? 10 : 45)) return chooseStorageFault(pick);
     return this.#chooseFrom(CEPH_OPERATIONS, pick);
+  }
+
+  #chooseFileStep(root: Picker): string[] {
+    if (!IS_SWITCHED_OFF["damaged file"] && !this.#run.hasFaults && root.chance(10)) return this.#damageFile(root);
+    const pick = root.chance(35) ? this.#createPicker(root.oneOf(...TENANTS)) : root;
+    const marks = IS_SWITCHED_OFF["file on another node"] ? MARKS.filter((mark) => mark !== "?") : MARKS;
+    return this.#toLines(pick, this.#chooseWeighted(FILE_OPERATIONS)(pick), marks);
+  }
+
+  #damageFile(pick: Picker): string[] {
+    const vm = pick.vm("running", "stopped");
+    const name = pick.oneOf<FaultName>("truncate-file", "truncate-file", "swap-format", "add-overlay");
+    const work = (): string[] => this.#toLines(pick, OPERATIONS[pick.oneOf(...DAMAGE_WORK)]![1](pick), [WAIT]);
+    this.#plan = [() => [[name, ...FAULTS[name].pickArguments(pick)].join(" ")], work, work, work, () => ["repair"]];
+    return [this.#toLine(pick, `vm stop ${vm} --force`, [WAIT])];
   }
 
   #chooseFrom(operations: Operations, pick: Picker): string[] {

@@ -8,7 +8,7 @@ import { findOwnerId, isInternalVolume, parseCaptureSource, type Volume, diskVol
 import { isOwnDisk } from "../../src/model/volume/own-disk.ts";
 import type { View } from "../../src/model/view.ts";
 import { shouldStayPaused } from "../../src/model/vm/lifecycle.ts";
-import type { Vm, VmDefinition } from "../../src/model/vm/vm.ts";
+import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { withDisks } from "../../src/state/volume/copy-into-vm.ts";
@@ -147,7 +147,8 @@ export function findLeak(view: View, user: string, command: string, output: stri
   const ownVolumes = new Set([...view.volumes.values()].filter(({ vdc }) => vdc === user).map(({ name }) => name));
   const names = rows.flatMap((row) => {
     // Every vdc can copy an imported file until a VM writes to it (docs/how-to/volumes.md).
-    const isUnusedImport = "file" in row && /^file\d+\.raw$/.test(row.file) && row.vmId === null && row.lastWriterVdc === undefined;
+    const isUnusedImport =
+      "file" in row && /^(file\d+|named-\w)\.raw$/.test(row.file) && row.vmId === null && row.lastWriterVdc === undefined;
     const isForAll = ("image" in row || isUnusedImport || ("kind" in row && row.kind === "template")) && findVdc(row) === "default";
     const isAlsoOwn = "file" in row && ownVolumes.has(row.name);
     return findVdc(row) === user || isForAll || isAlsoOwn ? [] : (("definition" in row ? row.definition.name : row.name) ?? []);
@@ -281,17 +282,29 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
-/** No VM reads, or has yet to copy, a file that another vdc's VM writes to in place. The tester never shares one on purpose. */
+/** No VM reads, or has yet to copy, a file that another vdc's VM writes to in place. Only an admin can give it to a VM, on purpose. */
 function watchPrivateFiles(view: View, fail: Fail): Watcher {
-  return () => () => {
-    const disks = [...view.vms.values()].flatMap((vm) =>
-      vm.definition.disks.map((disk) => ({ ...disk, vm, vdc: getVdcName(vm.definition) })),
-    );
-    for (const written of disks.filter(({ clone, readonly, source }) => source !== null && !clone && !readonly))
-      for (const { source, vdc, clone, volumeId = "", vm } of disks)
-        if (source === written.source && vdc !== written.vdc && (!clone || view.volumes.get(volumeId)?.state === "planned"))
-          fail(`tenants: ${vm.definition.name} can read ${source}, which belongs to ${written.vdc}`);
-  };
+  const shared = new Set<string>();
+  return ({ actor, command }) =>
+    ({ changes }) => {
+      const isByAdmin = actor.startsWith("user:root") && (command.type === "vm.create" || command.type === "vm.set");
+      for (const { table, row: vm } of isByAdmin ? changes : [])
+        for (const { disks } of table === "vms" && vm !== null ? listDefinitions(vm) : [])
+          for (const { source } of disks) shared.add(`${getVdcName((vm as Vm).definition)} ${source}`);
+      const disks = [...view.vms.values()].flatMap((vm) =>
+        vm.definition.disks.map((disk) => ({ ...disk, vm, vdc: getVdcName(vm.definition) })),
+      );
+      for (const written of disks.filter(({ clone, readonly, source }) => source !== null && !clone && !readonly))
+        for (const { source, vdc, clone, readonly, volumeId = "", vm } of disks)
+          if (
+            source === written.source &&
+            vdc !== written.vdc &&
+            (!clone || view.volumes.get(volumeId)?.state === "planned") &&
+            !shared.has(`${vdc} ${source}`) &&
+            (clone || readonly || !shared.has(`${written.vdc} ${source}`))
+          )
+            fail(`tenants: ${vm.definition.name} can read ${source}, which belongs to ${written.vdc}`);
+    };
 }
 
 /** A file that a guest has written to in place stays closed to other tenants for as long as it exists. */

@@ -17,6 +17,7 @@ import { FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
 import { countTrashedVersions, findLeak, INVARIANTS, isOverQuota, isTenant, TENANTS } from "./invariants.ts";
+import { isAboutAbsentFile } from "./named-files.ts";
 import { LockModel } from "./object-lock.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
 import { checkProtection, stageDisaster } from "./protection.ts";
@@ -100,11 +101,8 @@ interface Aftermath {
 
 /** True for the first word of a step that is not a command. */
 export function isStep(word: string): boolean {
-  return (
-    isFault(word) ||
-    isProcedure(word) ||
-    ["wait", "wait-steps", "write", "foreign-disk", "interrupt", "fail-over", "repair", "check-protection", "disaster"].includes(word)
-  );
+  const others = /^(wait|wait-steps|write|foreign-disk|place-file|interrupt|fail-over|repair|check-protection|disaster)$/;
+  return isFault(word) || isProcedure(word) || others.test(word);
 }
 
 function describeError({ error }: Task): string {
@@ -237,6 +235,7 @@ export class Run {
     else if (name === "write") this.testbed.writeFile(args[0]!, args[1]!.replaceAll("\\n", "\n"));
     else if (name === "foreign-disk")
       this.foreignDisks.create(this.testbed, { node: args[0]!, pool: args[1] === "fast" ? "local" : "shared" }, args[2]!);
+    else if (name === "place-file") this.foreignDisks.place(this.testbed, args);
     else if (name === "interrupt") for (const running of this.#background) running.interrupt();
     else if (name === "fail-over") await this.#checkFailover(args[0]!);
     else if (name === "check-protection") await checkProtection(this);
@@ -498,7 +497,10 @@ export class Run {
   isAboutUnimportedFile(message: string): boolean {
     const [, file] =
       /(?:volume|file) "(?:\w+\/)?(file\d+\.raw|image-[\w.-]+)" (?:in pool "\w+" )?(?:\(\S+\) )?not found/.exec(message) ?? [];
-    return isExcused("VM whose source never existed", file !== undefined && !this.#completedFiles.has(file));
+    return isExcused(
+      "VM whose source never existed",
+      isAboutAbsentFile(this.view, message) || (file !== undefined && !this.#completedFiles.has(file)),
+    );
   }
 
   /** Leaves those whose node may not have checked its pools again since the detach failed, or since the faults ended. */

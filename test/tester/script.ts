@@ -10,16 +10,18 @@
  *     power-off n2                           a fault (faults.ts)
  *     restore-state n1                       a procedure from a how-to guide (procedures.ts)
  *     foreign-disk n1 fast vm-7-disk-0       another hypervisor has left a disk in a pool's storage (foreign-disks.ts)
+ *     place-file n1 fast NAME label7         the same for a file with a label, which all its copies keep (named-files.ts)
  *     check-protection                       no cell of `roost protection` may be green against what is known (protection.ts)
  *     disaster node                          loses a node, a VM's `pool` or the first `store`, if a green cell claims to survive that
  *     wait 300                               lets this many ms pass
  *     wait-steps 3                           lets tasks take this many steps, so that the next fault hits between two of them
  *
  * The other steps are `repair`, `interrupt` (Ctrl-C for the background commands), `write PATH TEXT` and `fail-over NODE`.
- * IDs change when a script is shrunk, so it refers to them by position: `$BACKUP_0` is the newest backup, and `$TASK_0` the newest task. `$LOSS` is the
- * last code that a command has offered for `--accept-loss`.
+ * IDs change when a script is shrunk, so it refers to them by position: `$BACKUP_0` is the newest backup, and `$TASK_0` the newest task. `$FILE_0` is
+ * the newest volume as `POOL/FILE`. `$LOSS` is the last code that a command has offered for `--accept-loss`.
  */
 import type { View } from "../../src/model/view.ts";
+import { volumeReference } from "../../src/model/volume/volume.ts";
 
 export const WAIT = "--wait --timeout 30s";
 
@@ -70,7 +72,9 @@ export function replaceIds(line: string, view: View): string {
 }
 
 export function resolveIds(line: string, view: View, lossCode: string): string {
+  const files = [...view.volumes.values()].toReversed().map(volumeReference);
   return line
+    .replaceAll(/\$FILE_(\d+)/g, (_, index: string) => files[Math.min(Number(index), files.length - 1)] ?? "shared/none")
     .replaceAll(/\$([A-Z]+)_(\d+)/g, (_, kind: string, index: string) => {
       const known = listIds(view)[kind]!;
       return known[Math.min(Number(index), known.length - 1)] ?? "none";

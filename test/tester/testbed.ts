@@ -172,8 +172,8 @@ export interface Testbed {
   /** Starts `roost WORDS` on a node. */
   start(node: string, command: { words: readonly string[]; input: string }, onEnd: (result: CommandResult) => void): RunningCommand;
   writeFile(path: string, content: string): void;
-  /** Puts a copy of `DISK_FILE` into a pool's storage, behind roost's back. False if that is not possible now. */
-  createForeignDisk(place: PoolPlace, name: string): boolean;
+  /** Puts a disk, by default a copy of `DISK_FILE`, into a pool's storage, behind roost's back. False if that is not possible now. */
+  createForeignDisk(place: PoolPlace, name: string, content?: string): boolean;
   isOn(node: string): boolean;
   /** Stands for one process, so it differs after a restart. Undefined if none is running. */
   findAgent(node: string): object | undefined;

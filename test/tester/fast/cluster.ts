@@ -78,6 +78,7 @@ export class FastCluster extends SimulatedCluster {
       onHostChange: () => {},
       onForeignWrite: () => {},
       onSwitchBase: () => {},
+      onOpen: () => {},
       onGuestResumed: () => {},
     });
     this.#judge = judge;

@@ -1,5 +1,5 @@
 /** Block devices. A volume manager keeps their data in files (../simulated/block-stores.ts), and each host reaches it through its own mappings. */
-import { Filesystem, Inode, PAGE_BYTES, systemError } from "./filesystem.ts";
+import { Filesystem, Inode, type LockMode, PAGE_BYTES, systemError } from "./filesystem.ts";
 import { currentProcess, type Machine, type Process } from "./kernel.ts";
 import { access, getInode } from "./node/fs.ts";
 
@@ -39,7 +39,7 @@ export class BlockDevice extends Inode {
   }
 
   /** Nothing refuses a second writer, so the product must never start one. */
-  override lock(process: Process, mode: "read" | "write"): void {
+  override lock(process: Process, mode: LockMode): void {
     const { machines, observer } = process.simulation;
     const mappings = machines.flatMap((machine) => [...listMappings(machine).values()]);
     const locks = mappings.flatMap((other) => (other.pages === this.pages && other.filesystem.fault !== "failed" ? [...other.locks] : []));

@@ -5,6 +5,8 @@ import type { Process, Socket } from "./kernel.ts";
 /** Files are stored in pages of this size, without their trailing zeros. So a disk that holds a few words takes a few bytes. */
 export const PAGE_BYTES = 2 ** 20;
 
+export type LockMode = "read" | "write" | "shared-write";
+
 const ERRORS = {
   EEXIST: "file already exists",
   EIO: "i/o error",
@@ -59,7 +61,7 @@ export class Inode {
   readonly number: number;
   readonly children = new Map<string, Inode>();
   /** QEMU's image locks. They end with their process. */
-  readonly locks = new Map<Process, "read" | "write">();
+  readonly locks = new Map<Process, LockMode>();
   /** Who has a device open, by handle. */
   readonly openers = new Map<object, Process>();
   pages = new Map<number, Buffer>();
@@ -79,11 +81,11 @@ export class Inode {
     return this;
   }
 
-  /** Like QEMU, any number of readers or one writer. */
-  lock(process: Process, mode: "read" | "write"): void {
+  /** Like QEMU, any number of readers, any number of writers that share it, or one writer. */
+  lock(process: Process, mode: LockMode): void {
     for (const [other, held] of this.locks) {
       if (other.dead) this.locks.delete(other);
-      else if (other !== process && (held === "write" || mode === "write")) throw new Error(`Failed to get "write" lock`);
+      else if (other !== process && (held !== mode || mode === "write")) throw new Error(`Failed to get "write" lock`);
     }
     this.locks.set(process, mode);
   }

@@ -4,7 +4,7 @@
  */
 import { ALLOCATION_CONTEXT } from "../../../src/storage/copy/nbd-protocol.ts";
 import { requireListener } from "./connection.ts";
-import { type Inode, PAGE_BYTES } from "./filesystem.ts";
+import { type Inode, type LockMode, PAGE_BYTES } from "./filesystem.ts";
 import { currentProcess, type Process } from "./kernel.ts";
 
 export const BLOCK_BYTES = PAGE_BYTES;
@@ -114,7 +114,8 @@ export class Image implements ReadableDisk {
     this.#save(metadata);
   }
 
-  lock(process: Process, mode: "read" | "write"): this {
+  lock(process: Process, mode: LockMode, path?: string): this {
+    process.simulation.observer.onOpen(process, this.inode, mode, path);
     this.inode.open(process).lock(process, mode);
     return this;
   }

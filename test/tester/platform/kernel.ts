@@ -12,7 +12,7 @@ import { SimNetwork } from "../../sim/raft/network.ts";
 import { SimThread } from "../../sim/raft/thread.ts";
 import type { Binary } from "../simulated/releases.ts";
 import type { Rebuild, SwitchBase } from "../state.ts";
-import { type Inode, Mounts } from "./filesystem.ts";
+import { type Inode, type LockMode, Mounts } from "./filesystem.ts";
 
 /** 2031-01-01, 00:00 UTC. */
 const START_WALL_MS = 1_924_992_000_000;
@@ -53,6 +53,8 @@ export interface Observer {
   onSwitchBase(base: SwitchBase): void;
   /** A state restore or a recovery has begun a new history. */
   onRebuild(...args: Rebuild): void;
+  /** A process is about to ask for the lock of an image. Only QEMU says by which path. */
+  onOpen(process: Process, inode: Inode, mode: LockMode, path?: string): void;
   /** A VM's CPUs have started to run. */
   onGuestResumed(): void;
   /** The product has caught an error that only a bug can cause. */

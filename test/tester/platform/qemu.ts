@@ -5,7 +5,9 @@ import type { DiskAttachment, DomainRef, DomainSpec } from "../../../src/hypervi
 import type { StoredDomain } from "../../../src/hypervisor/simulated/store.ts";
 import type { Bitmap, BitmapChange } from "../../../src/model/backup/bitmaps.ts";
 import { formatDiskAddress, type NbdAddress } from "../../../src/model/volume/disk.ts";
-import { Image, openNbd, type ReadableDisk } from "./image.ts";
+import { isNamedFile } from "../named-files.ts";
+import type { LockMode } from "./filesystem.ts";
+import { type Blocks, Image, openNbd, type ReadableDisk } from "./image.ts";
 import { type Machine, Process } from "./kernel.ts";
 
 export function listQemus(machine: Machine): Qemu[] {
@@ -20,6 +22,8 @@ export class Qemu extends Process {
   domain: StoredDomain;
   /** By target, including `nvram` and `tpm`. */
   readonly drives = new Map<string, Drive>();
+  /** What it has read as its kernel. */
+  readonly kernel: Blocks | undefined;
   /** When its guest started, which a live migration does not change. */
   bootedMs = this.simulation.nowMs;
   /** The block job that serves a backup. */
@@ -30,10 +34,11 @@ export class Qemu extends Process {
   isFrozen = false;
 
   /** @throws if a file is missing or locked */
-  constructor(machine: Machine, domain: StoredDomain, { disks, firmware, tpm }: DomainSpec) {
+  constructor(machine: Machine, domain: StoredDomain, { boot, disks, firmware, tpm }: DomainSpec) {
     super(machine, "qemu");
     this.domain = domain;
     try {
+      if (boot !== null && isNamedFile(boot.kernelPath)) this.kernel = this.#readKernel(boot.kernelPath);
       for (const disk of disks) this.plug(disk);
       for (const [target, address] of Object.entries({ nvram: firmware?.nvram, tpm: tpm?.state }))
         if (address !== undefined) this.plug({ target, source: { ...address, format: "raw" }, readonly: false });
@@ -43,9 +48,17 @@ export class Qemu extends Process {
     }
   }
 
-  plug({ target, source, backing, readonly }: Pick<DiskAttachment, "target" | "source" | "backing" | "readonly">): void {
+  /** QEMU takes no lock for this. */
+  #readKernel(path: string): Blocks {
+    const inode = this.machine.mounts.get(path);
+    this.simulation.observer.onOpen(this, inode, "read", path);
+    return new Image(inode, "raw").blocks;
+  }
+
+  plug(disk: Pick<DiskAttachment, "target" | "source" | "backing" | "readonly" | "shareable">): void {
+    const { target, source, backing, readonly, shareable } = disk;
     if (source.kind !== "file" && source.kind !== "block") return;
-    const drive = new Drive(this, source, readonly, backing);
+    const drive = new Drive(this, source, readonly ? "read" : shareable ? "shared-write" : "write", backing);
     if (this.domain.incoming !== true) drive.activate();
     this.drives.set(target, drive);
   }
@@ -70,7 +83,7 @@ export class Qemu extends Process {
 }
 
 export class Drive {
-  readonly readonly: boolean;
+  readonly mode: LockMode;
   path: string;
   image: Image;
   mirror: { path: string; image: Image; readyAtMs: number } | null = null;
@@ -79,11 +92,20 @@ export class Drive {
   /** The bitmaps that were intact when the image was opened, or have been added since. Null while it holds no lock. */
   #recording: Set<string> | null = null;
 
-  constructor(qemu: Qemu, source: DiskAttachment["source"], readonly: boolean, backing: NbdAddress | undefined) {
+  constructor(qemu: Qemu, source: DiskAttachment["source"], mode: LockMode, backing: NbdAddress | undefined) {
     this.#qemu = qemu;
-    this.readonly = readonly;
+    this.mode = mode;
     this.path = formatDiskAddress(source);
     this.image = new Image(qemu.machine.mounts.get(this.path).open(qemu), source.format, backing && reconnecting(backing));
+  }
+
+  get readonly(): boolean {
+    return this.mode === "read";
+  }
+
+  /** It holds the image lock. */
+  get isActive(): boolean {
+    return this.#recording !== null;
   }
 
   /** True if the guest writes to a file that nobody else can find. */
@@ -100,7 +122,7 @@ export class Drive {
   /** Takes the image lock. In a migration, the source gives it up before the target takes it. */
   activate(): void {
     if (this.#recording !== null) return;
-    this.image.lock(this.#qemu, this.readonly ? "read" : "write");
+    this.image.lock(this.#qemu, this.mode, this.path);
     const bitmaps = this.image.format === "raw" || this.readonly ? [] : Object.entries(this.image.metadata.bitmaps);
     this.#recording = new Set(bitmaps.flatMap(([name, { inUse }]) => (inUse ? [] : name)));
     this.#markBitmaps(true);

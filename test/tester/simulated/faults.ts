@@ -2,13 +2,14 @@
 import type { View } from "../../../src/model/view.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import type { DataModel } from "../data-model.ts";
-import { type FaultName, findVolumeToDelete } from "../faults.ts";
+import { type FaultName, findVolumeToDamage, findVolumeToDelete } from "../faults.ts";
 import { type CallFailure, cancelCallFailures, planCallFailure } from "../platform/call-faults.ts";
 import { listMappings } from "../platform/device-mapper.ts";
 import { type Filesystem, listFiles } from "../platform/filesystem.ts";
 import { PATHS } from "../testbed.ts";
 import { listDevices } from "./block-stores.ts";
 import type { SimulatedCluster } from "./cluster.ts";
+import type { FileDamage } from "./file-damage.ts";
 import type { Guests } from "./guests.ts";
 import type { StoreFaults } from "./store-faults.ts";
 
@@ -18,6 +19,7 @@ export interface FaultTarget {
   model: DataModel;
   guests: Guests;
   stores: StoreFaults;
+  damage: FileDamage;
 }
 
 function findFilesystem({ cluster }: FaultTarget, name: string): Filesystem {
@@ -88,13 +90,17 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
     guests.destroyed.add(`${place.machine.name} ${volumeReference(volume!)}`);
   },
 
+  "truncate-file": ({ damage, view }, ...args) => damage.inject("truncate-file", findVolumeToDamage(view, ...args)),
+  "swap-format": ({ damage, view }, ...args) => damage.inject("swap-format", findVolumeToDamage(view, ...args)),
+  "add-overlay": ({ damage, view }, ...args) => damage.inject("add-overlay", findVolumeToDamage(view, ...args)),
+
   "foreign-backup": ({ stores }, backupId) => stores.addForeignBackup(backupId),
   "hide-store": ({ stores }, name) => stores.hideStore(name),
   "hide-manifests": ({ stores }, name, how) => stores.hideManifests(name, how),
   "damage-chunk": ({ stores }, how, index) => stores.damageChunk(how, Number(index)),
 };
 
-export function repair({ cluster, stores }: FaultTarget): void {
+export function repair({ cluster, stores, damage }: FaultTarget): void {
   stores.repair();
   cancelCallFailures(cluster.simulation);
   cluster.simulation.heal();
@@ -110,4 +116,5 @@ export function repair({ cluster, stores }: FaultTarget): void {
     if (!machine.isOn) machine.powerOn();
     cluster.startAgent(machine);
   }
+  damage.repair();
 }

@@ -1,18 +1,20 @@
 /** The guests, and the disks that no guest has open. Both are compared with the model. A guest reads each of its disks, and then writes to it. */
+import { basename } from "node:path";
 import { defaultPoolPath } from "../../../src/storage/dir/allowed-paths.ts";
-import { hasFiles } from "../../../src/model/pool/pool.ts";
+import { findPoolByName, hasFiles } from "../../../src/model/pool/pool.ts";
 import { type Volume, volumeName, volumeReference } from "../../../src/model/volume/volume.ts";
 import { listIdleVolumes, listGuestVolumes, toContent } from "../data-model.ts";
 import { isExcused } from "../excuses.ts";
 import { findVolumeNode } from "../faults.ts";
 import type { Inode } from "../platform/filesystem.ts";
-import { BLOCK_BYTES, Image, readBlocks } from "../platform/image.ts";
+import { BLOCK_BYTES, type Blocks, Image, readBlocks } from "../platform/image.ts";
 import type { Machine, Simulation } from "../platform/kernel.ts";
 import { type Drive, listQemus, type Qemu } from "../platform/qemu.ts";
 import { driverByMachine } from "../platform/roost/hypervisor.ts";
 import { listPorts } from "../platform/roost/network.ts";
 import { BLOCKS, type Judge, PATHS } from "../testbed.ts";
 import { listDevices, readMappedBytes } from "./block-stores.ts";
+import { FileUses } from "./file-uses.ts";
 
 export const DATA_DIR = "/var/lib/roost";
 const MAX_WRITE_INTERVAL_MS = 1_500;
@@ -20,6 +22,7 @@ const MAX_WRITE_INTERVAL_MS = 1_500;
 export class Guests {
   /** The files that faults have destroyed, as `MACHINE POOL/FILE`. */
   readonly destroyed = new Set<string>();
+  readonly files: FileUses;
   readonly #deps: Pick<Judge, "view" | "model" | "fail"> & { simulation: Simulation };
   /** A drive keeps its volume until it is unplugged or moved, whatever happens to the VM's definition. */
   readonly #volumeIds = new WeakMap<Image, string>();
@@ -32,6 +35,7 @@ export class Guests {
 
   constructor(simulation: Simulation, { view, model, fail, watch }: Judge) {
     this.#deps = { simulation, view, model, fail };
+    this.files = new FileUses({ simulation, view, fail, watch, findFile: (volume) => this.findFile(volume) });
     watch(({ acceptedLosses = [] }) => {
       for (const id of acceptedLosses) this.#consents.add(id.split("/")[0]!);
       return () => {
@@ -61,8 +65,19 @@ export class Guests {
     return { machine, path: `${dir}/${listDevices(root)?.get(volume.file) ?? volume.file}` };
   }
 
+  /** Undefined if it is missing or cannot be read. */
+  findFile(volume: Volume): Inode | undefined {
+    const { machine, path } = this.locate(volume) ?? {};
+    return path === undefined || machine!.mounts.findFilesystem(path).fault === "failed" ? undefined : machine!.mounts.find(path);
+  }
+
+  isInDirectory({ pool }: Volume): boolean {
+    return hasFiles(findPoolByName(this.#deps.view, pool));
+  }
+
   checkIdleVolumes(): void {
     const { view, model, fail } = this.#deps;
+    this.files.notePublicWords();
     const open = new Set(this.listAll().flatMap(({ drives }) => [...drives.values()].map(({ image }) => image.inode.pages)));
     for (const volume of listIdleVolumes(view)) {
       const place = this.locate(volume);
@@ -73,7 +88,7 @@ export class Guests {
       if (inode === undefined) {
         if (model.hasData(volume.id) && !this.destroyed.has(`${machine.name} ${volumeReference(volume)}`))
           fail(`data loss: ${path} is missing on ${machine.name}`);
-      } else if (!open.has(inode.pages)) {
+      } else if (!open.has(inode.pages) && !this.files.damaged.has(inode)) {
         const { blocks } = new Image(inode, volume.format ?? "raw");
         const sizeBytes = readMappedBytes(inode.filesystem.root, volume.file);
         for (const block of blocks.keys()) if (block * BLOCK_BYTES >= sizeBytes) blocks.delete(block);
@@ -105,9 +120,12 @@ export class Guests {
       if (twin !== undefined) fail(`twice: VM ${qemu.domain.name} is running on ${qemu.machine.name} and ${twin.machine.name}`);
       if (!this.#known.has(qemu)) qemu.onExit(() => this.#poweredOff.has(qemu) || this.#checkClosedFiles(qemu));
       if (!this.#known.has(qemu)) this.#printBootMessage(qemu);
+      if (!this.#known.has(qemu) && qemu.kernel !== undefined) this.files.checkRead(qemu, "kernel", qemu.kernel);
       this.#known.add(qemu);
+      this.files.checkNames(qemu, (path) => [...this.destroyed].some((lost) => basename(lost) === basename(path)));
       for (const [target, drive] of qemu.drives)
-        if (!drive.readonly && target !== "nvram") qemu.run(() => void this.#use(qemu, target, drive));
+        if (drive.readonly && drive.image.inode.filesystem.fault === null) this.files.checkRead(qemu, target, drive.image.blocks);
+        else if (!drive.readonly && target !== "nvram") qemu.run(() => void this.#use(qemu, target, drive));
     }
     const addresses = simulation.machines.flatMap(listPorts).flatMap(({ address }) => address ?? []);
     if (new Set(addresses).size < addresses.length) fail(`twice: one of the addresses ${addresses.join(", ")} is up on two nodes`);
@@ -133,8 +151,9 @@ export class Guests {
     const below = drive.image.backing === undefined ? new Map() : await readBlocks(drive.image.backing).catch(() => null);
     if (below === null || qemu.dead || qemu.domain.state === "paused" || qemu.drives.get(target) !== drive) return;
     if (drive.image.inode.filesystem.fault !== null) return;
-    const read = (): string => toContent(new Map([...below, ...drive.image.blocks]));
-    model.check(volumeId, read(), `disk ${target} of VM ${vm?.definition.name}`);
+    const read = (): Blocks => new Map([...below, ...drive.image.blocks].filter(([, word]) => word !== ""));
+    this.files.checkRead(qemu, target, read());
+    model.check(volumeId, toContent(read()), `disk ${target} of VM ${vm?.definition.name}`);
     const { sizeBytes } = drive.image;
     const recordedBytes =
       target === "tpm" || (view.tasksByObject.get(qemu.domain.vmId)?.length ?? 0) > 0 ? null : view.volumes.get(volumeId)?.sizeBytes;
@@ -145,8 +164,10 @@ export class Guests {
     // It also uses the space by which the disk has grown.
     const block = simulation.random.below(BLOCKS.written);
     const lastBlock = Math.max(0, Math.ceil(sizeBytes / BLOCK_BYTES) - 1);
-    drive.write(block === BLOCKS.written - 1 ? lastBlock : Math.min(block, lastBlock), `w${++this.#writes}`);
-    model.recordWrite(volumeId, read());
+    const word = `w${++this.#writes}`;
+    drive.write(block === BLOCKS.written - 1 ? lastBlock : Math.min(block, lastBlock), word);
+    this.files.noteWrite(qemu, word, read());
+    model.recordWrite(volumeId, toContent(read()));
   }
 
   #pause(qemu: Qemu, error: { cause: "no-space" | "io-error"; disks: string[] }): void {

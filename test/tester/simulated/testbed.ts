@@ -5,6 +5,7 @@ import { DISK_FILE, type Drivers, type OpenTestbed, PATHS } from "../testbed.ts"
 import { listDevices } from "./block-stores.ts";
 import { SimulatedCluster } from "./cluster.ts";
 import { INJECTORS, repair } from "./faults.ts";
+import { FileDamage } from "./file-damage.ts";
 import { Guests } from "./guests.ts";
 import { createHosts } from "./hosts.ts";
 import { DRIVER_PAIRS, getPoolFlags } from "./pools.ts";
@@ -33,13 +34,21 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     onHostChange: (...args) => switches.onHostChange(...args),
     onForeignWrite: (...args) => switches.onForeignWrite(...args),
     onRebuild: (...args) => outsideProcesses(() => judge.onRebuild(...args)),
+    onOpen: (...args) => guests.files.checkOpen(...args),
     onGuestResumed: () => simulation.queue.after(1, () => guests.useDisks()),
     onBug: ({ stack }) => judge.fail(`bug: ${stack}`),
     onUnsimulated: (what) => judge.fail(`not simulated: ${what}`),
   });
   const { simulation } = cluster;
   const guests: Guests = new Guests(simulation, judge);
-  const target = { cluster, guests, view: judge.view, model: judge.model, stores: new StoreFaults(cluster, judge.view) };
+  const target = {
+    cluster,
+    guests,
+    view: judge.view,
+    model: judge.model,
+    stores: new StoreFaults(cluster, judge.view),
+    damage: new FileDamage(guests),
+  };
   watchVsphere(simulation, judge);
   await cluster.create();
   return {
@@ -58,7 +67,8 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     runUntil: (done, limitMs) => simulation.runUntil(done, limitMs),
     start: (node, { words, input }, onEnd) => cluster.start(cluster.getMachine(node), words, onEnd, input),
     writeFile: (path, content) => cluster.writeFile(path, content),
-    createForeignDisk: ({ node, pool }, name) => cluster.writeFile(`${PATHS[pool]}/${name}`, DISK_FILE.content, cluster.getMachine(node)),
+    createForeignDisk: ({ node, pool }, name, content = DISK_FILE.content) =>
+      cluster.writeFile(`${PATHS[pool]}/${name}`, content, cluster.getMachine(node)),
     isOn: (node) => cluster.getMachine(node).isOn,
     findAgent: (node) => cluster.getMachine(node).find("agent"),
     inject: (fault, args) => INJECTORS[fault](target, ...args),
