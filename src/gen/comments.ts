@@ -2263,7 +2263,7 @@ export const comments: Readonly<Record<string, string>> = {
   "ShowBackupStoreKeyResponse.key": "Empty in a dry run.",
   "ShutdownClusterRequest.limitMs": "How long the guests of each priority get to shut down before they are powered off. Defaults to two minutes.",
   "SkippedBackup.detail": "The error of a read that failed, or empty.",
-  "SkippedBackup.reason": "One of: damaged, missing, store-unreachable, store-failing, other-store, other-cluster, other-vm, renamed-vm, future-date.",
+  "SkippedBackup.reason": "One of: damaged, missing, store-unreachable, store-failing, other-store, other-cluster, other-vm, future-date.",
   "Snapshot.capturedAtMs": "The instant that its disks show. It is after `created_at_ms` if it had to wait for another task. 0 until it is ready.",
   "Snapshot.consistency": "One of: stopped, quiesced, crash, or empty. With `crash`, the file systems are as after a power failure. Empty until it is ready.",
   "Snapshot.definition": "The VM's configuration. Unset for a volume.",

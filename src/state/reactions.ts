@@ -1,6 +1,7 @@
 /** What follows from a change to a row, whichever command has made it. settle.ts runs these, and says what they may rely on. */
 import { findOwnerId } from "../model/volume/volume.ts";
 import { forgetBackupStatus } from "./backup/backups.ts";
+import { renameBackups } from "./backup/names.ts";
 import { deleteFinishedTest } from "./backup/restore.ts";
 import { recallExpiredBackups } from "./backup/trash.ts";
 import { recordLayouts } from "./ceph/layouts.ts";
@@ -50,6 +51,7 @@ export const REACTIONS: Reactions = {
     advanceSwitches: (tx, { key }) => advanceSwitches(tx, key),
     deleteFinishedTest: (tx, { key }) => deleteFinishedTest(tx, key),
     followVmRename,
+    renameBackups,
     forgetBackupStatus,
     updateReplica: (tx, { key }) => updateReplica(tx, key),
     updateCloudGateways,

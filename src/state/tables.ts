@@ -214,6 +214,7 @@ export const TABLES = {
       new Table({
         indexes: {
           byVm: ({ vmId }: VmBackup) => [vmId],
+          byVmName: ({ vmName }) => [vmName],
           byStore: ({ storeId }) => [storeId],
         },
         count: countBackup,

@@ -56,6 +56,17 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     await backend.sync();
   });
 
+  await t.test("it keeps the last name of each VM, and ignores a record that is damaged or was moved", async (t) => {
+    const { backend, store } = await setUp(t, "k".repeat(32));
+    const record = { vmId: "vm-1", name: "db", atMs: 2 };
+    await store.writeNames([{ ...record, name: "db-new", atMs: 1 }]);
+    await store.writeNames([record]);
+    await backend.put("names/vm-2", [(await backend.get("names/vm-1", 1_000))!]);
+    await backend.put("names/vm-3", [Buffer.from("noise")]);
+    await store.collectGarbage([], {});
+    t.same(await store.readNames({}), [record]);
+  });
+
   await t.test("a location is a store only once it is initialized", async (t) => {
     const { location, backend } = await createLocation(t);
     await t.rejects(openBackupStore({ location, key: null }, OPEN), withKind("unavailable"));

@@ -141,6 +141,8 @@ export const FILE_OPERATIONS: readonly (readonly [Generate, number])[] = [
   [applyService, 2],
   [(pick) => `vm create ${pick.newVmName()} --memory 128M --pool ${pick.pool()} --image ${pick.oneOf(...NAMES.images)} --stopped`, 3],
   [(pick) => ((vm, target) => `vm set ${vm} --save ${target}=${pickSaveTarget(pick)}`)(...pick.vmDisk()), 4],
+  [(pick) => `vm rename ${pick.vm()} ${pick.oneOf(...NAMES.vms)}`, 6],
+  [(pick) => `restore ${pick.oneOf(...NAMES.vms)} --force`, 3],
   // Otherwise the first few VMs would take all the places.
   [(pick) => `vm delete ${pick.vm()} ${pick.maybe("--now")}`, 10],
 ];

@@ -30,6 +30,16 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "bug",
     script: "keepers-in-turn.txt",
   },
+  "a backup keeps the name that its VM had": {
+    edits: [["state/backup/names.ts", "if (own.length === 0) return;", "if (MUTATED) return; $&"]],
+    causes: "wrong backup",
+    script: "restore-after-a-rename.txt",
+  },
+  "a scan ignores the records of renames": {
+    edits: [["state/backup/store-index.ts", "importNames(tx, store, names);", "if (!MUTATED) $&"]],
+    causes: "wrong backup",
+    script: "restore-after-a-rename.txt",
+  },
   "a lost disk is replaced although its replica has the data": {
     edits: [["state/destruction.ts", "!point?.disks.some(({ target }) => target === disk.target)", "MUTATED || $&"]],
     causes: "data loss",

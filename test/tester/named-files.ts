@@ -10,6 +10,7 @@ export const NAMES = {
   imported: ["named-a.raw", "named-b.raw"],
   images: ["named-x", "named-y"],
   volumes: ["data-a", "data-b"],
+  vms: ["db", "db-old"],
   /** These are put into a pool by hand, like the disks of another hypervisor (foreign-disks.ts). */
   placed: ["vm-1-disk-named.raw", "vm-2-disk-named.raw"],
   cd: "vm-3-disk-named.iso",

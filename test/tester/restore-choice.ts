@@ -19,6 +19,8 @@ export class RestoreChoices {
   readonly #fail: (violation: string) => void;
   /** As each was last seen, until it was deleted. A state restore deletes none. */
   readonly #backups = new Map<string, VmBackup>();
+  /** The last name of each VM, in the order in which the VMs have last had them. */
+  readonly #names = new Map<string, string>();
   /** The backups that restores have been accepted from, since the command in question began. */
   #restored: VmBackup[] = [];
   /** The names of those that a fault hides. */
@@ -35,6 +37,7 @@ export class RestoreChoices {
     ({ command }) =>
     ({ changes }) => {
       for (const { table, key, row } of changes) {
+        if (table === "vms") this.#noteName(key, row?.definition.name);
         if (table !== "vmBackups") continue;
         if (row === null) this.#backups.delete(key);
         else this.#backups.set(key, row);
@@ -42,6 +45,11 @@ export class RestoreChoices {
       if (command.type === "restore.start" && command.into.kind !== "test")
         this.#restored.push(this.#view.vmBackups.get(command.backupId)!);
     };
+
+  #noteName(vmId: string, name = this.#names.get(vmId)): void {
+    this.#names.delete(vmId);
+    if (name !== undefined) this.#names.set(vmId, name);
+  }
 
   /** For a fault that lasts until the repair. */
   noteFault(name: FaultName, [storeName = ""]: readonly string[]): void {
@@ -75,12 +83,15 @@ export class RestoreChoices {
       before
         .filter(({ vmId, vmName }) => (currentIds.has(name) ? vmId === currentIds.get(name) : vmName === name && !liveIds.has(vmId)))
         .filter(({ id, storeId }) => this.#isStillIntact(id) && this.#view.backupStores.has(storeId));
+    const lastNames = this.#view.cluster?.recoveredAtMs === undefined ? [...this.#names] : [];
+    const findLastId = (name: string): string | undefined =>
+      lastNames.findLast(([id, last]) => last === name && before.some(({ vmId }) => vmId === id))?.[0];
     this.#restored = [];
     return ({ code, err }) => {
       const fail = (why: string): void => this.#fail(`wrong backup: roost ${words.join(" ")} ${why}`);
       for (const taken of this.#restored) {
         const name = subject === "--all" ? taken.vmName : subject;
-        const problem = checkTaken(taken, currentIds.get(name), listOfName(name));
+        const problem = checkTaken(taken, currentIds.get(name) ?? findLastId(name), listOfName(name));
         if (problem !== null) fail(`took ${taken.id}, ${problem}`);
       }
       if (code === EXIT.ok || this.#restored.length > 0 || !/backup store/.test(err)) return;
@@ -102,7 +113,10 @@ export class RestoreChoices {
   }
 }
 
-/** @param candidates the intact backups of the current VM or, if there is none, of all that had the name */
+/**
+ * @param currentId the VM that has the name or, of those with a backup, had it last
+ * @param candidates the intact backups of the current VM or, if there is none, of all that had the name
+ */
 function checkTaken(taken: VmBackup, currentId: string | undefined, candidates: readonly VmBackup[]): string | null {
   if (currentId !== undefined && taken.vmId !== currentId) return "which is of another VM";
   if (taken.foreign === true && candidates.some(({ foreign }) => foreign !== true)) return "which is another cluster's";

@@ -450,7 +450,8 @@ export class Run {
     const dry = await this.#finish(this.#start({ ...command, words: [...command.words, "--dry-run"] }));
     if (this.#userCommands !== userCommands) this.fail(`dry run: roost ${command.words.join(" ")} changed the state`);
     const checkTasks = this.expectTasksToSucceed();
-    const isSameState = this.isIdle;
+    // A cluster shutdown stops its VMs a moment after the command.
+    const isSameState = this.isIdle && this.view.cluster?.shutdown === undefined;
     const { index } = this.view;
     const real = await this.#finish(this.#start(command));
     const hasEnded = real.code === EXIT.ok && (await this.waitUntilIdle(DRY_RUN_LIMIT_MS));

@@ -10,10 +10,12 @@ import {
   isValidIndexEntry,
   listLiveBackups,
   listStoredBackups,
+  listVmBackups,
   MAX_BATCH,
   MAX_DESCRIPTION_LENGTH,
   type VmBackup,
 } from "../../model/backup/backup.ts";
+import { getNamedAtMs, listUnrecordedNames, type NameRecord } from "../../model/backup/names.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
@@ -22,7 +24,7 @@ import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { summarizeManifest } from "./backup-job.ts";
 import { reportNewDamage } from "./damage.ts";
 
-type IndexChange = Pick<Command<"backup.index">, "added" | "removed" | "spared" | "missing" | "found" | "verified">;
+type IndexChange = Pick<Command<"backup.index">, "added" | "names" | "removed" | "spared" | "missing" | "found" | "verified">;
 
 export const scanBackupsJob: JobHandler<"scan-backups"> = {
   run: (context) =>
@@ -36,6 +38,9 @@ export const scanBackupsJob: JobHandler<"scan-backups"> = {
       const entries = unknown.map((manifest) => toIndexEntry(manifest, view().cluster?.id, deleted.has(manifest.id)));
       const added = entries.filter(isValidIndexEntry);
       await updateIndex(context, added, (batch) => ({ added: batch }));
+      const names = await store.readNames({ signal: context.signal });
+      const news = names.filter((record) => isNews(view(), record));
+      await updateIndex(context, news, (batch) => ({ names: batch }));
       await reportRecordedDamage(context, store, deleted);
       step("store scanned", `${formatCount(backups.length, "backup")}, ${added.length} imported, ${missing.length} missing`);
       return {
@@ -43,7 +48,29 @@ export const scanBackupsJob: JobHandler<"scan-backups"> = {
         removed: removed.length,
         unreadable: unreadable.length + entries.length - added.length,
         ...((await store.keepsDeletedData()) && { keepsDeletedData: true }),
+        ...(listUnrecordedNames(view(), context.task.object.id, names).length > 0 && { lacksNames: true }),
       };
+    }),
+  undo: null,
+};
+
+/** This node may not have applied the backups that it has just added, so a VM without any counts too. */
+function isNews(view: View, { vmId, atMs }: NameRecord): boolean {
+  return listVmBackups(view, vmId).every((backup) => getNamedAtMs(backup) < atMs);
+}
+
+export const recordNamesJob: JobHandler<"record-names"> = {
+  run: (context) =>
+    context.backupStores.use(context.task.object.id, async (store) => {
+      const { task, view, signal } = context;
+      const recorded = await store.readNames({ signal });
+      // After a restart, this node's state may have names that another node has replaced since.
+      await context.confirmAttempt();
+      const { index: revision } = view();
+      const records = listUnrecordedNames(view(), task.object.id, recorded);
+      await store.writeNames(records);
+      context.step("names recorded", formatCount(records.length, "VM"));
+      return { revision };
     }),
   undo: null,
 };

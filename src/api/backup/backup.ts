@@ -1,6 +1,6 @@
 /** Backups of VMs. */
 import { setImmediate } from "node:timers/promises";
-import { getErrorCode, invalid, notFound, RoostError } from "../../base/errors.ts";
+import { getErrorCode, invalid, RoostError } from "../../base/errors.ts";
 import { pick } from "../../base/pick.ts";
 import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
 import {
@@ -13,7 +13,15 @@ import {
   type TrashedBackup,
   type VmBackup,
 } from "../../model/backup/backup.ts";
-import { checkScanned, describeUnreadable, getClusterId, groupBackupsByName, listBackupsOfName } from "../../model/backup/choose.ts";
+import {
+  checkScanned,
+  describeUnreadable,
+  getClusterId,
+  groupBackupsByName,
+  listBackupsOfName,
+  listShadowed,
+  toNotBackedUpError,
+} from "../../model/backup/choose.ts";
 import { chooseStore } from "../../model/resources/backup-schedule.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
@@ -118,7 +126,7 @@ async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRe
   // A store that has not been scanned may hold VMs that are not listed at all.
   const unscanned = checkScanned(chooser.view, options);
   if (unscanned !== null && vm === "") throw new RoostError(unscanned.fault, `${unscanned.hint}, or name another store with \`--store\``);
-  if (unscanned === null && groups.get(vm)?.length === 0) throw notFound("backed-up VM", vm, "list the backups with `roost backup list`");
+  if (unscanned === null && groups.get(vm)?.length === 0) throw toNotBackedUpError(view, vm);
   const uses = indexBackupUses(view);
   const choices: BackupChoice[] = [];
   for (const [i, name] of [...groups.keys()].toSorted().entries()) {
@@ -140,6 +148,13 @@ async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRe
   );
   if (elsewhere.length > 0)
     warnings.push(`left out, because only other stores have their backups: ${formatList(elsewhere.toSorted(), MAX_NAMED)}`);
+  for (const name of [...groups.keys()].toSorted()) {
+    const ids = listShadowed(chooser.view, name, groups.get(name)!, options).map(({ id }) => id);
+    if (ids.length === 0) continue;
+    const what = ids.length === 1 ? `another VM that was named ${name}` : `${ids.length} other VMs that were named ${name}`;
+    const command = `roost restore ${name} --backup ${ids[0]} --name NEW_NAME`;
+    warnings.push(`left out ${what} (newest backup: ${formatList(ids, MAX_NAMED)}); to restore one, run \`${command}\``);
+  }
   return { choices, warnings };
 }
 

@@ -59,13 +59,15 @@ function findDueAction(view: View, row: BackupStoreRow, nowMs: number): Command<
   if ((failures.read ?? failures["scan-backups"]) !== undefined) return "scan-backups";
   if (scannedAtMs === undefined || Math.abs(nowMs - scannedAtMs) >= SCAN_INTERVAL_MS) return "scan-backups";
   const sinceCollectionMs = Math.abs(nowMs - collectedAtMs);
+  // This comes last, because it fails in a full store until a collection has freed space.
+  const otherwise = row.namesChangedRevision === undefined ? null : "record-names";
   if (view.backupsPurging.has(row.id)) {
     const isBusy = [...view.slots.keys()].some((key) => `${key}/`.startsWith(`backup/${row.name}/`));
-    return isBusy && sinceCollectionMs < BUSY_COLLECT_INTERVAL_MS ? null : "collect-garbage";
+    return isBusy && sinceCollectionMs < BUSY_COLLECT_INTERVAL_MS ? otherwise : "collect-garbage";
   }
   // Without a known backup, nothing would show that a listing of the store is wrong.
   const mayCollect = view.vmBackupsByStore.has(row.id) && mayDelete(view.cluster, "unreferenced chunks");
-  return mayCollect && sinceCollectionMs >= COLLECT_INTERVAL_MS ? "collect-garbage" : null;
+  return mayCollect && sinceCollectionMs >= COLLECT_INTERVAL_MS ? "collect-garbage" : otherwise;
 }
 
 /** Serves the schedule that has waited longest. */

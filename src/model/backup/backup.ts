@@ -28,7 +28,7 @@ export interface BackupSummary {
 /** A backup as a scan finds it in its store. */
 export interface IndexEntry extends BackupSummary {
   id: string;
-  /** The VM may no longer exist. Its name and vdc are those at the time of the backup. */
+  /** The VM may no longer exist. Its vdc is that at the time of the backup. In a row, its name is the last that it had (./names.ts). */
   vmId: string;
   vmName: string;
   vdc: string;
@@ -46,6 +46,10 @@ export interface IndexEntry extends BackupSummary {
 /** A cluster can have a few hundred thousand of these rows, so keep them small. */
 export interface VmBackup extends Omit<IndexEntry, "wasDeleted">, CanaryMark {
   storeId: string;
+  /** The name in its manifest, if the VM has been renamed since. */
+  formerName?: string;
+  /** When the VM was last known to have `vmName`, if its store needs a record to tell that. */
+  namedAtMs?: number;
   verifiedAtMs?: number;
   /** The targets of the disks that have damaged or missing chunks. Empty if the manifest itself cannot be read. */
   damaged?: string[];
@@ -133,7 +137,7 @@ const MAX_TARGET_LENGTH = 32;
 
 const ID_PATTERN = /^[\w-]{1,64}$/;
 /** The start of the year 9999. */
-const MAX_TIMESTAMP_MS = 253_370_764_800_000;
+export const MAX_TIMESTAMP_MS = 253_370_764_800_000;
 
 /** Entries come from a store that anyone may have written to, through a node that may be hostile. */
 export function isValidIndexEntry({

@@ -2,15 +2,16 @@
  * Chooses the backup that a VM's name stands for. Everything that takes "the newest backup" calls this. It prefers a question to a guess, because a
  * restore of the wrong backup looks like a success (docs/design/backups.md). Pure.
  */
-import { precondition, type RoostError } from "../../base/errors.ts";
+import { notFound, precondition, type RoostError } from "../../base/errors.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
-import { compareBackups, isCopy, isDateInDoubt, isIntact, isSameBackup, listVmBackups, type VmBackup } from "./backup.ts";
+import { compareBackups, isCopy, isDateInDoubt, isIntact, isSameBackup, type VmBackup } from "./backup.ts";
+import { findLastNamed } from "./names.ts";
 import type { SkipReason } from "./skipped.ts";
 import { type BackupStoreRow, isStoreReadable, listStoreNodes } from "./store.ts";
 import { isCanary } from "../self-test/canaries.ts";
 
-export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "vmBackupsByVm" | "backupStores">;
+export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "backupStores">;
 
 export interface ChoiceOptions {
   /** Only backups in this store. */
@@ -35,7 +36,7 @@ export type BackupChoice = {
   skipped: SkippedBackup[];
 } & ({ backup: VmBackup; refusal: null } | { backup: null; refusal: RoostError });
 
-/** Returns the backups of the VM with this name or id, and of deleted and foreign VMs that had the name, newest first. */
+/** Returns the backups of the VM with this name or id, and of deleted and foreign VMs whose last name it is, newest first. */
 export function listBackupsOfName(view: Pick<View, "vms" | "vmIdByName" | "vmBackups">, vm: string): VmBackup[] {
   const vmId = view.vmIdByName.get(vm) ?? vm;
   return [...view.vmBackups.values()]
@@ -48,8 +49,7 @@ export function groupBackupsByName(view: ChoiceView, options: ChoiceOptions): Ma
   const getName = ({ vmId, vmName }: VmBackup): string => view.vms.get(vmId)?.definition.name ?? vmName;
   const groups = Map.groupBy([...view.vmBackups.values()].filter((backup) => !isCanary(backup)).toSorted(compareBackups), getName);
   const { storeId } = options;
-  const isListed = (backup: VmBackup): boolean =>
-    (storeId ?? backup.storeId) === backup.storeId && isOfCluster(view, backup, options) && !isRenamed(view, backup);
+  const isListed = (backup: VmBackup): boolean => (storeId ?? backup.storeId) === backup.storeId && isOfCluster(view, backup, options);
   return new Map([...groups].filter(([, backups]) => backups.some(isListed)));
 }
 
@@ -96,8 +96,9 @@ function findOwner(view: ChoiceView, name: string, inScope: readonly VmBackup[],
   const current = view.vms.get(view.vmIdByName.get(name) ?? name);
   if (current !== undefined && ownId.startsWith(cluster)) return { vmId: current.id, clusterId: ownId, exists: true };
   // If its backups are all damaged, those of a VM that had the name before it are still not wanted.
-  const newest = inScope.find((backup) => backup.vmId === name || !isRenamed(view, backup));
-  return newest && { vmId: newest.vmId, clusterId: getClusterId(view, newest), exists: false };
+  const clusterId = inScope[0] && getClusterId(view, inScope[0]);
+  const last = findLastNamed(inScope.filter((backup) => getClusterId(view, backup) === clusterId));
+  return last && { vmId: last.vmId, clusterId: getClusterId(view, last), exists: false };
 }
 
 export function getClusterId({ cluster }: Pick<View, "cluster">, { foreign, foreignClusterId = "unknown" }: VmBackup): string {
@@ -108,15 +109,29 @@ function isOfCluster(view: ChoiceView, backup: VmBackup, { cluster = "" }: Choic
   return getClusterId(view, backup).startsWith(cluster);
 }
 
-/** True if its VM no longer exists, and was last backed up under another name. */
-function isRenamed(view: ChoiceView, { vmId, vmName }: VmBackup): boolean {
-  return !view.vms.has(vmId) && listVmBackups(view, vmId)[0]?.vmName !== vmName;
+/**
+ * The newest backup of each VM that the name does not stand for, because another VM has it or had it later. A VM that was restored after its
+ * deletion has a new ID, but is not another VM.
+ * @param backups what `listBackupsOfName` returns for the name
+ */
+export function listShadowed(view: ChoiceView, name: string, backups: readonly VmBackup[], options: ChoiceOptions): VmBackup[] {
+  const inScope = backups.filter((backup) => isOfCluster(view, backup, options));
+  const current = view.vms.get(view.vmIdByName.get(name) ?? "");
+  const meant = current === undefined ? [findOwner(view, name, inScope, options)?.vmId] : [current.id, current.instanceId];
+  const others = inScope.filter(({ vmId, storeId }) => !meant.includes(vmId) && storeId === (options.storeId ?? storeId));
+  return [...Map.groupBy(others, ({ vmId }) => vmId).values()].map((own) => own.find(isIntact) ?? own[0]!);
+}
+
+/** For a name that no backup goes by. */
+export function toNotBackedUpError({ vmBackups }: Pick<View, "vmBackups">, name: string): RoostError {
+  const [renamed] = [...vmBackups.values()].filter(({ formerName }) => formerName === name).toSorted(compareBackups);
+  const hint = renamed && `a VM with that name was renamed to ${renamed.vmName}; see \`roost backup list ${renamed.vmName}\``;
+  return notFound("backed-up VM", name, hint ?? "list the backups with `roost backup list`");
 }
 
 function checkOwner(view: ChoiceView, backup: VmBackup, owner: Owner | undefined): SkipReason | null {
   if (owner !== undefined && getClusterId(view, backup) !== owner.clusterId) return "other-cluster";
-  if (backup.vmId === owner?.vmId) return null;
-  return isRenamed(view, backup) ? "renamed-vm" : "other-vm";
+  return backup.vmId === owner?.vmId ? null : "other-vm";
 }
 
 function checkReadable(view: ChoiceView, backup: VmBackup, { storeId = backup.storeId, readErrors }: ChoiceOptions): SkipReason | null {
@@ -166,7 +181,7 @@ export function checkScanned(view: ChoiceView, options: ChoiceOptions): RoostErr
 /** If this cluster made the newest backup, it is the one that is meant, as after it has taken over another's VMs. */
 function checkOneCluster(view: ChoiceView, name: string, inScope: readonly VmBackup[], owner: Owner | undefined): RoostError | null {
   if (owner === undefined || owner.exists || owner.clusterId === view.cluster?.id) return null;
-  const ids = new Set(inScope.filter((backup) => !isRenamed(view, backup)).map((backup) => getClusterId(view, backup)));
+  const ids = new Set(inScope.map((backup) => getClusterId(view, backup)));
   if (ids.size === 1) return null;
   const clusters = [...ids].map((id) => `${id.slice(0, 8)}${id === view.cluster?.id ? " (this one)" : ""}`);
   return precondition("ambiguous-backup", `several clusters have backed up a VM named ${name}: ${formatList(clusters)}`, toHint(name));
@@ -202,7 +217,7 @@ function explainNoBackup(view: ChoiceView, name: string, skipped: readonly Skipp
   const unreachable = skipped.find(isOutOfReach);
   if (unreachable !== undefined) return toUnreachableError(view, name, unreachable, false);
   const [newest] = skipped;
-  const isOfOtherVm = ({ reason }: SkippedBackup): boolean => ["other-cluster", "other-vm", "renamed-vm"].includes(reason);
+  const isOfOtherVm = ({ reason }: SkippedBackup): boolean => reason === "other-cluster" || reason === "other-vm";
   if (newest === undefined || !skipped.every(isOfOtherVm) || !view.vmIdByName.has(name))
     return precondition("no-intact-backup", `there is no intact backup of VM ${name} to choose`, toHint(name));
   const owner = newest.reason === "other-cluster" ? "another cluster's VM" : "an earlier VM";

@@ -9,7 +9,6 @@ const REASONS = {
   "other-store": "another store was asked for",
   "other-cluster": "of another cluster's VM with this name",
   "other-vm": "of another VM that had this name",
-  "renamed-vm": "of a VM that was renamed afterwards",
   "future-date": "dated in the future by a wrong clock",
 } as const;
 

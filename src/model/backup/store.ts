@@ -17,7 +17,7 @@ export type StoreAddress =
   | { kind: "s3"; endpoint: string; region: string; bucket: string; prefix: string; accessKeyId: string; lockMs?: number };
 
 /** The actions of a store's own tasks. Each has one job of the same name. */
-export type StoreAction = "scan-backups" | "verify-backups" | "collect-garbage" | "copy-backups";
+export type StoreAction = "scan-backups" | "verify-backups" | "collect-garbage" | "copy-backups" | "record-names";
 
 export interface StoreSecrets {
   /** The encryption key. */
@@ -51,6 +51,8 @@ export interface BackupStoreRow extends BackupStoreSpec {
   collectedAtMs?: number;
   /** The free space at recent scans, oldest first. */
   freeHistory?: { atMs: number; freeBytes: number }[];
+  /** Present until the store has recorded the names that its VMs had at this revision (./names.ts). */
+  namesChangedRevision?: number;
   /** When a scan, copy or garbage collection last failed or was cancelled. */
   abortedAtMs?: number;
   failures?: StoreFailures;
@@ -72,7 +74,7 @@ export interface StoreFailure {
 
 /** In the same order on every replica, and the most basic first. */
 export function listStoreFailures({ failures = {} }: BackupStoreRow): (StoreFailure & { action: keyof StoreFailures })[] {
-  const actions = ["scan-backups", "verify-backups", "collect-garbage", "copy-backups", "read"] as const;
+  const actions = ["scan-backups", "verify-backups", "collect-garbage", "copy-backups", "record-names", "read"] as const;
   return actions.flatMap((action) => (failures[action] === undefined ? [] : { ...failures[action], action }));
 }
 

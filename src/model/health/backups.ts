@@ -235,6 +235,7 @@ const RETRY_COMMANDS: Readonly<Record<keyof StoreFailures, string>> = {
   read: "store scan",
   "scan-backups": "store scan",
   "copy-backups": "store scan",
+  "record-names": "store scan",
   "collect-garbage": "store gc",
   "verify-backups": "verify --all --store",
 };

@@ -118,12 +118,25 @@ export const WORKER_JOBS = {
     params: object({ schedule: optional(text) }),
     task: { labels: ["copy backups to", "Copying backups to", "Copied backups to"] },
   },
-  /** These two take no slot, so that they never wait for the backups that are filling the store. */
+  /** These three take no slot, so that they never wait for the backups that are filling the store. */
   "scan-backups": {
     ...DEFAULTS,
     limit: "backup.timeoutMs",
-    result: object({ added: wholeNumber, removed: wholeNumber, unreadable: wholeNumber, keepsDeletedData: optional(oneOf(true)) }),
+    result: object({
+      added: wholeNumber,
+      removed: wholeNumber,
+      unreadable: wholeNumber,
+      keepsDeletedData: optional(oneOf(true)),
+      lacksNames: optional(oneOf(true)),
+    }),
     task: { labels: ["scan backup store", "Scanning backup store", "Scanned backup store"], retry: "backup store scan {name}" },
+  },
+  /** The store has the names as of `revision`. */
+  "record-names": {
+    ...DEFAULTS,
+    limit: "backup.timeoutMs",
+    result: object({ revision: wholeNumber }),
+    task: { labels: ["record VM names in", "Recording VM names in", "Recorded VM names in"], retry: "backup store scan {name}" },
   },
   "collect-garbage": {
     ...DEFAULTS,

@@ -1,6 +1,7 @@
 /** Commands for VM backups, their stores and their schedules. */
 import { flag, type Infer, list, nullable, number, object, oneOf, optional, tagged, text, wholeNumber } from "../../base/schema.ts";
 import { indexEntryFields } from "../../model/backup/backup.ts";
+import { nameRecordSchema } from "../../model/backup/names.ts";
 import { RUN_KINDS } from "../../model/backup/schedule.ts";
 import { command } from "../define-command.ts";
 import { vmConfigSchema } from "../../model/snapshot/snapshot.ts";
@@ -22,6 +23,8 @@ export const VM_BACKUP_COMMANDS = {
     attempt: wholeNumber,
     nodeId: text,
     added: optional(list(object(indexEntryFields))),
+    /** The store's records of renames. */
+    names: optional(list(nameRecordSchema)),
     /** `id`: of the backup that was read. */
     copied: optional(object({ id: text, addedBytes: wholeNumber, lockedUntilMs: optional(wholeNumber) })),
     /** They were deleted on purpose, by this task or by another cluster. */
@@ -38,7 +41,7 @@ export const VM_BACKUP_COMMANDS = {
   "backup.report-damage": command({ nodeId: text, storeId: text, damaged: list(object({ id: text, targets: list(text) })) }),
   /** From a node that could not open or read a store or, with `backupId`, the data of that backup. */
   "backup-store.report-failure": command({ nodeId: text, storeId: text, backupId: optional(text), message: text, hint: text }),
-  "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage") }),
+  "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage", "record-names") }),
   /** Gives a store's task to a node that can reach the store. */
   "backup-store.reassign": command({ taskId: text }, BY_LEADER),
   /** Refused unless `lastRunMs` is when this kind of run last began. */

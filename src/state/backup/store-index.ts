@@ -17,6 +17,7 @@ import {
   toCopyId,
   type VmBackup,
 } from "../../model/backup/backup.ts";
+import { isValidNameRecord, type NameRecord } from "../../model/backup/names.ts";
 import { type BackupStoreRow, getLockMs } from "../../model/backup/store.ts";
 import { findDeletedVdc } from "../../model/cluster/cluster.ts";
 import { type JobParams } from "../../model/task/worker-jobs.ts";
@@ -26,6 +27,7 @@ import { requireOwnNode } from "../node/transitions.ts";
 import type { CommandResult } from "../outcome.ts";
 import { requireTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { followNewBackup, reconcileNames } from "./names.ts";
 import { requireStoreUser } from "./store-failures.ts";
 import { cancelPurge } from "./trash.ts";
 import { emitBackupEvent, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
@@ -33,15 +35,19 @@ import { emitBackupEvent, requireStore, tryQueueStoreTask } from "./store-tasks.
 /** Each kind of task can make only its own kind of change, and only in its own store. */
 export function updateIndex(tx: Transaction, command: Command<"backup.index">): CommandResult {
   const { taskId, attempt, nodeId, added = [], removed = [], spared = [], missing = [], found = [], verified = [], copied } = command;
+  const { names = [] } = command;
   const node = requireOwnNode(tx, nodeId);
   const { action, object, jobs, uses = [], createdAtMs } = requireTask(tx, taskId);
   const store = requireStore(tx, object.id);
   if (!jobs.some((job) => job.state === "sent" && job.nodeId === nodeId && job.attempt === attempt))
     throw precondition("job-not-running", `attempt ${attempt} of task ${taskId} is not running on node ${node.name}`);
-  if ([added, removed, spared, missing, found, verified].flat().length > MAX_BATCH)
+  if ([added, removed, spared, missing, found, verified, names].flat().length > MAX_BATCH)
     throw invalid("", `expected at most ${MAX_BATCH} backups`);
   const findOwn = (id: string): VmBackup[] => [tx.get("vmBackups", id) ?? []].flat().filter(({ storeId }) => storeId === store.id);
-  if (action === "scan-backups") importBackups(tx, store, added, createdAtMs);
+  if (action === "scan-backups") {
+    importBackups(tx, store, added, createdAtMs);
+    importNames(tx, store, names);
+  }
   if (action === "scan-backups" || action === "collect-garbage" || action === "verify-backups") {
     // A tenant can have a few backups verified, and that task has no say about the others.
     const { backupIds } = jobs[0]!.params as JobParams<"verify-backups">;
@@ -94,6 +100,13 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
     if (entry.wasDeleted === true) row.damaged = [];
     tx.put("vmBackups", id, { ...row, ...limitLock(tx, store, entry.lockedUntilMs) });
   }
+  for (const vmId of new Set(entries.filter(isValidIndexEntry).map((entry) => entry.vmId))) reconcileNames(tx, vmId);
+}
+
+/** A store has a say only about the VMs whose backups it has. */
+function importNames(tx: Transaction, store: BackupStoreRow, records: readonly NameRecord[]): void {
+  for (const record of records.filter(isValidNameRecord))
+    if (tx.find("vmBackups", "byVm", record.vmId).some(({ storeId }) => storeId === store.id)) reconcileNames(tx, record.vmId, record);
 }
 
 /** The backups of a deleted vdc get a name that no vdc can have, because its own may pass to another tenant. */
@@ -119,11 +132,13 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
   if (existing !== undefined) return recordRepair(tx, store, existing, copied.addedBytes);
   const id = toCopyId(copied.id, store);
   if (isKnownBackup(tx, id)) return;
-  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description, test } = original;
+  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description, test, formerName, namedAtMs } = original;
   const addedBytes = Math.max(0, copied.addedBytes);
   const options = {
     ...params,
     ...(orderMs !== undefined && { orderMs }),
+    ...(formerName !== undefined && { formerName }),
+    ...(namedAtMs !== undefined && { namedAtMs }),
     ...(description && { description }),
     ...(test?.passed === false && { test: { ...test, isInherited: true as const } }),
     ...(original.isFound && { isFound: true as const }),
@@ -152,6 +167,7 @@ function pickOrigin({ foreign, foreignClusterId }: IndexEntry): Pick<IndexEntry,
 export function recordBackup(tx: Transaction, store: BackupStoreRow, backup: VmBackup, addedBytes = backup.addedBytes): void {
   tx.put("vmBackups", backup.id, backup);
   tx.put("backupStores", store.id, { ...store, usedBytes: (store.usedBytes ?? 0) + addedBytes });
+  followNewBackup(tx, backup);
   const others = listVmBackups(tx.state, backup.vmId).filter(({ id }) => id !== backup.id);
   if (others.some(({ storeId, damaged }) => storeId === store.id && damaged !== undefined))
     tryQueueStoreTask(tx, store, { action: "verify-backups", cause: msg("after-possible-repair"), params: { damaged: true } });

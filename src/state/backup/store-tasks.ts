@@ -58,6 +58,13 @@ export function tryQueueStoreTask(tx: Transaction, store: BackupStoreRow, task: 
   tx.attempt(() => queueStoreTask(tx, store, task));
 }
 
+/** If the task cannot be queued or fails, the leader tries again. */
+export function requestNameRecords(tx: Transaction, storeId: string): void {
+  const store = { ...requireStore(tx, storeId), namesChangedRevision: tx.index };
+  tx.put("backupStores", storeId, store);
+  tryQueueStoreTask(tx, store, { action: "record-names", cause: msg("routine-maintenance") });
+}
+
 function chooseNode(tx: Transaction, store: BackupStoreRow, uses: Task["uses"] = []): string {
   const [node] = listTaskNodes(tx.state, store, uses);
   if (node !== undefined) return node.id;
@@ -123,7 +130,11 @@ export function onStoreTaskEnded(tx: Transaction, task: Task): void {
     const { usedBytes = 0 } = getJobResult(task, action);
     Object.assign(store, { collectedAtMs: tx.atMs, usedBytes });
   }
+  if (state === "done" && action === "record-names" && (getJobResult(task, action).revision ?? 0) >= (store.namesChangedRevision ?? 0))
+    delete store.namesChangedRevision;
   tx.put("backupStores", store.id, store);
+  if (state === "done" && action === "scan-backups" && (getJobResult(task, action).lacksNames ?? store.namesChangedRevision) !== undefined)
+    requestNameRecords(tx, store.id);
 }
 
 /** Deletes no data. Adding the store again brings its backups back. */

@@ -65,6 +65,7 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   "test-backup": CREATES_FILES,
   "verify-backups": CHANGES_NO_DATA,
   "scan-backups": CHANGES_NO_DATA,
+  "record-names": CHANGES_NO_DATA,
   "attach-backup": CHANGES_NO_DATA,
   "detach-backup": CHANGES_NO_DATA,
   "collect-garbage": "The store's manifests protect newer chunks, and no backup is marked for purging any more.",

@@ -82,6 +82,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
   "delete-snapshot": { onEnd: onInstanceSnapshotDeleted },
   backup: { onEnd: onBackupEnded, onChange: skipUndoOnLostNode, onNodeLost: skipUndoOnLostNode },
   "scan-backups": STORE,
+  "record-names": STORE,
   "copy-backups": STORE,
   "verify-backups": STORE,
   "collect-garbage": STORE,

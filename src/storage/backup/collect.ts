@@ -11,6 +11,7 @@ import { readPage, readPageIds } from "./disk-index.ts";
 import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, toChunkKey, ZERO_ID } from "./format.ts";
 import { Lease, LEASE_EXPIRY_MS, listByUuid, listLeases, readLease } from "./leases.ts";
 import { isDamage, type Repository } from "./repository.ts";
+import { removeUnusedNames } from "./names.ts";
 import { listDeleted, removeOldTombstones } from "./tombstones.ts";
 
 /** A collector that crashes leaves one announcement of this many ids behind. */
@@ -53,6 +54,7 @@ class Collector {
   readonly #result: CollectResult = { deletedChunks: 0, freedBytes: 0, usedBytes: 0 };
   readonly #live = new LiveChunks();
   readonly #markedManifests = new Set<string>();
+  readonly #vmIds = new Set<string>();
   readonly #markedPages = new Set<ChunkId>();
   /** These times are by the store's clock. They decide only how soon space is freed. */
   #startMs = 0;
@@ -81,6 +83,7 @@ class Collector {
     if (batch.length > 0) await this.#sweep(batch);
     await this.#forgetDamage();
     await removeOldTombstones(this.#repository, this.#startMs);
+    await removeUnusedNames(this.#repository, this.#vmIds, this.#startMs);
     await this.#repository.fillReserve();
     return this.#result;
   }
@@ -148,7 +151,7 @@ class Collector {
       const isMarked =
         this.#markedManifests.has(`${backupId}/${version}`) ||
         (await this.#markRoots(
-          async () => (await this.#repository.readManifest(backupId))?.disks,
+          () => this.#readDisks(backupId),
           `garbage collection cannot tell which data backup ${backupId} needs; delete it with \`roost backup delete ${backupId} --now\`, unless a newer version of roost created it`,
         ));
       if (!isMarked) return;
@@ -156,6 +159,12 @@ class Collector {
       seen.add(backupId);
     });
     return seen;
+  }
+
+  async #readDisks(backupId: string): Promise<DiskRoot[] | undefined> {
+    const manifest = await this.#repository.readManifest(backupId);
+    if (manifest !== null) this.#vmIds.add(manifest.vmId);
+    return manifest?.disks;
   }
 
   /** A listing that lacks one of them may lack others too, and their chunks would look like garbage. */

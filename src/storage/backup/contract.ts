@@ -5,6 +5,7 @@ import type { CopyConsistency } from "../../model/volume/copy.ts";
 import type { OpenDisk } from "../copy/disk-reader.ts";
 import type { CallOptions } from "../pool.ts";
 import type { ByteRange } from "../pool.ts";
+import type { NameRecord } from "../../model/backup/names.ts";
 import type { StoreAddress } from "../../model/backup/store.ts";
 
 export type StoreLocation = { kind: "dir"; path: string } | (StoreAddress & { kind: "s3"; secretAccessKey: string });
@@ -109,6 +110,10 @@ export interface BackupStore {
   delete(backupId: string): Promise<boolean>;
   /** Those of these backups that have a tombstone, so that some cluster has deleted them on purpose. */
   listDeleted(backupIds: readonly string[]): Promise<string[]>;
+  /** The later names of the VMs that were renamed after a backup. */
+  readNames(call: CallOptions): Promise<NameRecord[]>;
+  /** Replaces the records of these VMs. */
+  writeNames(records: readonly NameRecord[]): Promise<void>;
   /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
   verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
   /**

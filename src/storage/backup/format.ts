@@ -21,6 +21,7 @@ export const PREFIX = {
   leases: "leases/",
   deleting: "deleting/",
   tombstones: "tombstones/",
+  names: "names/",
 } as const;
 /** Changes whenever a collector has deleted chunks. */
 export const COLLECTED_KEY = "collected";

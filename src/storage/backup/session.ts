@@ -1,11 +1,13 @@
 /** What one `BackupStore` has open in the worker thread. Arguments and results cross threads, so numbers stand in for objects. */
 import { type ErrorInfo, precondition } from "../../base/errors.ts";
+import type { NameRecord } from "../../model/backup/names.ts";
 import type { Backend } from "./backends/backend.ts";
 import { DirBackend } from "./backends/dir.ts";
 import { readManifests, traceDamage, traceMarks, verifyBackups } from "./verify.ts";
 import { collectGarbage } from "./collect.ts";
 import type { DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation, WriteOptions } from "./contract.ts";
 import { toBackupManifest } from "./format.ts";
+import { readNames, writeNames } from "./names.ts";
 import { nullIfDamaged, Repository } from "./repository.ts";
 import { type DiskExport, serveDisk } from "./serve.ts";
 import { writeBackup } from "./write.ts";
@@ -110,6 +112,14 @@ export class Session {
 
   async listDeleted(_call: StoreCall, backupIds: readonly string[]) {
     return await listDeleted(await this.#connect(), backupIds);
+  }
+
+  async readNames(call: StoreCall) {
+    return await readNames(await this.#connect(), call);
+  }
+
+  async writeNames(_call: StoreCall, records: readonly NameRecord[]) {
+    await writeNames(await this.#connect(), records);
   }
 
   async verify(call: StoreCall, backupIds: readonly string[] | null) {

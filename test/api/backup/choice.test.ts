@@ -135,9 +135,13 @@ const CASES: Record<string, Case> = {
     says: /no intact backup of VM db/,
   },
   "a VM that has had the name only for a while": {
-    change: ({ backUp }) => (backUp(OTHER, 3_000, { vmId: "vm-2" }), backUp("dddddddddddd", 4_000, { vmId: "vm-2", vmName: "web" })),
+    change: ({ backUp }) => backUp(OTHER, 3_000, { vmId: "vm-2", vmName: "web", formerName: "db", namedAtMs: 4_000 }),
     takes: NEW,
-    says: /renamed/,
+  },
+  "a VM that got the name after its last backup": {
+    change: ({ backUp }) => backUp(OTHER, 500, { vmId: "vm-2", formerName: "db-new", namedAtMs: 4_000 }),
+    takes: OTHER,
+    says: /of another VM that had this name/,
   },
   "a future date that may be the newest": {
     change: ({ backUp }) => backUp(OTHER, 9e12, { orderMs: 3_000 }),
@@ -164,6 +168,16 @@ for (const [name, { change, flags = "", takes, says }] of Object.entries(CASES))
       if (says !== undefined) t.match(output, says);
     }
   });
+
+await t.test("--all names the VMs that it leaves out, and a former name leads to the new one", async (t) => {
+  const { backUp, run } = await setUp(t);
+  backUp(OTHER, 500, { vmId: "vm-2", formerName: "db-new" });
+  backUp("dddddddddddd", 500, { vmId: "vm-3", vmName: "web" });
+  const output = await run("restore --all --dry-run");
+  t.match(output, /left out another VM that was named db .*`roost restore db --backup c{12} --name NEW_NAME`/);
+  t.match(output, /left out another VM that was named web/);
+  t.match(await run("restore db-new"), /was renamed to db/);
+});
 
 await t.test("the other commands choose in the same way, and an ID is never replaced", async (t) => {
   const { web, backUp, deadStores, run } = await setUp(t);

@@ -1,5 +1,6 @@
 /** A backup store that keeps manifests in memory and reads no disks. */
 import { precondition, RoostError } from "../../../src/base/errors.ts";
+import type { NameRecord } from "../../../src/model/backup/names.ts";
 import type { BackupManifest, BackupStore, DiskToStore, WriteOptions } from "../../../src/storage/backup/contract.ts";
 
 /** Runs one call of the store, and may delay it or make it fail. */
@@ -8,6 +9,7 @@ export type StoreGate = <T>(operation: string, change: () => T) => Promise<T>;
 export class MemoryBackupStore {
   readonly manifests = new Map<string, BackupManifest>();
   readonly tombstones = new Set<string>();
+  readonly names = new Map<string, NameRecord>();
   /** The targets of damaged disks, by backup id. */
   readonly damage = new Map<string, string[]>();
   /** The disks of each call of `write`. */
@@ -37,6 +39,8 @@ export class MemoryBackupStore {
           return true;
         }),
       listDeleted: (ids) => Promise.resolve(ids.filter((id) => this.tombstones.has(id))),
+      readNames: () => Promise.resolve([...this.names.values()]),
+      writeNames: (records) => call("writeNames", () => records.forEach((record) => this.names.set(record.vmId, record))),
       verify: () =>
         call("verify", () => ({
           checkedBytes: 2 ** 20,

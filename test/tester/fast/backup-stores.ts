@@ -1,6 +1,7 @@
 /** Backup stores in memory, below the product's own backup jobs. A disk's export has its content as its name. */
 import { denied, notFound, precondition, unavailable } from "../../../src/base/errors.ts";
 import { newId } from "../../../src/base/ids.ts";
+import type { NameRecord } from "../../../src/model/backup/names.ts";
 import type { NbdAddress } from "../../../src/model/volume/disk.ts";
 import type { BackupManifest, BackupStore, DiskToStore, OpenBackupStore, PendingBackup } from "../../../src/storage/backup/contract.ts";
 import type { ReadableDisk } from "../../../src/storage/copy/disk-reader.ts";
@@ -35,6 +36,7 @@ class MemoryStore implements BackupStore {
   readonly key: string | null;
   readonly #failAtRandom: (call: "create" | "delete") => void;
   readonly #backups = new Map<string, { manifest: BackupManifest; contents: Map<string, Content> }>();
+  readonly #names = new Map<string, NameRecord>();
   readonly #tombstones = new Set<string>();
 
   constructor(key: string | null, failAtRandom: (call: "create" | "delete") => void) {
@@ -77,6 +79,13 @@ class MemoryStore implements BackupStore {
   };
 
   listDeleted: BackupStore["listDeleted"] = async (ids) => ids.filter((id) => this.#tombstones.has(id));
+
+  readNames: BackupStore["readNames"] = async () => [...this.#names.values()];
+
+  writeNames: BackupStore["writeNames"] = async (records) => {
+    this.#failAtRandom("create");
+    for (const record of records) this.#names.set(record.vmId, record);
+  };
 
   verify: BackupStore["verify"] = async (ids) => {
     const missing = (ids ?? []).filter((id) => !this.#backups.has(id));

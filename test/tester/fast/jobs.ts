@@ -115,6 +115,7 @@ class Attempt {
         return await this.#mirrorDisks();
       case "perform-backup":
       case "scan-backups":
+      case "record-names":
       case "copy-backups":
       case "verify-backups":
       case "collect-garbage":

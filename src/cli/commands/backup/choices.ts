@@ -51,10 +51,12 @@ async function listStaleStores(session: Session, choices: readonly BackupChoice_
 async function scanStore(session: Session, name: string): Promise<void> {
   const { io } = session;
   const open = (await listOpenTasks(session)).filter(({ objectKind, objectName }) => objectKind === "backup-store" && objectName === name);
-  const other = open.find(({ action }) => action !== "scan-backups");
+  const other = open.find(({ action }) => action !== "scan-backups" && action !== "record-names");
   if (other !== undefined) return printWarnings(io, [`store ${name} is busy with task ${other.id}, so its last scan is used`]);
   const scan = async (): Promise<boolean> => {
-    const id = open[0]?.id ?? (await session.call("BackupService", "ScanBackupStore", { store: name }).catch(ignore("denied")))?.taskId;
+    const id =
+      open.find(({ action }) => action === "scan-backups")?.id ??
+      (await session.call("BackupService", "ScanBackupStore", { store: name }).catch(ignore("denied")))?.taskId;
     if (id !== undefined) await followTask(session, { id, name });
     return true;
   };

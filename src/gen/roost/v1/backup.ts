@@ -259,8 +259,8 @@ export interface SkippedBackup__Output {
   id: string;
   store: string;
   createdAtMs: number;
-  /** One of: damaged, missing, store-unreachable, store-failing, other-store, other-cluster, other-vm, renamed-vm, future-date. */
-  reason: "damaged" | "missing" | "store-unreachable" | "store-failing" | "other-store" | "other-cluster" | "other-vm" | "renamed-vm" | "future-date";
+  /** One of: damaged, missing, store-unreachable, store-failing, other-store, other-cluster, other-vm, future-date. */
+  reason: "damaged" | "missing" | "store-unreachable" | "store-failing" | "other-store" | "other-cluster" | "other-vm" | "future-date";
   /** The error of a read that failed, or empty. */
   detail: string;
 }

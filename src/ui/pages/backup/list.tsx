@@ -21,6 +21,7 @@ const BACKUP_ACTIONS: ReadonlySet<string> = new Set([
   "verify-backups",
   "copy-backups",
   "scan-backups",
+  "record-names",
   "collect-garbage",
   "restore",
   "finish-restore",
