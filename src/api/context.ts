@@ -99,6 +99,9 @@ export interface ReadResult {
   info: ReadInfo;
 }
 
+/** The revision of each call's first linearizable read. */
+const firstReads = new WeakMap<CallContext, number>();
+
 /** Reads linearizably, unless the request asks for a stale read. */
 export async function readState(context: CallContext, consistency: Consistency): Promise<ReadResult> {
   if (consistency === "CONSISTENCY_STALE") {
@@ -113,6 +116,7 @@ export async function readState(context: CallContext, consistency: Consistency):
     return { view, info };
   }
   const view = await context.store.read({ timeoutMs: timeLeftMs(context) });
+  if (!firstReads.has(context)) firstReads.set(context, view.index);
   return { view, info: { revision: view.index, nodeId: context.nodeId, linearizable: true, ageMs: 0 } };
 }
 
@@ -154,6 +158,7 @@ export async function propose(context: CallContext, given: Command, requestId: s
   return await proposeAsCaller(context, command, {
     actor: actorName(context.identity),
     ...named,
+    ...(firstReads.has(context) && { readAt: firstReads.get(context)! }),
     ...(context.from === "" ? {} : { via: context.from }),
     ...(acceptedLosses.length > 0 && { acceptedLosses }),
   });

@@ -214,8 +214,9 @@ type Summarize = (request: Values, response: Values | null, views: { before: Vie
 
 function listResourceSummaries(kind: ResourceKind): [method: string, summarize: Summarize][] {
   const { type, field } = apiNames(kind);
-  const findRow = (view: View, key: unknown) => listResources(kind, view).find((row) => resourceKey(row) === key);
-  const findWritten = (view: View, response: Values | null) => response && findRow(view, resourceKey(response[field] as ResourceMessage));
+  const findRow = (view: View, key: unknown) => listResources(kind, view).find((row) => resourceKey(kind, row) === key || row.id === key);
+  const findWritten = (view: View, response: Values | null) =>
+    response && findRow(view, resourceKey(kind, response[field] as ResourceMessage));
   const label = (view: View, { name }: Values): string => `${kindNoun(kind)} ${findRow(view, name)?.name ?? String(name)}`;
   const create: Summarize = (request, response, { after }) => {
     const row = findWritten(after, response);

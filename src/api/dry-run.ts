@@ -149,7 +149,7 @@ function scratchStore(context: CallContext, result: DryRunResult, proposals: boo
       }
       // Each call holds two copies of the state, so a user's calls wait for each other before they make any.
       const { before, done } = await runSliced(context, simulate());
-      const events = done.events.filter((event) => isEventVisible(identity, event));
+      const events = done.events.filter((event) => isEventVisible(identity, before, event));
       result.events.push(...events.map(({ kind, subjectName, message }) => ({ kind, subjectName, message: formatText(message) })));
       proposals.push(done.hasChanges);
       copy = done.state;

@@ -7,7 +7,7 @@ import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node/node.ts";
 import { listNodes } from "../model/node/choose.ts";
 import type { Policy } from "../model/placement/policy.ts";
-import { kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
+import { kindCommand, kindNoun, qualifiedName, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { holdsName, isInternalVolume, volumeName, volumeReference, type Volume } from "../model/volume/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
@@ -117,19 +117,19 @@ export function findNetwork(view: View, text: string): Network {
   return find(view.networks, view.networkIdByName, "network", text);
 }
 
-/** Finds one of `rows` by its qualified name or, if the kind has ids, by its id or an id prefix. */
+/** Finds one of `rows` by its qualified name its ID or an ID prefix. */
 export function findResource(kind: ResourceKind, rows: readonly ResourceRow[], text: string, purpose: Purpose): ResourceRow {
   const named = rows.find((row) => qualifiedName(row) === text);
   if (named !== undefined) return named;
   const byId = new Map(rows.flatMap((row) => (row.id === undefined ? [] : [[row.id, row] as const])));
   const row = find(
     byId,
-    new Map(rows.map((one) => [qualifiedName(one), resourceKey(one)])),
+    new Map(rows.map((one) => [qualifiedName(one), one.id ?? ""])),
     kindNoun(kind),
     text,
     `list them with \`roost ${kindCommand(kind)} list\``,
   );
-  if (purpose === "destroy") rejectShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
+  if (purpose === "destroy") rejectShortPrefix(kindNoun(kind), text, { id: row.id ?? "", name: row.name });
   return row;
 }
 

@@ -24,7 +24,6 @@ import { waitForNodes } from "./wait-for-nodes.ts";
 import { generateAccount, parseUpload } from "../network/edge/certificates.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { describeOwnerChanges } from "../model/backup/retention.ts";
-import { findDeletedVdc } from "../model/cluster/cluster.ts";
 
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */
@@ -129,12 +128,6 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     validate: validateActionTimes,
     complete: async (spec, before, _view, context) => armSchedule(spec, before, context.nowMs()),
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findActionDueTime(schedule, nowMs) ?? 0 }),
-  },
-  vdcs: {
-    admit: async ({ name }, before, view) =>
-      before === undefined && findDeletedVdc(view, name) !== undefined
-        ? ["a deleted vdc had this name, and this one shows its events, tasks and metered usage; for another tenant, choose another name"]
-        : [],
   },
   vpnPeers: { complete: addPeerKey, reveal: revealPeerKey },
   vpns: { complete: addVpnKeys },

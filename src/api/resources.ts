@@ -32,6 +32,7 @@ import { inferVdc, isVisible, resourceOwner, unfiltered } from "./auth/vdc-scope
 import { waitForNodes } from "./wait-for-nodes.ts";
 import { buildPage } from "./pages.ts";
 import { pauseIfSlow } from "../base/async/time-slicing.ts";
+import { isValidName } from "../model/vm/validator.ts";
 
 interface ReadRequest {
   name: string;
@@ -106,7 +107,7 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
   const { ifRevision = current.revision } = request;
   // Repeating the current values must succeed, even if they would no longer be valid, so that an exported manifest can be applied.
   if (ifRevision === current.revision && isDeepEqual({ ...current, ...changes }, current))
-    return respond(kind, resourceKey(before), [], context);
+    return respond(kind, resourceKey(kind, before), [], context);
   const spec = kind.toSpec(
     { ...current, ...changes },
     { ...newSpecContext(view, context), before, updated: new Set(Object.keys(changes)) },
@@ -119,12 +120,14 @@ async function remove(kind: ResourceKind, { name, ifRevision, requestId }: Write
   if (findCachedResult(context, view, requestId) !== null) return {};
   const row = findVisible(kind, name, view, context, "destroy");
   getHooks(kind).authorize?.(row, row, view, context);
-  const key = resourceKey(row);
+  const key = resourceKey(kind, row);
   const { release } = getHooks(kind);
   // Otherwise the applier refuses the delete.
   const isDeletable = (): boolean => (ifRevision ?? row.revision) === row.revision && listResourceUsers(view, kind, row).length === 0;
   if (release !== undefined && context.isDryRun !== true && isDeletable()) await release(row, view, context);
-  await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
+  // The key may be a name, which can pass to another resource while the command waits.
+  const conditions = { ...(row.id !== undefined && { ifId: row.id }), ...(ifRevision !== undefined && { ifRevision }) };
+  await propose(context, { type: "resource.delete", kind: kind.name, key, ...conditions }, requestId);
   // Its addresses stay leased until its node has withdrawn them, and the caller may want to use them again.
   if (view.edges.has(key)) await waitForNodes(context, ({ id }) => context.store.view().edges.get(key)?.nodeId !== id);
   return {};
@@ -192,7 +195,7 @@ async function write(
 /** @param creation the request, if it created the resource */
 function respond(kind: ResourceKind, key: string | undefined, warnings: string[], context: CallContext, creation?: WriteRequest): object {
   const view = context.store.view();
-  const row = listResources(kind, view).find((one) => resourceKey(one) === key);
+  const row = listResources(kind, view).find((one) => resourceKey(kind, one) === key);
   if (row === undefined) throw conflict("resource-deleted", `the ${kindNoun(kind)} was saved, but someone has since deleted it`);
   const message = { ...toMessage(kind, row, view, context), ...(creation && getHooks(kind).reveal?.(row, creation, context)) };
   return { [apiNames(kind).field]: message, warnings: [...warnings, ...(kind.warnings?.(message) ?? [])] };
@@ -208,7 +211,7 @@ export function listVisible(kind: ResourceKind, view: View, { identity }: CallCo
 
 /** Finds a resource by name, id or id prefix. A name without an owner means the caller's own. @throws RoostError `not-found` */
 export function findVisible(kind: ResourceKind, name: string, view: View, context: CallContext, purpose: Purpose = "use"): ResourceRow {
-  const qualified = kind.scope === "owner" && !name.includes("/") ? `${resourceOwner(context.identity)}/${name}` : name;
+  const qualified = kind.scope === "owner" && isValidName(name) ? `${resourceOwner(context.identity)}/${name}` : name;
   return findResource(kind, listVisible(kind, view, context), qualified, purpose);
 }
 

@@ -88,7 +88,7 @@ export async function runOnEach<Kind extends ActionKind>(
   const { yes = false, wait = false } = call.options;
   const find = async (text: string) => {
     const object = await getObject(session, action.kind, text);
-    return { id: "id" in object ? object.id : object.name, name: object.name, object };
+    return { id: object.id, name: object.name, object };
   };
   const found = await findAll(io, names, { what: action.kind, find, destroys: getRisk(action, input) === "destroys" });
   const losses = found.flatMap(({ object }) => action.confirm?.(object, input) ?? []);

@@ -21,7 +21,7 @@ import { confirm, YES } from "./input/confirm.ts";
 import { type Io, printWarnings } from "./io.ts";
 import { formatTime } from "./output/time.ts";
 import { type Column, formatFields } from "./output/format.ts";
-import { forEachItem, forEachRow, findAll, type Session, showEach, withSession } from "./client/session.ts";
+import { forEachRow, findAll, type Session, showEach, withSession } from "./client/session.ts";
 import { readInput } from "./input/definition-file.ts";
 import type { ObjectRef } from "../model/object-ref.ts";
 
@@ -99,7 +99,7 @@ export function addResourceCommands(program: RoostCommand, io: Io, kind: Resourc
       .command(`${verb} <${argument}...>`)
       .description(`${capitalize(verb)} ${nouns}`)
       .sessionAction(async (session, names: string[]) => {
-        const find = async (name: string) => ({ id: name, ...(await getResource(session, kind, name)) });
+        const find = (name: string) => getResource(session, kind, name);
         await forEachRow(io, await findAll(io, names, { what: noun, find }), ({ id }) =>
           save(session, kind, "Set", { name: id, enabled: verb === "enable" }, `${verb}d`),
         );
@@ -206,7 +206,7 @@ function show(session: Session, kind: ResourceKind, names: string[]): Promise<vo
       ...listColumns(session.io, kind).map(({ header, cell }): [string, string] => [header, cell(resource)]),
       ...(kind.details?.(resource) ?? []),
       ...relations.get(resource)!,
-      ["ID", resource.id ?? ""],
+      ["ID", resource.id],
       ["Revision", String(resource.revision)],
     ]) + (live.get(resource.name) ?? "");
   return showEach(session, names, { find, json: session.json(apiNames(kind).type), text });
@@ -249,19 +249,12 @@ export async function deleteResources(
   { yes = false }: { yes?: boolean },
 ): Promise<void> {
   const { io } = session;
-  const find = async (name: string): Promise<{ id: string; name: string }> => {
-    const resource = await getResource(session, kind, name);
-    return { id: resource.id ?? name, name: resource.name };
-  };
+  const find = (name: string): Promise<ResourceMessage> => getResource(session, kind, name);
   const found = await findAll(io, names, { what: kindNoun(kind), find, destroys: true });
   const losses = found.map(({ name }) => `${capitalize(kindNoun(kind))} ${name}: ${kind.deleteWarning}`);
   await confirm(io, losses, "Delete?", yes);
-  await forEachItem(
-    io,
-    found.map(({ id }) => id),
-    async (id) => {
-      await call(session, `Delete${apiNames(kind).type}`, { name: id });
-      io.out(`${found.find((one) => one.id === id)?.name}: deleted\n`);
-    },
-  );
+  await forEachRow(io, found, async ({ id, name }) => {
+    await call(session, `Delete${apiNames(kind).type}`, { name: id });
+    io.out(`${name}: deleted\n`);
+  });
 }

@@ -177,13 +177,14 @@ export class RaftStore implements Store {
   propose(command: Command, options: ProposeOptions): Promise<CommandResult> {
     if (this.#halted) return Promise.reject(stoppingError());
     if (this.#proposals.size >= MAX_PENDING) return Promise.reject(overloadedError(MAX_PENDING, "proposals"));
-    const { requestId, asked, via, acceptedLosses, authorizedAt } = options;
+    const { requestId, asked, via, acceptedLosses, authorizedAt, readAt } = options;
     const envelope: Envelope = {
       requestId: requestId ?? this.#proposals.newRequestId(),
       ...(asked === undefined ? {} : { asked }),
       ...(via === undefined ? {} : { via }),
       ...(acceptedLosses === undefined ? {} : { acceptedLosses }),
       ...(authorizedAt === undefined ? {} : { authorizedAt }),
+      ...(readAt === undefined ? {} : { readAt }),
       origin: this.nodeId,
       atMs: this.#effects.clock.wallMs(),
       actor: options.actor,

@@ -43,6 +43,8 @@ export interface ProposeOptions {
   acceptedLosses?: string[];
   /** As in the envelope. */
   authorizedAt?: number;
+  /** As in `Envelope`. */
+  readAt?: number;
   /** Gives up after this; default 10 s. */
   timeoutMs?: number;
   /** For a leader's own decision: the command is applied only in this term. */

@@ -19,7 +19,7 @@ import type { Node } from "./node/node.ts";
 
 /** The kinds that have actions, with what the API finds by name. */
 interface Rows {
-  image: { name: string };
+  image: { id: string | undefined; name: string };
   node: Node;
   service: Service;
   template: Snapshot;

@@ -19,7 +19,7 @@ import type { View } from "./view.ts";
 
 export interface ResourceSpec {
   name: string;
-  /** Only for kinds that other rows refer to by id. */
+  /** The applier assigns it for a kind whose table is `keyedByName`. */
   id?: string;
   /** Only for kinds with the scope `owner`. */
   owner?: string;
@@ -32,7 +32,7 @@ export interface ResourceRow extends ResourceSpec {
 
 export interface ResourceMessage {
   name: string;
-  id?: string;
+  id: string;
   /** Only for kinds that tenants own. */
   vdc?: string;
   revision: number;
@@ -89,8 +89,8 @@ export interface ResourceKind<
   command?: string;
   /** One sentence for help texts and the web UI. */
   description: string;
-  /** `prefix` starts the table's keys on disk and is never reused. */
-  table: { prefix: string; readByScheduler?: true };
+  /** `prefix` starts the table's keys on disk and is never reused. `keyedByName`: other rows look it up by name, and its spec has no ID. */
+  table: { prefix: string; readByScheduler?: true; keyedByName?: true };
   /** The most that a cluster can have, or with the scope `owner`, a user. */
   limit: number;
   scope: Scope<Spec>;
@@ -139,7 +139,7 @@ export interface ResourceKind<
    */
   allocators?: Readonly<Record<string, (spec: Spec, view: View) => Spec>>;
   /** The status fields of a new row. */
-  init?: (view: View, atMs: number) => Partial<Row>;
+  init?: (view: View, atMs: number, revision: number) => Partial<Row>;
   /** The message of the event for a create or an update. */
   summarize?: (row: Row, view: View) => EventMessage;
   /** The VMs that use it. They block a delete. */
@@ -190,8 +190,9 @@ export function isTenantKind({ fields }: { fields: object }): boolean {
   return "vdc" in fields;
 }
 
-export function resourceKey({ id, owner, name }: ResourceSpec): string {
-  return id ?? qualifiedName({ name, ...(owner !== undefined && { owner }) });
+/** The key of the row in its table. */
+export function resourceKey({ table }: Pick<ResourceKind, "table">, row: ResourceSpec): string {
+  return table.keyedByName === true ? qualifiedName(row) : row.id!;
 }
 
 /** Unique within a kind: `web`, or `alice/billing` for a resource that has an owner. */
@@ -200,10 +201,13 @@ export function qualifiedName({ owner, name }: ResourceSpec): string {
 }
 
 /** Returns all rows of a kind, including built-in ones, in the same order on every node. */
-export function listResources<Row extends ResourceRow>(kind: KindName & { builtIn?: (view: View) => Row[] }, view: View): Row[] {
+export function listResources<Row extends ResourceRow>(
+  kind: KindName & Pick<ResourceKind, "table"> & { builtIn?: (view: View) => Row[] },
+  view: View,
+): Row[] {
   const stored = view[apiNames(kind).table as keyof View] as ReadonlyMap<string, Row>;
-  const builtIn = (kind.builtIn?.(view) ?? []).filter((row) => !stored.has(resourceKey(row)));
-  return [...builtIn, ...stored.values()].toSorted((a, b) => (resourceKey(a) < resourceKey(b) ? -1 : 1));
+  const builtIn = (kind.builtIn?.(view) ?? []).filter((row) => !stored.has(resourceKey(kind, row)));
+  return [...builtIn, ...stored.values()].toSorted((a, b) => (resourceKey(kind, a) < resourceKey(kind, b) ? -1 : 1));
 }
 
 export function listSecrets(kind: ResourceKind, spec: ResourceSpec): Secret[] {

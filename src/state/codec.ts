@@ -80,9 +80,10 @@ function isEnvelope(value: unknown): value is Envelope {
     command,
     acceptedLosses = [],
     authorizedAt = 0,
+    readAt = 0,
   } = value as Record<string, unknown>;
   if (!Array.isArray(acceptedLosses) || acceptedLosses.some((id) => typeof id !== "string")) return false;
-  if (typeof authorizedAt !== "number") return false;
+  if (typeof authorizedAt !== "number" || typeof readAt !== "number") return false;
   if (via !== undefined && typeof via !== "string") return false;
   if (asked !== undefined && typeof asked !== "string") return false;
   if (typeof requestId !== "string" || typeof origin !== "string" || typeof actor !== "string") return false;

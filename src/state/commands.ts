@@ -91,5 +91,7 @@ export interface Envelope {
   acceptedLosses?: string[];
   /** The revision at which the API checked the actor's access. The command is refused if their user has changed since. */
   authorizedAt?: number;
+  /** The revision at which the API first read the state for this request, and so resolved its names. */
+  readAt?: number;
   command: Command;
 }

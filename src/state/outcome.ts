@@ -39,6 +39,8 @@ export interface Event extends CanaryMark {
   objectId?: string;
   /** For a VM, volume or task: its vdc. Absent: it concerns the whole cluster. */
   vdc?: string;
+  /** As in `VdcStamp`. */
+  vdcId?: string;
   /** For `node.state` and `vm.state`. */
   transition?: Transition;
 }

@@ -25,5 +25,5 @@ const write: CommandSpec<Write> = {
 export const RESOURCE_COMMANDS = {
   "resource.create": write,
   "resource.set": write,
-  "resource.delete": command({ kind: oneOf<string>(...members.keys()), key: text, ifRevision }),
+  "resource.delete": command({ kind: oneOf<string>(...members.keys()), key: text, ifId: optional(text), ifRevision }),
 };

@@ -26,11 +26,12 @@ import { forgetPoolVolumes } from "./pool/pools.ts";
 import { requireSealedText } from "./cluster/secrets.ts";
 import { revokePoolGrants, revokeVdcGrants } from "./access/grants.ts";
 import { requireVdc } from "./access/quotas.ts";
-import { recordVdcDeletion, revokeVdcRoles } from "./access/vdcs.ts";
+import { forgetVdc, revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
 import type { Transaction } from "./transaction.ts";
 import { forgetLastWriter } from "./volume/file-owners.ts";
+import { deriveVolumeId } from "../model/volume/names.ts";
 
 /** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
 const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
@@ -41,7 +42,7 @@ const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRow
   },
   receivers: forgetReceiver,
   vdcs(tx, vdc) {
-    recordVdcDeletion(tx, vdc);
+    forgetVdc(tx, vdc);
     revokeVdcRoles(tx, vdc);
     revokeVdcGrants(tx, vdc);
     forgetLastWriter(tx, vdc);
@@ -57,35 +58,42 @@ export function createResource(tx: Transaction, command: Omit<Command<"resource.
   const spec = allocators.reduce((chosen, [, allocate]) => allocate(chosen, tx.state), command.spec);
   validate(tx, kind, spec, undefined);
   const others = listResources(kind, tx.state).filter(({ owner }) => owner === spec.owner);
-  if (others.some((other) => other.name === spec.name || resourceKey(other) === resourceKey(spec)))
+  if (others.some((other) => other.name === spec.name || resourceKey(kind, other) === resourceKey(kind, spec)))
     throw alreadyExists(kindNoun(kind), spec.name);
   if (others.length >= kind.limit) {
     const hint = `delete one with \`roost ${kindCommand(kind)} delete NAME\``;
     throw exhausted("too-many-resources", `${kindNoun(kind)} limit reached (${kind.limit})`, hint);
   }
   kind.checkConflicts?.(spec, tx.state, undefined);
-  const row = { ...spec, ...kind.init?.(tx.state, tx.atMs), createdAtMs: tx.atMs, revision: tx.index };
+  const id = kind.table.keyedByName === true ? deriveResourceId(tx, kind, spec) : spec.id!;
+  const row = { ...spec, ...kind.init?.(tx.state, tx.atMs, tx.index), id, createdAtMs: tx.atMs, revision: tx.index };
   return write(tx, kind, row, "created");
+}
+
+/** The time tells apart two histories that a restore of the state has split. */
+function deriveResourceId(tx: Transaction, kind: ResourceKind, spec: ResourceSpec): string {
+  return deriveVolumeId(`${tx.requireCluster().id}/${kind.name}/${qualifiedName(spec)}/${tx.index}/${tx.atMs}`);
 }
 
 /** Replaces the spec and keeps the status. An update that changes nothing keeps the revision and emits no event. */
 export function updateResource(tx: Transaction, { kind: name, spec, ifRevision }: Command<"resource.set">): CommandResult {
   const kind = requireKind(name);
-  const before = requireRow(tx, kind, resourceKey(spec), ifRevision);
+  const before = requireRow(tx, kind, resourceKey(kind, spec), ifRevision);
   const specFields = kind.schema.kind === "object" ? kind.schema.fields.map(([field]) => field) : [];
   const status = Object.entries(before).filter(([field]) => !specFields.includes(field));
   const row = { ...Object.fromEntries(status), ...spec, name: before.name };
-  if (isDeepEqual(row, before)) return { ids: [resourceKey(row)] };
+  if (isDeepEqual(row, before)) return { ids: [resourceKey(kind, row)] };
   validate(tx, kind, spec, before);
   kind.checkConflicts?.(spec, tx.state, before);
   return write(tx, kind, { ...row, revision: tx.index }, "changed");
 }
 
-export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }: Command<"resource.delete">): CommandResult {
+export function deleteResource(tx: Transaction, { kind: name, key, ifId, ifRevision }: Command<"resource.delete">): CommandResult {
   const kind = requireKind(name);
   const row = requireRow(tx, kind, key, ifRevision);
+  if (ifId !== undefined && ifId !== row.id) throw notFound(kindNoun(kind), ifId);
   const subject = `${kindNoun(kind)} ${row.name}`;
-  if (kind.builtIn?.(tx.state).some((builtIn) => resourceKey(builtIn) === key) === true)
+  if (kind.builtIn?.(tx.state).some((builtIn) => resourceKey(kind, builtIn) === key) === true)
     throw precondition("built-in", `${subject} is built in and cannot be deleted`);
   const users = listResourceUsers(tx.state, kind, row);
   if (users.length > 0) throw precondition("in-use", `${subject} is used by ${formatList(users)}`, "delete those first");
@@ -103,19 +111,19 @@ function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, befor
 }
 
 function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted"): CommandResult {
-  const key = resourceKey(row);
+  const key = resourceKey(kind, row);
   tx.put(tableName(kind), key, change === "deleted" ? null : (row as never));
   syncEdge(tx, kind, row, change === "deleted");
   const message = (change === "deleted" ? undefined : kind.summarize?.(row, tx.state)) ?? msg(change);
   tx.emit(`${kind.name}.${change}`, key, row.name, message);
   // Tenants see only the events that name one of their vdcs.
   const vdc = getResourceVdc(kind, row);
-  if (vdc !== null) tx.events.at(-1)!.vdc = vdc;
+  if (vdc !== null) tx.assignLastEvent(vdc);
   return { ids: [key] };
 }
 
 function requireRow(tx: Transaction, kind: ResourceKind, key: string, ifRevision: number | undefined): ResourceRow {
-  const row = listResources(kind, tx.state).find((one) => resourceKey(one) === key);
+  const row = listResources(kind, tx.state).find((one) => resourceKey(kind, one) === key);
   if (row === undefined) throw notFound(kindNoun(kind), key);
   const { revision = 0 } = row;
   if (ifRevision === undefined || ifRevision === revision) return row;

@@ -16,6 +16,7 @@ import type { RowChange, State } from "./state.ts";
 import { Table } from "./table.ts";
 import { type IndexName, type Rows, TABLE_NAMES, type TableName } from "./tables.ts";
 import type { Reference } from "./vm/rows.ts";
+import { stampVdc, type VdcStamp } from "../model/access/vdc-identity.ts";
 
 /** A change of leader or membership has no command. */
 type TransactionEnvelope = Omit<Envelope, "command"> & Partial<Pick<Envelope, "command">>;
@@ -235,7 +236,7 @@ export class Transaction {
   }
 
   emit(kind: EventKind, subjectId: string, subjectName: string, message: Message, nodeId = "", objectId?: string): void {
-    const vdc = this.#findVdc(subjectId);
+    const owner = this.#findOwner(subjectId);
     this.events.push({
       revision: this.index,
       position: this.events.length,
@@ -247,8 +248,19 @@ export class Transaction {
       message: truncateText(message, MAX_MESSAGE_LENGTH),
       actor: this.envelope.actor,
       ...(objectId === undefined ? {} : { objectId }),
-      ...(vdc === undefined ? {} : { vdc }),
+      ...owner,
     });
+  }
+
+  /** Shows the last event to the tenants of this vdc. */
+  assignLastEvent(vdc: string): void {
+    const { vdcId: _, ...event } = this.events.pop()!;
+    this.events.push({ ...event, ...this.stampVdc(vdc) });
+  }
+
+  /** For a record that may outlive its vdc. Also finds a vdc that this command has deleted. */
+  stampVdc(name: string): VdcStamp {
+    return stampVdc(name, this.get("vdcs", name) ?? this.state.vdcs.get(name));
   }
 
   emitTransition(
@@ -264,11 +276,14 @@ export class Transaction {
   }
 
   /** Also finds rows that this command has deleted. */
-  #findVdc(id: string): string | undefined {
+  #findOwner(id: string): VdcStamp | undefined {
     const vm = this.get("vms", id) ?? this.state.vms.get(id);
-    if (vm !== undefined) return getVdcName(vm.definition);
+    if (vm !== undefined) return this.stampVdc(getVdcName(vm.definition));
+    const task = this.get("tasks", id);
+    if (task !== undefined) return { vdc: task.vdc, ...(task.vdcId !== undefined && { vdcId: task.vdcId }) };
     const snapshot = this.get("snapshots", id) ?? this.state.snapshots.get(id);
     const service = this.get("services", id) ?? this.state.services.get(id);
-    return (snapshot ?? service ?? this.get("tasks", id) ?? this.get("volumes", id) ?? this.state.volumes.get(id))?.vdc;
+    const row = snapshot ?? service ?? this.get("volumes", id) ?? this.state.volumes.get(id);
+    return row && this.stampVdc(row.vdc);
   }
 }

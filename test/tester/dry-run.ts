@@ -52,7 +52,7 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
   for (const id of view.vmBackups.keys()) add(id, `backup ${id} was deleted`, id.replaceAll("-", "").slice(0, 8));
   for (const kind of RESOURCE_KINDS)
     for (const row of listResources(kind, view))
-      add(`${kind.name}/${resourceKey(row)}`, `${kindNoun(kind)} ${row.name} was deleted`, row.name);
+      add(`${kind.name}/${resourceKey(kind, row)}`, `${kindNoun(kind)} ${row.name} was deleted`, row.name);
   for (const { id, name, target } of view.floatingIps.values())
     if (target !== undefined) add(`${id}/${target.ip}`, `floating IP ${name} was detached`, name);
   // Only an import in place takes a device away. A file that is taken over becomes a volume.

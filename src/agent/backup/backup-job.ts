@@ -96,6 +96,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
     return await pending!.commit({
       id,
       clusterId: view().cluster?.id ?? "",
+      ...(context.task.vdcId !== undefined && { vdcId: context.task.vdcId }),
       vmId: vm.id,
       config,
       atMs: Math.round(atMs + clockErrorMs),

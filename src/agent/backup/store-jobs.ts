@@ -211,6 +211,7 @@ function toIndexEntry(manifest: BackupManifest, ownClusterId: string | undefined
     vmId,
     vmName: config.definition.name,
     vdc: getVdcName(config.definition),
+    ...(manifest.vdcId !== undefined && { vdcId: manifest.vdcId.slice(0, 64).toWellFormed() }),
     ...(schedule !== null && { schedule }),
     ...(description !== "" && { description }),
     ...(clusterId !== ownClusterId && { foreign: true, foreignClusterId: clusterId.replaceAll(/[^\w-]/g, "").slice(0, 64) || "unknown" }),

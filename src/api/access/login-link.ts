@@ -2,7 +2,7 @@
 import { denied, invalid } from "../../base/errors.ts";
 import { findUserByName, isActive, rootUserName } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
-import { computeVdcLimit, isShortLived, requireUserCaller } from "../auth/user-admin.ts";
+import { computeSignedLimit, isShortLived, requireUserCaller } from "../auth/user-admin.ts";
 import { RECENT_LOGIN_MS } from "../auth/authenticate.ts";
 import { type ApiHandlers, readState } from "../context.ts";
 import { type Session, sessionTtlMs } from "../auth/session.ts";
@@ -52,7 +52,7 @@ export const loginLinkMethods: ApiHandlers<"UserService", "CreateLoginLink" | "U
     const lastsMs = sessionTtlMs(of) - (isShortLived(context) ? 2 * RECENT_LOGIN_MS : 0);
     // This also applies after a password login. Otherwise an old session could renew itself.
     const sessionEndsMs = Math.min(context.nowMs() + lastsMs, shownEndsMs);
-    const link = { name, of, endsMs, sessionEndsMs, revision: view.index, limitedTo: computeVdcLimit(context, name) };
+    const link = { name, of, endsMs, sessionEndsMs, revision: view.index, limitedTo: computeSignedLimit(context, view, name) };
     const code = Buffer.from(context.newSecret(CODE_BYTES)).toString("base64url");
     links.set(code, link);
     const [oldest] = links.keys();

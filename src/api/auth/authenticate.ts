@@ -6,7 +6,7 @@ import { parseCommonName } from "../../cluster/certificates/ca.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
 import { type Grants, limitToVdcs } from "../../model/access/rbac.ts";
 import { isActive, isRoot, rootUserName, tokenGrants, type User, findUserByName } from "../../model/access/user.ts";
-import { findDeletedVdc } from "../../model/cluster/cluster.ts";
+import { resolveVdcLimit } from "../../model/access/vdc-identity.ts";
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import type { View } from "../../model/view.ts";
 import { sessionStartMs, identifySession, isSessionToken, decodeSession, type Session, sessionKey } from "./session.ts";
@@ -102,7 +102,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
     const hint = `ask an admin to run \`roost context create --user ${user.name}\``;
     throw denied("certificate-revoked", `the certificate for ${user.name} has been revoked`, hint);
   }
-  return { ...toIdentity(user, dropDeletedVdcs(view, made)), endsMs };
+  return { ...toIdentity(user, made.limitedTo && resolveVdcLimit(view, made.limitedTo, made.revision)), endsMs };
 }
 
 function isFromLostHistory({ cluster }: View, revision: number): boolean {
@@ -116,17 +116,11 @@ function requireKnownGeneration({ index }: View, revision: number): void {
   throw wrongNode("unknown-generation", "your certificate was issued after a recovery or restore that this node was not part of", hint);
 }
 
-/** What the admin of a deleted vdc issued must not work in a new vdc with the same name. */
-function dropDeletedVdcs(view: View, { limitedTo, revision }: Pick<Session, "limitedTo" | "revision">): string[] | undefined {
-  // An empty limit is parsed as one empty name.
-  return limitedTo?.filter((vdc) => vdc !== "" && (findDeletedVdc(view, vdc)?.revision ?? 0) < revision);
-}
-
 function toIdentity({ name, grants }: User, limitedTo: readonly string[] | undefined): Omit<UserIdentity, "endsMs"> {
   return { kind: "user", name, grants: limitToVdcs(grants, limitedTo), ...(limitedTo && { limitedTo }) };
 }
 
-/** What a user certificate holds besides the name: the revision at which it was issued and its limit, or the node ID for a node's root. */
+/** What a user certificate holds besides the name: the revision at which it was issued and the IDs of its vdcs, or the node ID for a node's root. */
 export function formatCertificateUnit(made: { revision: number; limitedTo: readonly string[] | undefined } | { nodeId: string }): string {
   if ("nodeId" in made) return `root of ${made.nodeId}`;
   return `revision ${made.revision}${made.limitedTo === undefined ? "" : ` in ${made.limitedTo.join(" ")}`}`;
@@ -207,7 +201,7 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   // Link sessions do not count, because brief access to the user's certificate is enough to get one.
   const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;
   return {
-    ...toIdentity(user, hasPassword ? user.passwordVdcs : dropDeletedVdcs(view, session)),
+    ...toIdentity(user, hasPassword ? user.passwordVdcs : session.limitedTo && resolveVdcLimit(view, session.limitedTo, session.revision)),
     ...shown,
     ...(hasPassword ? { hasPassword } : {}),
   };

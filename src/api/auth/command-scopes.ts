@@ -352,8 +352,8 @@ function listResourceVdcs(command: Command<"resource.create" | "resource.set" | 
   // The resource service only ever names the caller's own rows.
   if (kind?.scope === "owner") return [];
   if (kind === undefined) return [null];
-  const key = "key" in command ? command.key : resourceKey(command.spec);
-  const stored = listResources(kind, view).filter((row) => resourceKey(row) === key);
+  const key = "key" in command ? command.key : resourceKey(kind, command.spec);
+  const stored = listResources(kind, view).filter((row) => resourceKey(kind, row) === key);
   return [...stored, ...("spec" in command ? [command.spec] : [])].map((row) => getResourceVdc(kind, row));
 }
 

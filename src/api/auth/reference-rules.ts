@@ -66,7 +66,10 @@ export const PAST_VM = own((view, id) => view.vms.has(id) || view.trash.has(id),
 export const VOLUME = own((view, text) => view.volumes.has(text) || findVolumes(view, text).length > 0, findVolume);
 export const SNAPSHOT = own((view, id) => view.snapshots.has(id), findSnapshot);
 export const TEMPLATE = own((view, id) => view.snapshots.has(id), findTemplate);
-export const IMAGE = own((view, name) => [...view.volumes.values()].some(({ image }) => image === name), findImage);
+export const IMAGE = own(
+  (view, name) => [...view.volumes.values()].some(({ image, imageId }) => image === name || imageId === name),
+  findImage,
+);
 export const BACKUP = own((view, id) => findAnyBackup(view, id) !== undefined, reject("backup"));
 export const TASK = own((view, id) => view.tasks.has(id), findTask);
 export const NETWORK = own((view, text) => view.networkIdByName.has(text) || view.networks.has(text), findNetwork);

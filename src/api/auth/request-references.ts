@@ -110,6 +110,7 @@ const METHOD_RULES: TenantMethods = {
   ...forFields(ONE_SERVICE, "GetService", "StartService", "StopService", "DeleteService", "ExplainService"),
   ScaleService: { service: SERVICE, counts: { eachKey: PLAIN, eachValue: PLAIN } },
   ApplyService: {
+    ifId: PLAIN,
     definition: {
       name: PLAIN,
       vdc: VDC,

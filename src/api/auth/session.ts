@@ -15,7 +15,7 @@ export interface Session {
   revision: number;
   /** Wall clock, ms. */
   endsMs: number;
-  /** For a session from a link: as in the identity that requested the link. */
+  /** For a session from a link: the IDs of the vdcs that the identity which requested the link was limited to. */
   limitedTo?: readonly string[] | undefined;
 }
 

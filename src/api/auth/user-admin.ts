@@ -8,6 +8,7 @@ import type { View } from "../../model/view.ts";
 import { requireStrongAuth, requireRole } from "./authorize.ts";
 import type { CallContext } from "../context.ts";
 import { hasUsers, formatCertificateUnit, type UserIdentity } from "./authenticate.ts";
+import { listVdcIds } from "../../model/access/vdc-identity.ts";
 
 export function requireUserCaller({ identity }: CallContext): UserIdentity {
   if (identity.kind === "user") return identity;
@@ -56,6 +57,12 @@ export function computeVdcLimit(context: CallContext, userName: string): string[
   return hasRole(grants, "admin", null) ? undefined : listVdcsWithRole(grants, "admin");
 }
 
+/** The same as IDs, for a credential that leaves the cluster's state and so can outlive its vdcs. */
+export function computeSignedLimit(context: CallContext, view: View, userName: string): string[] | undefined {
+  const names = computeVdcLimit(context, userName);
+  return names && listVdcIds(view, names);
+}
+
 /** Returns the expiry of a new credential, never later than the caller's own. A requested lifetime of 0 selects the default. */
 export function computeExpiryMs(context: CallContext, requestedMs: number, usualMs: number): number {
   const { name, endsMs: shownEndsMs, hasPassword = false } = requireUserCaller(context);
@@ -98,7 +105,8 @@ export function certificateSubject(context: CallContext, view: View, text: strin
       throw wrongNode("voter-required", "root on a non-voting node can act only for that node");
     return { kind: "user", name: caller.name, unit: formatCertificateUnit({ nodeId: context.nodeId }) };
   }
-  const toUnit = (name: string): string => formatCertificateUnit({ revision: view.index, limitedTo: computeVdcLimit(context, name) });
+  const toUnit = (name: string): string =>
+    formatCertificateUnit({ revision: view.index, limitedTo: computeSignedLimit(context, view, name) });
   if (!hasUsers(view)) {
     const name = text === "" ? caller.name : text;
     if (!isUserName(name)) throw invalid("user", `expected ${USER_NAME_RULE}`);

@@ -25,6 +25,7 @@ import { indexWriters, isPublicImage } from "../../state/volume/file-owners.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
 import { freezeState } from "../../state/freeze.ts";
 import { type Caller, runOneAtATime } from "../../base/async/time-slicing.ts";
+import { isRecordVisible } from "../../model/access/vdc-identity.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
@@ -128,7 +129,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     edges: () => filterRows(view.edges, isOwn),
     snapshots: () => filterRows(view.snapshots, isOwn),
     scheduleRuns: () => filterRows(view.scheduleRuns, ({ scheduleId }) => scoped.schedules.has(scheduleId)),
-    tasks: () => filterRows(view.tasks, isOwn),
+    tasks: () => filterRows(view.tasks, (task) => isRecordVisible(view, vdcs, task)),
     vmBackups: () => filterRows(view.vmBackups, (backup) => backup.foreign !== true && isOwn(backup)),
     backupTrash: () => filterRows(view.backupTrash, ({ backup }) => backup.foreign !== true && isOwn(backup)),
   };
@@ -219,9 +220,8 @@ export function inferVdc(identity: Identity): string | undefined {
   return vdcs[0];
 }
 
-export function isEventVisible(identity: Identity, event: Event): boolean {
-  const vdcs = visibleVdcs(identity);
-  return vdcs === null || (event.vdc !== undefined && vdcs.has(event.vdc));
+export function isEventVisible(identity: Identity, view: View, event: Event): boolean {
+  return isRecordVisible(unfiltered(view), visibleVdcs(identity), event);
 }
 
 /** Throws `denied` unless the caller may make this change. */

@@ -344,7 +344,7 @@ export const clusterService: ApiHandlers<"ClusterService"> = {
     for await (const item of watchEvents(context.store, from, !request.noFollow, context.signal)) {
       if (++count % EVENTS_PER_TURN === 0) await setImmediate();
       if ("upTo" in item) yield { bookmark: item.upTo };
-      else if (!isEventVisible(context.identity, item.event)) continue;
+      else if (!isEventVisible(context.identity, context.store.view(), item.event)) continue;
       else if (wanted.size === 0 || wanted.has(item.event.subjectId) || wanted.has(item.event.objectId ?? ""))
         yield { event: toEvent(context.store.view(), item.event) };
     }

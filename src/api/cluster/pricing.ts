@@ -10,6 +10,7 @@ import { formatMonth } from "../../controllers/pricing/metering.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, serveRead } from "../context.ts";
 import { mapSliced, runSlicedIfSlow } from "../../base/async/time-slicing.ts";
+import { isOfPresentVdc, isRecordVisible, nameDeletedVdc, type VdcStamp } from "../../model/access/vdc-identity.ts";
 
 export const pricingService: ApiHandlers<"PricingService"> = {
   GetUsageReport: serveRead(async (view, request, context) => {
@@ -19,7 +20,11 @@ export const pricingService: ApiHandlers<"PricingService"> = {
     const by = USAGE_GROUPS.find((group) => group === (request.by || "vdc"));
     if (by === undefined) throw invalid("by", `expected one of ${USAGE_GROUPS.join(", ")}, not ${JSON.stringify(request.by)}`);
     const visible = visibleVdcs(context.identity);
-    const includesVdc = (vdc: string): boolean => (request.vdc || vdc) === vdc && (visible?.has(vdc) ?? true);
+    // A name means the vdc that has it now, or else the last ones that had it.
+    const isSuperseded = (owner: VdcStamp): boolean => vdcExists(view, owner.vdc) && !isOfPresentVdc(view, owner);
+    const isRequested = (owner: VdcStamp): boolean =>
+      request.vdc === "" || request.vdc === owner.vdcId || (request.vdc === owner.vdc && !isSuperseded(owner));
+    const includesVdc = (owner: VdcStamp): boolean => isRequested(owner) && isRecordVisible(view, visible, owner);
     const rows = await runSlicedIfSlow(context, sumMeteredUsage(unfiltered(view), { from, to, by, includesVdc }, context.nowMs()));
     // A deleted vdc still has its usage.
     if (request.vdc !== "" && rows.length === 0 && !vdcExists(view, request.vdc)) throw notFound("vdc", request.vdc);
@@ -29,7 +34,7 @@ export const pricingService: ApiHandlers<"PricingService"> = {
       to,
       by,
       currency: getCurrency(view.cluster?.settings),
-      rows: await mapSliced(context, rows, toRow),
+      rows: await mapSliced(context, rows, (row) => toRow(isSuperseded(row) ? { ...row, vdc: nameDeletedVdc(row.vdc) } : row)),
       total: toRow(total),
     };
   }),
@@ -41,7 +46,7 @@ function requireMonth(field: string, text: string): string {
 }
 
 function toRow(row: Owner & Totals): UsageReportRow {
-  const { vdc, service, vm, cost } = row;
+  const { vdc, vdcId = "", service, vm, cost } = row;
   const hours = HOUR_KEYS.map((key) => [key, Number(row[key].toFixed(4))] as const);
-  return { vdc, service, vm, ...Object.fromEntries(hours), cost: fromMicros(Math.round(cost)) };
+  return { vdc, vdcId, service, vm, ...Object.fromEntries(hours), cost: fromMicros(Math.round(cost)) };
 }

@@ -1,6 +1,6 @@
 /** Reads and advances subscriptions. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { resourceKey, type ResourceKind } from "../../model/resource.ts";
+import { qualifiedName, type ResourceKind } from "../../model/resource.ts";
 import { SUBSCRIPTION, type Subscription, subscriptionState } from "../../model/resources/subscription.ts";
 import type { View } from "../../model/view.ts";
 import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
@@ -13,7 +13,7 @@ export const subscriptionService: ApiHandlers<"SubscriptionService"> = {
     if (revision < 0 || revision > view.index) throw invalid("revision", `expected an existing revision; the latest is ${view.index}`);
     // Every write creates a revision, so a reader that acknowledged its own acknowledgements would write forever.
     if (revision > subscription.acknowledged && subscriptionState(view, subscription) !== "current")
-      await propose(context, { type: "subscription.acknowledge", key: resourceKey(subscription), revision }, "");
+      await propose(context, { type: "subscription.acknowledge", key: qualifiedName(subscription), revision }, "");
     return {};
   },
 };

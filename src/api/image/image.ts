@@ -44,6 +44,7 @@ function toImage(view: View, name: string, copies: readonly Volume[], writers = 
   const tenant = copies.flatMap((volume) => writers.get(volumeReference(volume)) ?? []).find((vdc) => vdc !== DEFAULT_VDC);
   const users = new Set(copies.flatMap((volume) => listVolumeUsers(view, volume).map((vm) => vm.definition.name)));
   return {
+    id: first?.imageId ?? "",
     name,
     state: ready.length > 0 ? "ready" : (first?.state ?? ""),
     sizeBytes: ready[0]?.sizeBytes ?? 0,
@@ -76,9 +77,10 @@ function listImages(view: View): Map<string, Volume[]> {
   return new Map([...groupImageCopies(view)].filter(([, copies]) => copies.every(({ role }) => role.kind !== "snapshot")));
 }
 
+/** Returns its copies. @param name or its ID */
 export function findImage(view: View, name: string): Volume[] {
   const images = listImages(view);
-  const copies = images.get(name);
+  const copies = images.get(name) ?? [...images.values()].find(([first]) => first?.imageId === name);
   if (copies !== undefined) return copies;
   const hint = KNOWN_IMAGES.has(name)
     ? `download it with \`roost image import ${name}\``
@@ -212,11 +214,11 @@ function parseExportFormat(wanted: string, from: number): ExportFormat | undefin
 function actOnImage(
   context: CallContext,
   { image: name, requestId }: { image: string; requestId: string },
-  toCommand: (image: { name: string }, view: View) => Command,
+  toCommand: (image: { id: string | undefined; name: string }, view: View) => Command,
 ): Promise<{ taskId: string; taskIds: string[] }> {
   return proposeOnce(context, requestId, (view) => {
-    findImage(view, name);
-    return toCommand({ name }, view);
+    const { image, imageId } = findImage(view, name)[0]!;
+    return toCommand({ id: imageId, name: image! }, view);
   });
 }
 
@@ -230,7 +232,7 @@ export const imageService: ApiHandlers<"ImageService"> = {
   GetImage: serveRead((view, request) => {
     const copies = findImage(view, request.image);
     const [upload = ""] = copies.flatMap(({ source }) => parseUploadSource(source)?.name ?? []);
-    return { image: toImage(view, request.image, copies), upload };
+    return { image: toImage(view, copies[0]!.image!, copies), upload };
   }),
 
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
@@ -329,10 +331,10 @@ export const imageService: ApiHandlers<"ImageService"> = {
   },
 
   PublishImage: (request, context) =>
-    actOnImage(context, request, ({ name }, view) => {
+    actOnImage(context, request, ({ id, name }, view) => {
       const cloudId = [...view.clouds.values()].find((one) => one.name === request.cloud)?.id;
       if (cloudId === undefined) throw notFound("cloud", request.cloud, "list the clouds with `roost cloud list`");
-      return { type: "image.export", name, cloudId };
+      return { type: "image.export", name, cloudId, ...(id !== undefined && { ifId: id }) };
     }),
 
   ...serveActions(IMAGE_ACTIONS, actOnImage),

@@ -13,7 +13,7 @@ import { listRunLosses } from "./preview.ts";
 
 function findScheduleId(view: View, kindName: ScheduleKind, text: string): string {
   const kind = findKind(kindName)!;
-  return resourceKey(findResource(kind, listResources(kind, view), text, "use"));
+  return resourceKey(kind, findResource(kind, listResources(kind, view), text, "use"));
 }
 
 function listRuns(view: View, kind: ScheduleKind, request: ListScheduleRunsRequest__Output): ListScheduleRunsResponse {

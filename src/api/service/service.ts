@@ -58,7 +58,7 @@ function requireFewNewMembers(context: CallContext, view: View, spec: ServiceSpe
 }
 
 export const serviceService: ApiHandlers<"ServiceService"> = {
-  async ApplyService({ definition, requestId, ifRevision }, context) {
+  async ApplyService({ definition, requestId, ifRevision, ifId }, context) {
     if (definition === null) throw invalid("definition", "expected the definition of a service");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = tryFindService(view, definition.name);
@@ -68,9 +68,11 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     requireRole(context.identity, view, { right: "operator", scope: vdc, what: "applying a service" });
     const cached = findCachedResult(context, view, requestId);
     if (cached === null && ifRevision === 0 && before !== undefined) throw alreadyExists("service", definition.name);
+    if (cached === null && ifId !== "" && before?.id !== ifId) throw notFound("service", ifId);
     const built = cached === null ? await pauseIfSlow(() => buildApplyCommand(context, view, { ...definition, vdc }, before)) : null;
     if (built !== null) requireFewNewMembers(context, view, built.command.spec, resolveCounts(built.command, before));
-    const result = cached ?? (await propose(context, { ...built!.command, ...(ifRevision ? { revision: ifRevision } : {}) }, requestId));
+    const conditions = { ...(ifRevision ? { revision: ifRevision } : {}), ...(before !== undefined && { isUpdate: true as const }) };
+    const result = cached ?? (await propose(context, { ...built!.command, ...conditions }, requestId));
     const isNew = context.store.view().tasks.get(result.taskIds?.[0] ?? "")?.action === "deploy-service";
     const outcome = result.ids?.length === 0 ? "unchanged" : isNew ? "created" : "changed";
     const { warnings = [], losses = [] } = built ?? {};

@@ -3,7 +3,7 @@ import type { Session } from "../../cli/client/session.ts";
 import { getResource, writeResource } from "../../cli/resource.ts";
 import { apiNames, qualifiedName, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { type Field, listFields, type NamedField, readManifest, type Values, writeManifest } from "../../model/resource-fields.ts";
-import { requireValid, type ResourceType, type Written, type Applied } from "./resource-type.ts";
+import { requireValid, type ResourceType, UID, type Written, type Applied } from "./resource-type.ts";
 import { amend, type Attribute, type Attributes, declare, deriveOutputs, toAttributeName } from "./schema.ts";
 import { fromDocument, getChild, toDocument, isUnknown } from "./values.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
@@ -24,7 +24,7 @@ export function defineKind(kind: ResourceKind): ResourceType {
   const attributes = deriveAttributes(kind);
   const parse = (config: Values): Values => requireValid(readManifest(kind, toDocument(attributes, config)));
   const toValues = (message: ResourceMessage): Values =>
-    fromDocument(attributes, { ...message, ...writeManifest(kind, message), id: qualifiedName(message) });
+    fromDocument(attributes, { ...message, ...writeManifest(kind, message), id: qualifiedName(message), uid: message.id });
   const write = async (session: Session, verb: "Create" | "Set", request: Values): Promise<Written> => {
     const { resource, warnings } = await writeResource(session, kind, verb, request);
     return { remote: toValues(resource), warnings };
@@ -75,6 +75,7 @@ function deriveAttributes(kind: ResourceKind): Attributes {
   const attributes = {
     ...deriveOutputs(apiNames(kind).type, (field) => !(field in kind.fields)),
     ...declare("id", "string", "output", "The same as the name."),
+    ...UID,
     ...amend(declare("name", "string", "required", "The name."), ["name"], { immutable: "always" }),
     ...deriveKindInputs(kind),
   };

@@ -7,7 +7,7 @@ import type { Values } from "../../model/resource-fields.ts";
 import { toErrors, toWarnings } from "./diagnostics.ts";
 import { DryRuns } from "./dry-run.ts";
 import type { Diagnostic } from "./protocol.ts";
-import { type Applied, getName, type ResourceType, type Written } from "./resource-type.ts";
+import { type Applied, getId, getName, type ResourceType, type Written } from "./resource-type.ts";
 import {
   fillUnknown,
   hasSameInputs,
@@ -57,16 +57,19 @@ export async function read(session: Session, type: ResourceType, state: Values, 
 
 /** Returns null if the resource has been deleted, even if another one has taken its name. */
 async function findRemote(session: Session, type: ResourceType, state: Values, memo: Memo): Promise<Values | null> {
-  const remote = await type.read(session, String(state["id"]), memo).catch(ignore("not-found", null));
-  // The name of a deleted resource, such as db01, may be a prefix of another one's id.
-  if (remote === null || remote["id"] !== state["id"]) return null;
-  if (type.hasUniqueId) return remote;
-  const known = memo?.remote ?? state;
-  // Not every kind has a creation time, and a tenant can take any free name.
-  if ((remote["created_at_ms"] ?? null) === null && (remote["vdc"] ?? "") !== (known["vdc"] ?? "")) return null;
-  if (remote["created_at_ms"] === state["created_at_ms"]) return remote;
+  const remote = await type.read(session, getId(state), memo).catch(ignore("not-found", null));
+  return remote !== null && (!isUnbound(type, state) || mayBind(state, remote)) ? remote : null;
+}
+
+function isUnbound({ attributes }: ResourceType, state: Values): boolean {
+  return "uid" in attributes && (state["uid"] ?? null) === null;
+}
+
+/** For the first refresh of a state without `uid`: whether what has the name now agrees with it in all that can never change. */
+function mayBind(state: Values, remote: Values): boolean {
   // An image is as old as its oldest copy, which may have gone with its node.
-  return typeof remote["checksum"] === "string" && remote["checksum"] === known["checksum"] ? remote : null;
+  const fixed = ["id", "vdc", state["checksum"] ? "checksum" : "created_at_ms"];
+  return fixed.every((name) => (state[name] ?? null) === null || state[name] === remote[name]);
 }
 
 /** @param replaced for a create, the resource of the same name that is already in Terraform's state */
@@ -119,7 +122,7 @@ function listRecorded({ attributes }: ResourceType, config: Values, prior: Value
 }
 
 async function update(session: Session, { type, prior, config, memo }: Change, isDryRun: boolean): Promise<Written> {
-  const id = String(prior?.["id"]);
+  const id = getId(prior!);
   return (await type.update?.(session, { id, config: config!, applied: memo, isDryRun })) ?? { remote: await type.read(session, id) };
 }
 
@@ -144,8 +147,8 @@ async function requireCurrentPlan(session: Session, change: Change, prior: Value
 export async function apply(session: Session, change: Change, planned: Values | null): Promise<Outcome> {
   const { type, prior, config } = change;
   if (planned === null || config === null) {
-    const exists = type.hasUniqueId ?? (await findRemote(session, type, prior ?? {}, change.memo)) !== null;
-    if (exists) await type.delete(session, String(prior?.["id"]), prior ?? {}).catch(ignore("not-found"));
+    const bound = isUnbound(type, prior!) ? await findRemote(session, type, prior!, change.memo) : prior;
+    if (bound !== null) await type.delete(session, getId(bound), prior!).catch(ignore("not-found"));
     return { state: null, memo: null };
   }
   const wanted = change.plannedConfig ?? config;
@@ -155,7 +158,7 @@ export async function apply(session: Session, change: Change, planned: Values | 
   let { remote } = written;
   try {
     await written.finish?.();
-    if (written.finish !== undefined) remote = await type.read(session, String(remote["id"]), { config: wanted, remote });
+    if (written.finish !== undefined) remote = await type.read(session, getId(remote), { config: wanted, remote });
   } catch (error) {
     errors.push(...toErrors(error));
   }

@@ -4,7 +4,7 @@ import { followTask } from "../../cli/client/follow-task.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { Exit } from "../../cli/exit.ts";
 import type { Values } from "../../model/resource-fields.ts";
-import type { Attributes } from "./schema.ts";
+import { type Attributes, declare } from "./schema.ts";
 
 /** The result of the last apply, which Terraform stores with the resource. */
 export interface Applied {
@@ -35,8 +35,6 @@ export interface ResourceType {
   attributes: Attributes;
   /** The attribute that is unique, if the resource has no `name`. It then has no data source. */
   identifiedBy?: string;
-  /** No other resource can ever get its id. Otherwise the id is a name, which someone may use again. */
-  hasUniqueId?: true;
   /** Converts a configuration to a request. @throws RoostError `invalid` */
   parse: (config: Values) => object;
   /** @param id or a name @param applied absent for an import or a data source @throws RoostError `not-found` */
@@ -57,6 +55,14 @@ export interface ResourceType {
 
 export function getName({ identifiedBy = "name" }: ResourceType, values: Values | null): unknown {
   return values?.[identifiedBy];
+}
+
+/** The `uid` of a type whose `id` is its name, as configurations expect. */
+export const UID = declare("uid", "string", "output", "The ID in the cluster. Unlike the name, it never passes to another resource.");
+
+/** What identifies the resource in a request. A state that roost 0.1.0 wrote has no `uid` until it is refreshed. */
+export function getId(state: Values): string {
+  return String(state["uid"] ?? state["id"]);
 }
 
 export function requireValid<T>({ input, violations }: { input: T; violations: Violation[] }): T {

@@ -1,6 +1,5 @@
 /** roost_service. Its inputs are the keys of a service file, with the roles as a list. */
-import { alreadyExists, invalid, notFound, precondition } from "../../base/errors.ts";
-import { ignore } from "../../base/failures.ts";
+import { invalid, notFound, precondition } from "../../base/errors.ts";
 import type { Session } from "../../cli/client/session.ts";
 import type { GetServiceResponse__Output, ServiceDefinition } from "../../gen/roost/v1/service.ts";
 import { parseImageName } from "../../model/image/catalog.ts";
@@ -44,7 +43,6 @@ const ATTRIBUTES = ((): Attributes => {
 
 export const SERVICE: ResourceType = {
   name: "service",
-  hasUniqueId: true,
   description: "A group of VMs that is deployed, scaled and updated as one.",
   attributes: ATTRIBUTES,
   parse,
@@ -53,19 +51,13 @@ export const SERVICE: ResourceType = {
     if (found.service?.state === "deleting") throw notFound("service", service);
     return toValues(found);
   },
-  async create(session, config) {
-    const { call, consistency } = session;
-    const service = String(config["name"]);
-    // Applying would take it over, and destroying would then delete it.
-    if (await call("ServiceService", "GetService", { service, consistency }).catch(ignore("not-found", null)))
-      throw alreadyExists("service", service);
-    return await write(session, config);
-  },
+  // Revision 0 never takes over a service, which destroying would then delete.
+  create: (session, config) => write(session, config, { ifRevision: 0 }),
   async update(session, { id, config: given, isDryRun }) {
     const { service } = await session.call("ServiceService", "GetService", { service: id, consistency: session.consistency });
     const config = { ...given, vdc: given["vdc"] ?? service?.vdc ?? null };
-    if (!isDryRun) await write(session, config, true);
-    return await write(session, config);
+    if (!isDryRun) await write(session, config, { ifId: id }, true);
+    return await write(session, config, { ifId: id });
   },
   async delete(session, service) {
     const { task } = await session.call("ServiceService", "DeleteService", { service, requestId: session.io.newId() });
@@ -106,9 +98,9 @@ function toValues({ service, definition }: Pick<GetServiceResponse__Output, "ser
 }
 
 /** @param dryRun only checks. A plan cannot, if the update depends on other changes. */
-async function write(session: Session, config: Values, dryRun = false): Promise<Written> {
+async function write(session: Session, config: Values, condition: { ifRevision: 0 } | { ifId: string }, dryRun = false): Promise<Written> {
   const { call, io } = session;
-  const response = await call("ServiceService", "ApplyService", { definition: parse(config), dryRun, requestId: io.newId() });
+  const response = await call("ServiceService", "ApplyService", { definition: parse(config), ...condition, dryRun, requestId: io.newId() });
   const { task, warnings, losses } = response;
   if (losses.length > 0 && config["allow_data_loss"] !== true)
     throw precondition("data-loss", losses.join(" "), "if their data can go, set `allow_data_loss = true`");

@@ -24,7 +24,7 @@ export function refresh(attributes: Attributes, remote: Values, state: unknown, 
 }
 
 function isFixed({ immutable, isShownOnce }: Attribute, name: string): boolean {
-  return name === "id" || immutable !== undefined || isShownOnce === true;
+  return name === "id" || name === "uid" || immutable !== undefined || isShownOnce === true;
 }
 
 /** The plan of a new resource, or of an update whose result cannot be predicted. */

@@ -6,7 +6,7 @@ import type { Session } from "../../cli/client/session.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import type { Values } from "../../model/resource-fields.ts";
 import { messageFields } from "../../model/vm/definition-format.ts";
-import { requireValid, type ResourceType, waitForTasks } from "./resource-type.ts";
+import { requireValid, type ResourceType, UID, waitForTasks } from "./resource-type.ts";
 import { amend, type Attributes, declare, deriveInputs, deriveOutputs } from "./schema.ts";
 import { fromDocument, getChild, toDocument } from "./values.ts";
 
@@ -27,6 +27,7 @@ function deriveShape(message: string, request: string, { mutable = [] as string[
   const attributes = {
     ...deriveOutputs(message),
     ...declare("id", "string", "output", hasId ? "The id." : "The same as the name."),
+    ...(!hasId && UID),
     ...amend(marked, ["name"], { role: "required" }),
   };
   return {
@@ -36,7 +37,12 @@ function deriveShape(message: string, request: string, { mutable = [] as string[
       return requireValid({ input: readObject(toDocument(attributes, config), fields, "", violations) ?? {}, violations });
     },
     toValues: (found) =>
-      fromDocument(attributes, { ...found, ...writeObject(found ?? {}, fields), id: getChild(found, hasId ? "id" : "name") }),
+      fromDocument(attributes, {
+        ...found,
+        ...writeObject(found ?? {}, fields),
+        id: getChild(found, hasId ? "id" : "name"),
+        uid: getChild(found, "id"),
+      }),
   };
 }
 
@@ -55,9 +61,9 @@ export function defineImage(): ResourceType {
       return { remote: toValues(image), finish: () => waitForTasks(session, String(config["name"]), [taskId]) };
     },
     warnDelete: async (_session, image) => [`image ${image} will be deleted permanently, because images have no trash`],
-    async delete(session, image) {
+    async delete(session, image, prior) {
       const { taskIds } = await session.call("ImageService", "DeleteImage", { image, requestId: session.io.newId() });
-      await waitForTasks(session, image, taskIds);
+      await waitForTasks(session, String(prior["name"]), taskIds);
     },
   };
 }
@@ -78,9 +84,9 @@ export function defineTemplate(): ResourceType {
     warnDelete: async (_session, template) => [
       `template ${template} will be deleted permanently, because templates have no trash. A replacement is a copy of its VM as that is now, and fails unless the VM exists and is stopped`,
     ],
-    async delete(session, template) {
+    async delete(session, template, prior) {
       const { taskIds } = await session.call("TemplateService", "DeleteTemplate", { template, requestId: session.io.newId() });
-      await waitForTasks(session, template, taskIds);
+      await waitForTasks(session, String(prior["name"]), taskIds);
     },
   };
 }
@@ -91,7 +97,6 @@ export function defineVolume(): ResourceType {
     ...shape,
     attributes: amend(shape.attributes, ["size"], { keepsDrift: true }),
     name: "volume",
-    hasUniqueId: true,
     description: "A disk that outlives the VMs to which it is attached.",
     read: async (session, id) => toValues(await getVolume(session, id)),
     async create(session, config) {

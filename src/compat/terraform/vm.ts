@@ -39,7 +39,6 @@ const ATTRIBUTES = ((): Attributes => {
 
 export const VM: ResourceType = {
   name: "vm",
-  hasUniqueId: true,
   description: "A virtual machine.",
   attributes: ATTRIBUTES,
   parse,

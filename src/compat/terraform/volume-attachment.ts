@@ -17,7 +17,6 @@ const INPUTS = {
 
 export const VOLUME_ATTACHMENT: ResourceType = {
   name: "volume-attachment",
-  hasUniqueId: true,
   description: "Attaches a volume to a VM. Destroying it detaches the volume, and keeps its data.",
   identifiedBy: "volume_id",
   attributes: {

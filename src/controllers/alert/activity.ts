@@ -6,6 +6,7 @@ import type { Task } from "../../model/task/task.ts";
 import type { Event } from "../../state/outcome.ts";
 import type { State } from "../../state/state.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
+import { isRecordVisible, type VdcStamp } from "../../model/access/vdc-identity.ts";
 
 const MAX_AFFECTED = 100;
 
@@ -29,7 +30,8 @@ export interface Activity {
 
 /** @param vdcs those whose activity the reader may see; null for everything */
 export function readActivity(state: State, range: TimeRange, vdcs: ReadonlySet<string> | null): Activity {
-  const isShown = (atMs: number | null, vdc = ""): boolean => atMs !== null && isInRange(atMs, range) && (vdcs?.has(vdc) ?? true);
+  const isShown = (atMs: number | null, record: Partial<VdcStamp>): boolean =>
+    atMs !== null && isInRange(atMs, range) && isRecordVisible(state, vdcs, record);
   const events = state.activity.since(0, Infinity);
   const tasks = [...state.tasks.values()];
   const [oldestTaskId = ""] = state.taskIndex.oldest(1);
@@ -40,9 +42,9 @@ export function readActivity(state: State, range: TimeRange, vdcs: ReadonlySet<s
   // Tasks are numbered from 1.
   const hasPrunedTasks = tasks.some(({ number }) => number > tasks.length);
   return {
-    events: events.filter(({ atMs, vdc }) => isShown(atMs, vdc)),
-    tasks: [...withoutCanaries(state).tasks.values()].filter(({ endedAtMs, vdc }) => isShown(endedAtMs, vdc)),
-    skipped: [...state.scheduleRuns.values()].flatMap(({ atMs, skipped = [] }) => skipped.filter(({ vdc }) => isShown(atMs, vdc))),
+    events: events.filter((event) => isShown(event.atMs, event)),
+    tasks: [...withoutCanaries(state).tasks.values()].filter((task) => isShown(task.endedAtMs, task)),
+    skipped: [...state.scheduleRuns.values()].flatMap(({ atMs, skipped = [] }) => skipped.filter((one) => isShown(atMs, one))),
     gaps: [
       ...(state.activity.from > 1 ? describeGap("Events, alerts and changes", events[0]?.atMs ?? 0) : []),
       ...(hasPrunedTasks ? describeGap("Tasks", state.tasks.get(oldestTaskId)?.endedAtMs ?? 0) : []),

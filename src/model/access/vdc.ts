@@ -10,8 +10,9 @@ import type { StoredUserData } from "../vm/stored-user-data.ts";
 import type { VmBackup } from "../backup/backup.ts";
 import type { IoCaps } from "./io-caps.ts";
 
-/** VMs refer to it by name, which never changes. */
+/** VMs refer to it by name, which never changes. See vdc-identity.ts for what needs its ID. */
 export interface Vdc {
+  id: string;
   name: string;
   description?: string;
   quota: Quota;
@@ -21,6 +22,9 @@ export interface Vdc {
   /** The same for the named partitions that its VMs may run in. */
   partitions?: string[];
   createdAtMs: number;
+  createdRevision: number;
+  /** Only in a vdc from roost 0.1.0, whose backups have only its name. Those up to this date are an earlier vdc's. */
+  ownsUnmarkedBackupsAfterMs?: number;
   revision: number;
 }
 

@@ -32,6 +32,8 @@ export interface IndexEntry extends BackupSummary {
   vmId: string;
   vmName: string;
   vdc: string;
+  /** As in the manifest. The index does not store it, because a vdc with backups cannot be deleted. */
+  vdcId?: string;
   /** The name of the schedule whose retention applies. Absent for a manual backup. */
   schedule?: string;
   description?: string;
@@ -114,6 +116,7 @@ export const indexEntryFields = {
   vmId: text,
   vmName: text,
   vdc: text,
+  vdcId: optional(text),
   schedule: optional(text),
   description: optional(text),
   foreign: optional(oneOf(true)),

@@ -36,8 +36,6 @@ export interface Cluster {
   settings: Settings;
   /** Per-vdc overrides of `settings`, by vdc name. */
   vdcSettings?: Record<string, VdcSettings>;
-  /** The last deletion of each name, so that a later vdc inherits nothing from outside the state, such as certificates and backups. */
-  deletedVdcs?: DeletedVdc[];
   /** Concurrency limits per driver, device or backup store kind, sorted by full name (src/model/task/limit-settings.ts). */
   limits?: Record<string, string | number>;
   /** The longest `ha.claimMs` that an acknowledgement still in force may have granted. At least as long as the present setting. */
@@ -61,17 +59,6 @@ export interface Cluster {
   nextPeerId: number;
   nextVmNumber: number;
   nextTaskNumber: number;
-}
-
-interface DeletedVdc {
-  name: string;
-  revision: number;
-  atMs: number;
-}
-
-/** Another vdc may have the name by now. */
-export function findDeletedVdc({ cluster }: { cluster: Cluster | null }, name: string): DeletedVdc | undefined {
-  return cluster?.deletedVdcs?.find((vdc) => vdc.name === name);
 }
 
 export interface ClusterShutdown {

@@ -119,7 +119,6 @@ export const EXPORTED_ROWS = {
     ...keep("id", "name"),
     ...drop("caCertificate", "caKey", "nextCa", "formerCa", "tunnelSeed", "keyring", "confirmedRecoveryKey", "limits", "deletionHold"),
     settings: SETTINGS,
-    deletedVdcs: DROP,
     vdcSettings: { eachKey: KEEP, eachValue: SETTINGS },
     shutdown: { ...keep("phase", "actor", "vms"), runs: NAMES },
     reboot: {
@@ -148,7 +147,7 @@ export const EXPORTED_ROWS = {
     memberLabels: LABELS,
     target: { ...keep("kind", "nodeIds", "zones", "clouds", "rule"), labels: LABELS },
   } satisfies Exported<Policy>,
-  hostDevices: { ...keep("name", "match", "vdcs"), description: DROP } satisfies Exported<HostDevice>,
+  hostDevices: { ...keep("id", "name", "match", "vdcs"), description: DROP } satisfies Exported<HostDevice>,
 };
 
 /** The rules do not cover tuples, so the caller deals with these. The digest is a hash of reasons that quote labels. */

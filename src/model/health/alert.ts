@@ -48,6 +48,7 @@ export interface NotificationRecord {
 }
 
 export interface Receiver {
+  id?: string;
   name: string;
   by: Delivery;
   /** The encrypted webhook URL (which often contains a token) or SMTP password. Absent if the mail server needs none. */

@@ -8,7 +8,7 @@ export const IMAGE_ACTIONS = {
     route: "DELETE /images/{image}",
     permission: "operator",
     risk: "destroys",
-    command: ({ name }) => ({ type: "image.delete", name }),
+    command: ({ id, name }) => ({ type: "image.delete", name, ...(id !== undefined && { ifId: id }) }),
     confirm: ({ name }) => `Image ${name} will be deleted permanently. VMs created from it keep their disks.`,
     report: () => "deleted",
     reportProgress: (taskIds) => `deleting (${taskIds.join(", ")})`,

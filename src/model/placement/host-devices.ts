@@ -13,6 +13,7 @@ import type { LocationOverrides } from "./policy.ts";
 
 /** A name for interchangeable hardware on any number of nodes. */
 export interface HostDevice {
+  id?: string;
   name: string;
   /** Hardware IDs such as `pci:10de:2204`, and `NODE/ADDRESS` for single devices. */
   match: string[];

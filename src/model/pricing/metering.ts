@@ -6,6 +6,7 @@ import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { HOUR_MS } from "../../base/units.ts";
 import type { View } from "../view.ts";
 import { type Allocation, computeHourlyCost, type Rates } from "./rates.ts";
+import type { VdcStamp } from "../access/vdc-identity.ts";
 
 /** How often the leader advances the metering clock. */
 export const TICK_INTERVAL_MS = 300_000;
@@ -28,8 +29,7 @@ export interface RatePeriod {
 }
 
 /** Who is charged. `service` and `vm` are names, and empty if there is none. */
-export interface Owner {
-  vdc: string;
+export interface Owner extends VdcStamp {
   service: string;
   vm: string;
 }
@@ -50,8 +50,8 @@ export interface UsageRecord extends Owner, Totals {
 }
 
 /** The keys sort by month. */
-export function usageRecordKey({ month, vdc, service, vm }: UsageRecord): string {
-  return `${month}/${vdc}/${service}/${vm}`;
+export function usageRecordKey({ month, vdc, vdcId, service, vm }: UsageRecord): string {
+  return `${month}/${vdc}/${service}/${vm}${vdcId === undefined ? "" : `/${vdcId}`}`;
 }
 
 export function addTotals<T extends Totals>(to: T, more: Totals | undefined): T {
@@ -91,7 +91,7 @@ export interface UsageQuery {
   from: string;
   to: string;
   by: (typeof USAGE_GROUPS)[number];
-  includesVdc: (vdc: string) => boolean;
+  includesVdc: (owner: VdcStamp) => boolean;
 }
 
 /** Adds up the records and the running meters, sorted by vdc, service and VM. */
@@ -100,7 +100,7 @@ export function* sumMeteredUsage(view: View, { from, to, by, includesVdc }: Usag
   if (clock === undefined) return [];
   const sums = new Map<string, UsageRecord>();
   const add = (record: UsageRecord): void => {
-    if (record.month < from || record.month > to || !includesVdc(record.vdc)) return;
+    if (record.month < from || record.month > to || !includesVdc(record)) return;
     const row = { ...record, month: "", service: by === "vdc" ? "" : record.service, vm: by === "vm" ? record.vm : "" };
     sums.set(usageRecordKey(row), addTotals(row, sums.get(usageRecordKey(row))));
   };

@@ -6,11 +6,11 @@ import type { ResourceKind } from "../resource.ts";
 import { msg } from "../messages/message.ts";
 import { listSelectedVms } from "../vm/selector.ts";
 
-export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__Output, Firewall> = {
+export const FIREWALL: ResourceKind<Firewall & { id?: string; revision?: number }, Firewall__Output, Firewall> = {
   name: "firewall",
   plural: "firewalls",
   description: "Firewalls restrict the inbound and outbound traffic of VMs. A VM without a firewall is unrestricted.",
-  table: { prefix: "36" },
+  table: { prefix: "36", keyedByName: true },
   // Each node matches every firewall against each of its VMs.
   limit: 1_000,
   scope: { vdc: ({ vdc }) => vdc ?? null },
@@ -87,9 +87,10 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
     return { name, vms: vms.toSorted(), labels, allow, ...Object.fromEntries(optional.filter(([, value]) => value.length > 0)) };
   },
   toMessage(firewall, view) {
-    const { name, vms, labels, allow, revision = 0 } = firewall;
+    const { id = "", name, vms, labels, allow, revision = 0 } = firewall;
     const matched = listSelectedVms(view.vms.values(), firewall);
     return {
+      id,
       name,
       vdc: firewall.vdc ?? "",
       vms,

@@ -15,7 +15,7 @@ import { isValidName } from "../vm/validator.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getShownReport } from "../node/report.ts";
 
-type Spec = Omit<HostDevice, "revision">;
+type Spec = Omit<HostDevice, "id" | "revision">;
 
 const MAX_SELECTORS = 256;
 const MAX_DESCRIPTION_LENGTH = 200;
@@ -24,7 +24,7 @@ export const HOST_DEVICE: ResourceKind<HostDevice, HostDevice__Output, Spec> = {
   name: "host-device",
   plural: "host-devices",
   description: "A host device is a name for GPUs or other PCI or USB devices that VMs can use directly. Each node must allow its devices.",
-  table: { prefix: "31", readByScheduler: true },
+  table: { prefix: "31", readByScheduler: true, keyedByName: true },
   limit: 256,
   scope: { sharedWith: ({ vdcs }) => vdcs },
   permissions: { write: "admin" },
@@ -64,10 +64,10 @@ export const HOST_DEVICE: ResourceKind<HostDevice, HostDevice__Output, Spec> = {
     vdcs: [...new Set(vdcs)].toSorted(),
     ...(description !== "" && { description }),
   }),
-  toMessage({ name, match, vdcs, description = "", revision = 0 }, view) {
+  toMessage({ id = "", name, match, vdcs, description = "", revision = 0 }, view) {
     const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed").toSorted((a, b) => (a.name < b.name ? -1 : 1));
     const groups = nodes.flatMap((node) => describeDeviceGroups(view, node)).filter(({ hostDevice }) => hostDevice === name);
-    return { name, match, vdcs, description, groups, revision };
+    return { id, name, match, vdcs, description, groups, revision };
   },
   warnings: ({ name, vdcs, groups }) => [
     ...(groups.length === 0 ? ["no node allows a matching device yet; see `roost docs host-devices`"] : []),

@@ -9,13 +9,14 @@ import { VDC_FIELD } from "../resource-fields.ts";
 import { type ResourceKind, sortedRows } from "../resource.ts";
 
 export interface Peering {
+  id?: string;
   name: string;
   vdc: string;
   peer: string;
   revision?: number;
 }
 
-type Spec = Omit<Peering, "revision">;
+type Spec = Omit<Peering, "id" | "revision">;
 
 /** Each one is a rule that the vdc's routed packets may have to pass. */
 const MAX_PER_VDC = 64;
@@ -24,7 +25,7 @@ export const PEERING: ResourceKind<Peering, Peering__Output, Spec> = {
   name: "peering",
   plural: "peerings",
   description: "Peerings allow routing between the networks of two vdcs. Each of the two must create one that names the other.",
-  table: { prefix: "74" },
+  table: { prefix: "74", keyedByName: true },
   limit: 4_000,
   // The other side sees the request.
   scope: { vdc: ({ vdc }) => vdc, sharedWith: ({ peer }) => [peer] },
@@ -52,7 +53,7 @@ export const PEERING: ResourceKind<Peering, Peering__Output, Spec> = {
 
   schema: objectSchema<Spec>({ name: text, vdc: text, peer: text }),
   toSpec: ({ name, vdc, peer }) => ({ name, vdc, peer }),
-  toMessage: ({ name, vdc, peer, revision = 0 }, view) => ({ name, vdc, peer, active: arePeers(view, vdc, peer), revision }),
+  toMessage: ({ id = "", name, vdc, peer, revision = 0 }, view) => ({ id, name, vdc, peer, active: arePeers(view, vdc, peer), revision }),
   warnings: ({ active, vdc, peer }) =>
     active
       ? []

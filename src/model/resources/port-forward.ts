@@ -10,19 +10,20 @@ import { CHALLENGE_PORT, takesChallengePort } from "../edge/certificate.ts";
 
 /** It is deleted with the lease of `ip`, so it never leads to the next VM that gets the address. */
 export interface PortForward extends ForwardedPort {
+  id?: string;
   name: string;
   ip: string;
   vmId: string;
   revision?: number;
 }
 
-type Spec = Omit<PortForward, "revision">;
+type Spec = Omit<PortForward, "id" | "revision">;
 
 export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> = {
   name: "port-forward",
   plural: "port-forwards",
   description: "Port forwards send traffic from a port on every node to a port on a VM, wherever the VM is running.",
-  table: { prefix: "37" },
+  table: { prefix: "37", keyedByName: true },
   // Each one is a rule on every node.
   limit: 1_000,
   scope: "cluster",
@@ -55,9 +56,9 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     const { ip, vmId } = findLease(input, context);
     return { name, protocol: protocol === "udp" ? "udp" : "tcp", port, vmPort: vmPort || port, ip, vmId };
   },
-  toMessage({ name, protocol, port, vmPort, ip, vmId, revision = 0 }, { vms, leases, networks }) {
+  toMessage({ id = "", name, protocol, port, vmPort, ip, vmId, revision = 0 }, { vms, leases, networks }) {
     const network = networks.get(leases.get(ip)?.networkId ?? "")?.name ?? "";
-    return { name, protocol, port, vmPort, ip, vm: vms.get(vmId)?.definition.name ?? vmId, network, revision };
+    return { id, name, protocol, port, vmPort, ip, vm: vms.get(vmId)?.definition.name ?? vmId, network, revision };
   },
   validate(forward, { nodes, ceph }) {
     const outOfRange = (["port", "vmPort"] as const).filter((field) => forward[field] < 1 || forward[field] > 65_535);

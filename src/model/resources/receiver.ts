@@ -17,7 +17,7 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
   name: "receiver",
   plural: "receivers",
   description: "Receivers are notified of alerts, by webhook or by email.",
-  table: { prefix: "45" },
+  table: { prefix: "45", keyedByName: true },
   limit: 20,
   scope: "cluster",
   permissions: { write: "admin" },
@@ -91,7 +91,8 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
     const delivery = isEmail ? readEmail(input, before) : readWebhook(input, before);
     return { name, ...delivery, ...readSummary(input, before), least: minSeverity === "error" ? "error" : "warning", repeatMs };
   },
-  toMessage: ({ name, by, least, repeatMs, summary, disabledUntilMs = 0, problem = "", revision }) => ({
+  toMessage: ({ id = "", name, by, least, repeatMs, summary, disabledUntilMs = 0, problem = "", revision }) => ({
+    id,
     name,
     type: by.kind === "mail" ? "email" : "webhook",
     ...(by.kind === "mail" ? { host: "", server: by.server, from: by.from, to: by.to } : { host: by.host, server: "", from: "", to: [] }),

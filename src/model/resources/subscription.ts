@@ -5,6 +5,7 @@ import type { ResourceKind } from "../resource.ts";
 import type { View } from "../view.ts";
 
 export interface Subscription {
+  id?: string;
   owner: string;
   name: string;
   /** The consumer has processed all events up to and including this revision. */
@@ -18,7 +19,7 @@ export const SUBSCRIPTION: ResourceKind<Subscription, Subscription__Output, Pick
   plural: "subscriptions",
   description:
     "Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME.",
-  table: { prefix: "47" },
+  table: { prefix: "47", keyedByName: true },
   limit: 32,
   scope: "owner",
   permissions: { write: "viewer" },
@@ -35,8 +36,8 @@ export const SUBSCRIPTION: ResourceKind<Subscription, Subscription__Output, Pick
   schema: objectSchema({ owner: text, name: text }),
   toSpec: ({ name }, { owner, before }) => ({ owner: before?.owner ?? owner, name }),
   toMessage(subscription, view) {
-    const { name, owner, acknowledged, acknowledgedAtMs, revision } = subscription;
-    return { name, owner, acknowledged, acknowledgedAtMs, revision, state: subscriptionState(view, subscription) };
+    const { id = "", name, owner, acknowledged, acknowledgedAtMs, revision } = subscription;
+    return { id, name, owner, acknowledged, acknowledgedAtMs, revision, state: subscriptionState(view, subscription) };
   },
   init: (view, atMs) => ({ acknowledged: view.index, acknowledgedAtMs: atMs }),
 };

@@ -15,6 +15,7 @@ import { roundCpus } from "../vm/cpu-share.ts";
 import { type IoCaps, ioCapsSchema } from "../access/io-caps.ts";
 import { formatBytes } from "../../base/units.ts";
 import { findOwnerId } from "../volume/volume.ts";
+import { DEFAULT_VDC_ID } from "../access/vdc-identity.ts";
 
 type Spec = Pick<Vdc, "name" | "description" | "quota" | "ioCaps" | GrantField>;
 
@@ -66,7 +67,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   name: "vdc",
   plural: "vdcs",
   description: "Virtual datacenters are groups of VMs with their own users and quotas. Lowering a quota does not affect existing VMs.",
-  table: { prefix: "27" },
+  table: { prefix: "27", keyedByName: true },
   limit: 1_000,
   scope: { vdc: ({ name }) => name },
   permissions: { write: "admin" },
@@ -169,12 +170,12 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       ...(partitions !== undefined && { partitions }),
     };
   },
-  toMessage({ name, description = "", quota, ioCaps, pools = [GRANT_ALL], partitions = [GRANT_ALL], createdAtMs, revision }, view) {
+  toMessage({ id, name, description = "", quota, ioCaps, pools = [GRANT_ALL], partitions = [GRANT_ALL], createdAtMs, revision }, view) {
     const limits = Object.fromEntries(USAGE_KEYS.map((key) => [QUOTA_FIELDS[key], quota[key]]));
     const caps = Object.fromEntries(CAP_FIELDS.map(([key, field]) => [field, ioCaps?.[key]]));
     const used = view.vdcUsage(name);
     const cpus = { cpus: Math.ceil(roundCpus(used.cpus)), exactCpus: roundCpus(used.cpus) };
-    return { name, description, ...limits, ...caps, pools, partitions, used: { ...used, ...cpus }, createdAtMs, revision };
+    return { id, name, description, ...limits, ...caps, pools, partitions, used: { ...used, ...cpus }, createdAtMs, revision };
   },
   validate: ({ description = "", quota, ioCaps, pools = [], partitions = [] }, view) => [
     ...CAP_FIELDS.filter(([key]) => (ioCaps?.[key] ?? 1) < 1).map(([, field]) => ({ field, message: "expected 1 or more" })),
@@ -189,6 +190,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       : []),
     ...USAGE_KEYS.filter((key) => (quota[key] ?? 0) < 0).map((key) => ({ field: QUOTA_FIELDS[key], message: "expected 0 or more" })),
   ],
+  init: (_view, _atMs, createdRevision) => ({ createdRevision }),
   checkConflicts(vdc, view, before) {
     if (before !== undefined) requireGrantsKept(vdc, before, view);
   },
@@ -215,5 +217,5 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       ...loose.filter((volume) => !snapshots.has(findOwnerId(volume, "snapshot") ?? "")).map(({ pool, file }) => `volume ${pool}/${file}`),
     ];
   },
-  builtIn: () => [{ name: DEFAULT_VDC, quota: {}, createdAtMs: 0, revision: 0 }],
+  builtIn: () => [{ id: DEFAULT_VDC_ID, name: DEFAULT_VDC, quota: {}, createdAtMs: 0, createdRevision: 0, revision: 0 }],
 };

@@ -33,7 +33,7 @@ export interface ScheduleRun {
   /** As many of the targets that succeeded with a flaw. */
   warnings?: RunFailure[];
   /** The VMs for which no backup task was started, with the first names. Unlike the others, they cannot be counted by their tasks. */
-  skipped?: { vdc: string; count: number; names: string[] }[];
+  skipped?: { vdc: string; vdcId?: string; count: number; names: string[] }[];
 }
 
 export interface RunFailure {

@@ -159,6 +159,8 @@ export interface Task extends CanaryMark {
   uses?: readonly ResourceUse[];
   /** The vdc whose slots it uses. */
   vdc: string;
+  /** As in `VdcStamp`. */
+  vdcId?: string;
   state: TaskState;
   /** `user:alice`, `scheduler`, `node:ID`. */
   actor: string;

@@ -86,6 +86,8 @@ export interface Volume extends CanaryMark {
   backing?: BackupDiskRef;
   /** The image that this volume is a copy of (image.ts). */
   image?: string;
+  /** The ID of that image, which all its copies share. Absent for the disk of a template. */
+  imageId?: string;
   /** It is copied from another node that has the image, and not from `source`. */
   copy?: true;
   /** Set if it was removed from the named VM, or deleted (no name). It is deleted after `trash.keepMs`. */

@@ -114,7 +114,7 @@ function listSubjects(state: State, command: Command): string[] {
   if (command.type === "vm.create") return command.vms.map(({ definition }) => definition.name);
   if (command.type === "resource.delete") {
     const kind = findKind(command.kind);
-    return [(kind && listResources(kind, state).find((row) => resourceKey(row) === command.key)?.name) ?? command.key];
+    return [(kind && listResources(kind, state).find((row) => resourceKey(kind, row) === command.key)?.name) ?? command.key];
   }
   const fields = command as unknown as Readonly<Record<string, unknown>>;
   const nameOf = (id: string): string =>

@@ -56,6 +56,6 @@ export function revokeVdcGrants(tx: Transaction, { name }: { name: string }): vo
   for (const peering of tx.rows("peerings", ({ peer }) => peer === name)) {
     tx.put("peerings", peering.name, null);
     tx.emit("peering.deleted", peering.name, peering.name, msg("deleted-with-vdc", { vdc: name }));
-    tx.events.at(-1)!.vdc = peering.vdc;
+    tx.assignLastEvent(peering.vdc);
   }
 }

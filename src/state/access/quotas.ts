@@ -18,6 +18,7 @@ import { formatText } from "../../model/messages/format.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { isUndoSnapshot } from "../../model/snapshot/snapshot.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
+import { requireSameVdc } from "./vdcs.ts";
 
 /** @throws RoostError `exhausted` with the amounts; `invalid` for an unknown vdc or a disk of unknown size */
 export function requireQuotas(tx: Transaction): void {
@@ -166,6 +167,7 @@ export function requireBackupQuota(tx: Transaction, vm: Vm, isScheduled: boolean
 }
 
 export function requireVdc(tx: Transaction, name: string): void {
+  requireSameVdc(tx, name);
   if (name !== DEFAULT_VDC && tx.get("vdcs", name) === undefined)
     throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
 }

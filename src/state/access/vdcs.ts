@@ -1,14 +1,27 @@
 /** Keeps roles in step with the vdcs that they name. */
-import { notFound } from "../../base/errors.ts";
+import { conflict, notFound } from "../../base/errors.ts";
 import { applyGrantChanges, type GrantChanges } from "../../model/access/rbac.ts";
 import type { Vdc } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 
-export function recordVdcDeletion(tx: Transaction, { name }: Vdc): void {
+/** A new vdc with the same name starts with the cluster's settings, and with its whole share of users. */
+export function forgetVdc(tx: Transaction, { name }: Vdc): void {
   const cluster = tx.requireCluster();
-  const others = (cluster.deletedVdcs ?? []).filter((vdc) => vdc.name !== name);
-  tx.put("cluster", "self", { ...cluster, deletedVdcs: [...others, { name, revision: tx.index, atMs: tx.atMs }] });
+  const { [name]: own, ...others } = cluster.vdcSettings ?? {};
+  if (own !== undefined) tx.put("cluster", "self", { ...cluster, vdcSettings: others });
+  for (const { createdIn: _, ...user } of tx.rows("users", ({ createdIn }) => createdIn === name)) tx.put("users", user.id, user);
+}
+
+/** A request that has waited must not reach a vdc that has taken the name since the request looked. */
+export function requireSameVdc(tx: Transaction, name: string): void {
+  const { readAt = Infinity } = tx.envelope;
+  if ((tx.state.vdcs.get(name)?.createdRevision ?? 0) <= readAt) return;
+  throw conflict(
+    "vdc-replaced",
+    `vdc ${name} was created while this request was in progress`,
+    "check that you mean this vdc, and try again",
+  );
 }
 
 /** Roles in a deleted vdc must not carry over to a new vdc with the same name. */
@@ -29,7 +42,9 @@ export function revokeVdcRoles(tx: Transaction, { name }: Vdc): void {
 
 /** Rejects a role in a vdc that does not exist, which is most likely a typo. */
 export function requireVdcs(tx: Transaction, { vdcs = {} }: GrantChanges): void {
-  for (const [name, role] of Object.entries(vdcs))
+  for (const [name, role] of Object.entries(vdcs)) {
+    requireSameVdc(tx, name);
     if (role !== "none" && name !== DEFAULT_VDC && tx.get("vdcs", name) === undefined)
       throw notFound("vdc", name, "list vdcs with `roost vdc list`");
+  }
 }

@@ -19,7 +19,8 @@ import {
 } from "../../model/backup/backup.ts";
 import { isValidNameRecord, type NameRecord } from "../../model/backup/names.ts";
 import { type BackupStoreRow, getLockMs } from "../../model/backup/store.ts";
-import { findDeletedVdc } from "../../model/cluster/cluster.ts";
+import { nameDeletedVdc } from "../../model/access/vdc-identity.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { type JobParams } from "../../model/task/worker-jobs.ts";
 import { listNames, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
@@ -110,11 +111,11 @@ function importNames(tx: Transaction, store: BackupStoreRow, records: readonly N
 }
 
 /** The backups of a deleted vdc get a name that no vdc can have, because its own may pass to another tenant. */
-function resolveVdc(tx: Transaction, { vdc, atMs, foreign }: IndexEntry): string {
-  const deleted = findDeletedVdc(tx.state, vdc);
-  if (deleted === undefined || foreign === true) return vdc;
-  const current = tx.get("vdcs", vdc);
-  return current !== undefined && atMs > Math.max(deleted.atMs, current.createdAtMs) ? vdc : `${vdc} (deleted)`;
+function resolveVdc(tx: Transaction, { vdc, vdcId, atMs, foreign }: IndexEntry): string {
+  if (vdc === DEFAULT_VDC || foreign === true) return vdc;
+  const present = tx.get("vdcs", vdc);
+  const isOwner = vdcId === undefined ? atMs > (present?.ownsUnmarkedBackupsAfterMs ?? Infinity) : vdcId === present?.id;
+  return isOwner ? vdc : nameDeletedVdc(vdc);
 }
 
 /** After a date in the future, a VM's backups rank later than their dates say. One that is newer than all of them must too. */

@@ -112,7 +112,7 @@ export function emitBackupEvent(
   what: Message,
 ): void {
   tx.emit(kind, id, id, msg("backup-changed", { vm: vmName, what }));
-  if (foreign !== true) tx.events.at(-1)!.vdc = vdc;
+  if (foreign !== true) tx.assignLastEvent(vdc);
 }
 
 export function onStoreTaskEnded(tx: Transaction, task: Task): void {

@@ -15,7 +15,7 @@ import { getVolumePool } from "../volume/volumes.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 
-export function exportImage(tx: Transaction, { name, cloudId }: Command<"image.export">): CommandResult {
+export function exportImage(tx: Transaction, { name, ifId, cloudId }: Command<"image.export">): CommandResult {
   const cloud = tx.get("clouds", cloudId);
   if (cloud === undefined) throw notFound("cloud", cloudId);
   if (!CLOUD_TRAITS[cloud.driver].images) {
@@ -23,6 +23,7 @@ export function exportImage(tx: Transaction, { name, cloudId }: Command<"image.e
     throw precondition("cloud-without-images", `cloud ${cloud.name} does not accept images`, hint);
   }
   const copies = (groupImageCopies(tx.state).get(name) ?? []).filter(({ state }) => state === "ready");
+  if (ifId !== undefined && copies.some(({ imageId }) => imageId !== ifId)) throw notFound("image", ifId);
   // The cloud's images are known by name, and another tenant could take that name once the image is deleted.
   if (copies.flatMap((copy) => [copy.vdc, ...listWriters(tx, volumeReference(copy))]).some((vdc) => vdc !== DEFAULT_VDC))
     throw precondition("image-private", `image ${name} is private, but a cloud's images are shared by all vdcs`);

@@ -47,7 +47,7 @@ function replaceKeyring(tx: Transaction, cluster: Cluster, command: Command<"sec
   for (const ceph of tx.rows("ceph")) tx.put("ceph", "self", { ...mapCephSecrets(ceph, sealed), ...exposed });
   for (const { kind, row, mapSecrets } of listResourcesWithSecrets(tx.state)) {
     if ((row.revision ?? 0) > command.revision) throw keyChangedError();
-    tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);
+    tx.put(apiNames(kind).table as ResourceTable, resourceKey(kind, row), { ...mapSecrets(sealed), revision: tx.index } as never);
   }
   // The next CA has taken over since then, and would get the key of the previous one.
   if (Object.hasOwn(command.secrets, NEXT_CA_KEY) && cluster.nextCa === undefined) throw keyChangedError();

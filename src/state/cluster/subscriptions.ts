@@ -1,6 +1,6 @@
 /** Advances and removes subscriptions. */
 import { notFound } from "../../base/errors.ts";
-import { resourceKey } from "../../model/resource.ts";
+import { qualifiedName } from "../../model/resource.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -17,5 +17,5 @@ export function acknowledge(tx: Transaction, { key, revision }: Command<"subscri
 
 export function removeUserSubscriptions(tx: Transaction, owner: string): void {
   for (const subscription of tx.rows("subscriptions", (row) => row.owner === owner))
-    tx.put("subscriptions", resourceKey(subscription), null);
+    tx.put("subscriptions", qualifiedName(subscription), null);
 }

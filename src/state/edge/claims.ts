@@ -96,5 +96,5 @@ function requireShortProblem(problem: string): string {
 
 function emit(tx: Transaction, kind: EventKind, edge: Edge, message: Message): void {
   tx.emit(kind, edge.id, formatEdge(edge), message, edge.nodeId ?? "");
-  tx.events.at(-1)!.vdc = edge.vdc;
+  tx.assignLastEvent(edge.vdc);
 }

@@ -11,7 +11,7 @@ import { leaseAddresses } from "../network/leases.ts";
 /** @throws RoostError if an address is taken, or a network has none left */
 export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, isDeleted: boolean): void {
   if (kind.addresses === undefined) return;
-  const id = resourceKey(row);
+  const id = resourceKey(kind, row);
   const vdc = getResourceVdc(kind, row) ?? DEFAULT_VDC;
   const leases = leaseAddresses(tx, { kind: kind.name, id, name: row.name, vdc }, isDeleted ? [] : kind.addresses(row, tx.state));
   const request = isDeleted ? null : (kind.edge?.(row, tx.state) ?? null);

@@ -26,6 +26,6 @@ function detachFloatingIps(tx: Transaction, vm: Vm, ip: string): void {
     tx.put("floatingIps", row.id, row);
     syncEdge(tx, FLOATING_IP as unknown as ResourceKind, row, false);
     tx.emit("floating-ip.changed", row.id, row.name, msg("detached-with-address", { vm: vm.definition.name, ip }));
-    tx.events.at(-1)!.vdc = row.vdc;
+    tx.assignLastEvent(row.vdc);
   }
 }

@@ -58,7 +58,7 @@ const MEASURES = {
     const owner =
       holder === undefined
         ? findOwner(tx, vmId, getVdcName(tx.get("vms", vmId)?.definition ?? {}))
-        : { vdc: holder.vdc, service: findBalancedService(tx, holder.id), vm: "" };
+        : { ...tx.stampVdc(holder.vdc), service: findBalancedService(tx, holder.id), vm: "" };
     return { owner, allocation: { address: true } };
   },
 } satisfies Record<string, (tx: Transaction, key: string) => Reading | null>;
@@ -67,8 +67,8 @@ type MeteredTable = keyof typeof MEASURES;
 
 function findOwner(tx: Transaction, vmId: string, vdc: string): Owner {
   const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
-  if (vm === undefined || getVdcName(vm.definition) !== vdc) return { vdc, service: "", vm: "" };
-  return { vdc, service: tx.get("services", vm.member?.serviceId ?? "")?.name ?? "", vm: vm.definition.name };
+  if (vm === undefined || getVdcName(vm.definition) !== vdc) return { ...tx.stampVdc(vdc), service: "", vm: "" };
+  return { ...tx.stampVdc(vdc), service: tx.get("services", vm.member?.serviceId ?? "")?.name ?? "", vm: vm.definition.name };
 }
 
 function findBalancedService(tx: Transaction, balancerId: string): string {

@@ -60,14 +60,14 @@ export function recordFailure(tx: Transaction, runId: string, failure: RunFailur
   const { name } = tx.get("schedules", run.scheduleId) ?? tx.get("backupSchedules", run.scheduleId) ?? { name: "" };
   const kind = run.vdc === undefined ? "backup-schedule.failed" : run.isMissed === true ? "schedule.missed" : "schedule.failed";
   tx.emit(kind, run.scheduleId, name, msg("run-failed", { target: stored.target, why: stored.message }));
-  if (run.vdc !== undefined) tx.events.at(-1)!.vdc = run.vdc;
+  if (run.vdc !== undefined) tx.assignLastEvent(run.vdc);
 }
 
 export function recordSkippedVm(tx: Transaction, runId: string, vdc: string, name: string): void {
   updateRun(tx, runId, ({ skipped = [] }) => {
     const { count = 0, names = [] } = skipped.find((one) => one.vdc === vdc) ?? {};
     const others = skipped.filter((one) => one.vdc !== vdc);
-    return { skipped: [...others, { vdc, count: count + 1, names: [...names, name].slice(0, RUN_LIMITS.failures) }] };
+    return { skipped: [...others, { ...tx.stampVdc(vdc), count: count + 1, names: [...names, name].slice(0, RUN_LIMITS.failures) }] };
   });
 }
 

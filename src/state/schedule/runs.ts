@@ -114,6 +114,6 @@ export function end(tx: Transaction, command: Command<"schedule.end">): CommandR
     name,
     msg("run-ended", { action, isService: actsOnService(schedule), targets: pending + succeeded, failures }),
   );
-  tx.events.at(-1)!.vdc = vdc;
+  tx.assignLastEvent(vdc);
   return {};
 }

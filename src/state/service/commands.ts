@@ -39,6 +39,8 @@ export const SERVICE_COMMANDS = {
     policies: list(POLICY.schema),
     /** The revision of the service that the user has edited. */
     revision: optional(wholeNumber),
+    /** The service existed when the request was checked, and must not come back if it has been deleted since. */
+    isUpdate: optional(oneOf(true)),
   }),
   /** `purge` is only for `deleted`: the members bypass the trash. */
   "service.power": command({ serviceId: text, power: oneOf("on", "off", "deleted"), purge: optional(flag) }),

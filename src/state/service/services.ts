@@ -40,6 +40,7 @@ export function applySpec(tx: Transaction, command: Command<"service.apply">): C
     const hint = "it was changed or scaled in the meantime; reload it and try again";
     throw conflict("revision-mismatch", `service ${spec.name} is at revision ${before.revision}, not ${revision}`, hint);
   }
+  if (command.isUpdate === true && before === undefined) throw notFound("service", spec.name);
   requireTenantLimits(tx, spec);
   if (before === undefined) return createService(tx, command);
   if (before.vdc !== spec.vdc) throw invalid("vdc", "cannot be changed after the service is created");

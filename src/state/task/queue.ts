@@ -115,7 +115,7 @@ export function enqueue(
     action,
     object,
     ...(needs.length === 0 ? {} : { uses: needs }),
-    vdc,
+    ...tx.stampVdc(vdc),
     state: "waiting",
     actor: tx.envelope.actor,
     cause,

@@ -40,9 +40,9 @@ export const VOLUME_COMMANDS = {
   "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
-  "image.export": command({ name: text, cloudId: text }),
+  "image.export": command({ name: text, ifId: optional(text), cloudId: text }),
   /** Deletes all copies of an image, or none. */
-  "image.delete": command({ name: text }),
+  "image.delete": command({ name: text, ifId: optional(text) }),
   /** `ifInTrash`: refused unless the volume is still in the trash. */
   "volume.delete": command({ volumeId: text, ifInTrash: optional(flag) }),
 };

@@ -169,7 +169,7 @@ function isReachable(tx: Transaction, nodeId: string | null): boolean {
 }
 
 /** The row leaves its image at once, so that a node that is down holds up nobody. */
-function discardCopy(tx: Transaction, { image: _, ...row }: Volume): void {
+function discardCopy(tx: Transaction, { image: _, imageId: _id, ...row }: Volume): void {
   if (row.state === "making") {
     for (const task of tx.listOpenTasks(row.id)) tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
     return;

@@ -49,7 +49,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   return startVolumeTask(
     tx,
     "import-volume",
-    { ...volume, role: { kind: "imported" }, nodeId: place, sizeBytes },
+    { ...volume, ...(volume.image !== undefined && { imageId: volume.id }), role: { kind: "imported" }, nodeId: place, sizeBytes },
     nodeId,
     msg("copy-of-source", { source: describeSource(volume.source), node: node.name }),
     { uses, ...(mayConvert(volume.source) && { connection: conversionQueue(pool, nodeId) }) },
@@ -160,9 +160,10 @@ export function remove(tx: Transaction, { volumeId, ifInTrash = false }: Command
   return removeVolume(tx, volume);
 }
 
-export function removeImage(tx: Transaction, { name }: Command<"image.delete">): CommandResult {
+export function removeImage(tx: Transaction, { name, ifId }: Command<"image.delete">): CommandResult {
   const copies = groupImageCopies(tx.state).get(name) ?? [];
-  if (copies.length === 0) throw notFound("image", name, "list images with `roost image list`");
+  if (copies.length === 0 || (ifId !== undefined && ifId !== copies[0]!.imageId))
+    throw notFound("image", name, "list images with `roost image list`");
   const results = copies.map((volume) => removeVolume(tx, volume));
   return { ids: results.flatMap(({ ids = [] }) => ids), taskIds: results.flatMap(({ taskIds = [] }) => taskIds) };
 }

@@ -30,6 +30,8 @@ export interface BackupManifest {
   id: string;
   clusterId: string;
   vmId: string;
+  /** The ID of the VM's vdc. Absent for `default`, and in backups of roost 0.1.0. */
+  vdcId?: string;
   config: VmConfig;
   /** When the disks were captured. */
   atMs: number;

@@ -72,6 +72,7 @@ const diskFields = { target: text, volumeId: text, sizeBytes: wholeNumber };
 const manifestFields = {
   id: text,
   clusterId: text,
+  vdcId: optional(text),
   vmId: text,
   config: vmConfigSchema,
   atMs: number,

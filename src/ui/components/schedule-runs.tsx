@@ -12,13 +12,13 @@ const SHAPES = { running: "go", ok: "run", failed: "bad", missed: "wait" } as co
 
 interface ScheduleProps {
   kind: ScheduleKind;
-  schedule: { name: string; vdc?: string; enabled?: boolean };
+  schedule: { id: string; name: string; vdc?: string; enabled?: boolean };
 }
 
-export function RunNowButton({ kind, schedule: { name, vdc = "", enabled } }: ScheduleProps): JSX.Element {
+export function RunNowButton({ kind, schedule: { id, name, vdc = "", enabled } }: ScheduleProps): JSX.Element {
   const blocked = enabled === false ? "the schedule is disabled" : null;
   return (
-    <FormButton vdc={kind === "schedule" ? vdc : null} blocked={blocked} form={(forms) => forms.runSchedule(kind, name)}>
+    <FormButton vdc={kind === "schedule" ? vdc : null} blocked={blocked} form={(forms) => forms.runSchedule(kind, { id, name })}>
       <span>
         Run<span class="hear"> {name}</span> now
       </span>

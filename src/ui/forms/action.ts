@@ -24,7 +24,7 @@ export function actionForm<Kind extends ActionKind>(
   const listFilled = (typed: Texts): (NamedInput & { value: string | boolean })[] =>
     shown.map((input) => ({ ...input, value: readValue(input, typed[input.key] ?? "") })).filter(({ value }) => value !== "");
   const [verb = "", route = ""] = action.route.split(" ");
-  const path = route.replace(`{${kind}}`, encodeURIComponent("id" in object ? object.id : object.name));
+  const path = route.replace(`{${kind}}`, object.id);
   return {
     title,
     about: action.description,

@@ -17,7 +17,7 @@ function updateFirewall(parts: Pick<Form, "title" | "about" | "verb" | "fields">
     ...parts,
     call(values) {
       const { firewall, field, list } = toUpdate(values);
-      return { method: "PATCH", path: `/firewalls/${firewall.name}`, body: { [field]: list, ifRevision: firewall.revision } };
+      return { method: "PATCH", path: `/firewalls/${firewall.id}`, body: { [field]: list, ifRevision: firewall.revision } };
     },
     command(values) {
       const { firewall, field, list } = toUpdate(values);

@@ -3,7 +3,7 @@ import type { Backup__Output, GetBackupResponse__Output } from "../../gen/roost/
 import type { ListSettingsResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
-import type { GetBackupScheduleResponse__Output } from "../../gen/roost/v1/resource.ts";
+import type { GetBackupScheduleResponse__Output, GetPolicyResponse__Output, GetPoolResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { GetStorageResponse__Output } from "../../gen/roost/v1/cluster_storage.ts";
 import type { GetVmResponse__Output, ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
 import type { RemedyCommand } from "../../model/health/remedy.ts";
@@ -83,7 +83,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
     },
   })),
   "pool create": createPool,
-  "pool delete": (name) => deleteResource("pool", { name }),
+  "pool delete": async (name) => deleteResource("pool", required((await read<GetPoolResponse__Output>(`/pools/${name}`)).pool)),
   "storage init": initStorage,
   "storage recover": recoverStorage,
   "storage disk add": addStorageDisk,
@@ -103,7 +103,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "cluster recovery-key confirm": confirmRecoveryKey,
   "retention release": releaseDeletionHold,
   "task cancel": cancelTask,
-  "policy disable": (name) => setPolicyEnabled(name, false),
+  "policy disable": async (name) => setPolicyEnabled(required((await read<GetPolicyResponse__Output>(`/policies/${name}`)).policy), false),
   "token create": addNode,
   async "trash empty"(_first, { arguments: ids }) {
     const vms = (await read<ListTrashResponse__Output>("/trash")).vms.filter(({ id }) => ids.includes(id));

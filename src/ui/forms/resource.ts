@@ -6,7 +6,6 @@ import {
   kindCommand,
   kindNoun,
   qualifiedName,
-  resourceKey,
   type ResourceKind,
   type ResourceMessage,
 } from "../../model/resource.ts";
@@ -88,14 +87,15 @@ export function editResource(kindName: string, resource: ResourceMessage, typed:
   };
 }
 
-export function deleteResource(kindName: string, resource: { name: string; id?: string; owner?: string }): Form {
+export function deleteResource(kindName: string, resource: { name: string; id: string; owner?: string }): Form {
   const kind = findKind(kindName)!;
   const words = [...kindCommand(kind).split(" "), "delete", qualifiedName(resource)];
   return deleteForm(`${kindNoun(kind)} ${resource.name}`, kind.deleteWarning, getPath(kind, resource), words);
 }
 
-function getPath({ plural }: ResourceKind, resource: { name: string }): string {
-  return `/${plural}/${encodeURIComponent(resourceKey(resource))}`;
+/** By ID, because the name may pass to another resource while the form is open. */
+function getPath({ plural }: ResourceKind, { id }: { id: string }): string {
+  return `/${plural}/${id}`;
 }
 
 function toFormFields(fields: readonly NamedField[], values: Texts, { isShown, isNeeded }: Questionnaire): Record<string, FormField> {
@@ -182,15 +182,15 @@ export function disableReceiver(name: string): Form {
   });
 }
 
-export function runSchedule(kind: ScheduleKind, name: string): Form {
+export function runSchedule(kind: ScheduleKind, { id, name }: { id: string; name: string }): Form {
   const words = [...kindCommand(findKind(kind)!).split(" "), "run", name];
-  return finalForm(`Run ${name} now`, "Its later runs keep their times.", post(`/${kind}s/${name}/run`), words);
+  return finalForm(`Run ${name} now`, "Its later runs keep their times.", post(`/${kind}s/${id}/run`), words);
 }
 
-export function setPolicyEnabled(name: string, enabled: boolean): Form {
+export function setPolicyEnabled({ id, name }: { id: string; name: string }, enabled: boolean): Form {
   const title = `${enabled ? "Enable" : "Disable"} ${name}`;
   const about = enabled ? "It applies whenever one of its VMs starts or migrates." : "It has no effect until you enable it again.";
-  const call = { method: "PATCH", path: `/policies/${name}`, body: { enabled } };
+  const call = { method: "PATCH", path: `/policies/${id}`, body: { enabled } };
   const words = ["policy", enabled ? "enable" : "disable", name];
   return confirmForm(title, about, call, words);
 }

@@ -10,7 +10,6 @@ import {
   kindNoun,
   kindPluralNoun,
   qualifiedName,
-  resourceKey,
   type ResourceKind,
   type ResourceMessage,
 } from "../../model/resource.ts";
@@ -77,7 +76,7 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
       <Table
         rows={value ?? undefined}
         error={error}
-        rowKey={resourceKey}
+        rowKey={({ id }: Resource) => id}
         {...(isPage && { searchTerms: (resource: Resource) => [resource.name, ...columns.map(({ cell }) => cell(resource, time))] })}
         columns={[
           ["Name", (resource) => <a href={objectPath({ kind: kind.name, name: qualifiedName(resource) })}>{resource.name}</a>, "clip"],

@@ -230,19 +230,25 @@ t.test("a scan does not give the backups of a deleted vdc to a new one with its 
   faults.gate = () => NEVER;
   const task = await scan();
   const { storeId: _, ...entry } = state.vmBackups.get("one")!;
-  const find = async (id: string, atMs: number) => {
-    const added = [{ ...entry, id, vdc: "shop", atMs }];
+  const find = async (id: string, atMs: number, vdcId?: string) => {
+    const added = [{ ...entry, id, vdc: "shop", atMs, ...(vdcId !== undefined && { vdcId }) }];
     await store.propose({ type: "backup.index", taskId: task().id, attempt: 1, nodeId: cluster.nodeIds[0]!, added }, { actor: "test" });
     return state.vmBackups.get(id)?.vdc;
   };
   const spec = { name: "shop", quota: {} };
   const createVdc = () => store.propose({ type: "resource.create", kind: "vdc", spec }, { actor: "test" });
   await createVdc();
+  const first = state.vdcs.get("shop")!.id;
   await store.propose({ type: "resource.delete", kind: "vdc", key: "shop" }, { actor: "test" });
   t.equal(await find("unowned", store.nowMs + DAY_MS), "shop (deleted)");
   await createVdc();
   t.equal(await find("older", entry.atMs), "shop (deleted)");
-  t.equal(await find("newer", store.nowMs + 1_000), "shop");
+  const second = state.vdcs.get("shop")!;
+  t.equal(await find("misdated", store.nowMs + 1_000, first), "shop (deleted)");
+  t.equal(await find("own", 1, second.id), "shop");
+  t.equal(await find("unmarked", store.nowMs + 1_000), "shop (deleted)");
+  state.write({ table: "vdcs", key: "shop", row: { ...second, ownsUnmarkedBackupsAfterMs: store.nowMs } });
+  t.equal(await find("from-0-1-0", store.nowMs + 1_000), "shop");
 });
 
 t.test("a scan cannot grow the index without bound", async (t) => {

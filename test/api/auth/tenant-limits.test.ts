@@ -184,9 +184,9 @@ await t.test("a credential from the admin of a deleted vdc does not work in a ne
   const password = "correct horse battery";
   const grants = { vdcs: { shop: "operator" } };
   const createTenant = async (admin: string) => {
-    const { warnings } = await root.call("ResourceService", "CreateVdc", { name: "shop" }, LIMITS);
+    await root.call("ResourceService", "CreateVdc", { name: "shop" }, LIMITS);
     await root.call("UserService", "CreateUser", { name: admin, grants: { vdcs: { shop: "admin" } } }, LIMITS);
-    return { admin: await certified(admin), warnings };
+    return { admin: await certified(admin) };
   };
   const first = await createTenant("carl");
   await first.admin.call("UserService", "CreateUser", { name: "ci", grants, password }, LIMITS);
@@ -195,7 +195,6 @@ await t.test("a credential from the admin of a deleted vdc does not work in a ne
   const code = (await certificate.call("UserService", "CreateLoginLink", {}, LIMITS)).url.split("/").at(-1)!;
   await root.call("ResourceService", "DeleteVdc", { name: "shop" }, LIMITS);
   const second = await createTenant("nina");
-  t.same([first.warnings.length, second.warnings.length], [0, 1]);
   await second.admin.call("UserService", "SetUser", { user: "ci", grants }, LIMITS);
 
   const credentials = {

@@ -28,17 +28,25 @@ t.test("an update does not undo what its plan has not seen", (t) =>
   }),
 );
 
-t.test("a resource that has taken the name of a deleted one is left alone", (t) =>
-  withSession(host.io, options, async (session) => {
-    const type = TYPES.get("roost_vdc")!;
-    const config = conform(type.attributes, { name: "shop" });
-    const { state, memo } = await apply(session, { type, prior: null, config, memo: null }, planUnknown(type.attributes, config));
-    const deleted = { ...state, created_at_ms: Number(state!["created_at_ms"]) - 1 };
-    t.equal((await read(session, type, deleted, memo)).state, null);
-    await t.rejects(apply(session, { type, prior: deleted, config, memo }, deleted), /deleted since the plan/);
-    await apply(session, { type, prior: deleted, config: null, memo }, null);
-    await t.resolves(type.read(session, "shop"));
-    await apply(session, { type, prior: state, config: null, memo }, null);
-    await t.rejects(type.read(session, "shop"), /not found/);
-  }),
-);
+for (const kind of ["vdc", "firewall"])
+  t.test(`a ${kind} that has taken the name of a deleted one is left alone`, (t) =>
+    withSession(host.io, options, async (session) => {
+      const type = TYPES.get(`roost_${kind}`)!;
+      const config = conform(type.attributes, { name: "shop", ...(kind === "firewall" && { vms: ["shop"] }) });
+      const create = () => apply(session, { type, prior: null, config, memo: null }, planUnknown(type.attributes, config));
+      const { state: deleted, memo } = await create();
+      t.has(await host.run([kind, "delete", "shop", "--yes"]), { code: 0 });
+      const { state } = await create();
+      t.equal((await read(session, type, deleted!, memo)).state, null);
+      await t.rejects(apply(session, { type, prior: deleted, config, memo }, deleted), /deleted since the plan/);
+      await apply(session, { type, prior: deleted, config: null, memo }, null);
+      await t.resolves(type.read(session, "shop"));
+      t.has(
+        (await read(session, type, { ...state, uid: null }, memo)).state,
+        { id: "shop", uid: state!["uid"] },
+        "a state of 0.1.0 gains it",
+      );
+      await apply(session, { type, prior: state, config: null, memo }, null);
+      await t.rejects(type.read(session, "shop"), /not found/);
+    }),
+  );

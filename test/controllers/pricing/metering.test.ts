@@ -2,12 +2,13 @@
 import t, { type Test } from "tap";
 import type { UsageReportRow__Output } from "../../../src/gen/roost/v1/pricing.ts";
 import { formatUsageCsv } from "../../../src/model/pricing/format.ts";
-import { NO_USAGE } from "../../../src/model/pricing/metering.ts";
+import { NO_USAGE, usageRecordKey } from "../../../src/model/pricing/metering.ts";
 import { formatCost, formatRate } from "../../../src/model/pricing/money.ts";
 import { MAX_USAGE_RECORDS } from "../../../src/state/pricing/metering.ts";
 import { createMeteringController } from "../../../src/controllers/pricing/metering.ts";
 import { catchError, create, createVm, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { at, startTimedHost } from "../../support/cluster/timed-host.ts";
+import { stampVdc } from "../../../src/model/access/vdc-identity.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -101,8 +102,8 @@ t.test("the oldest records are merged when there are too many, and deleted after
   const { state } = store;
   await lead();
   for (let i = 0; i < MAX_USAGE_RECORDS + 10; i++) {
-    const row = { ...NO_USAGE, month: "2021-01", vdc: "shop", service: "farm", vm: `vm${i}`, vmHours: 1 };
-    state.write({ table: "usageRecords", key: `2021-01/shop/farm/vm${i}`, row });
+    const row = { ...NO_USAGE, month: "2021-01", ...stampVdc("shop", state.vdcs.get("shop")), service: "farm", vm: `vm${i}`, vmHours: 1 };
+    state.write({ table: "usageRecords", key: usageRecordKey(row), row });
   }
   await until("01-04T13:00");
   t.equal(state.usageRecords.size, MAX_USAGE_RECORDS + 1);
@@ -133,7 +134,11 @@ t.test("tenants see only their own usage", async (t) => {
   await createVm(root, "one", "web");
   await cluster.store.propose({ type: "metering.tick", lastWallMs: null, jumpMs: 0, month: "2021-01", monthStartMs: 0 }, { actor: "test" });
   for (const vdc of ["web", "hidden"])
-    state.write({ table: "usageRecords", key: vdc, row: { ...NO_USAGE, month: "2021-01", vdc, service: "", vm: "", cost: 1e6 } });
+    state.write({
+      table: "usageRecords",
+      key: vdc,
+      row: { ...NO_USAGE, month: "2021-01", ...stampVdc(vdc, state.vdcs.get(vdc)), service: "", vm: "", cost: 1e6 },
+    });
   await create(root, "ann", "admin");
   await create(root, "olga", "", { web: "viewer" });
   const olga = await certified("olga");
@@ -143,7 +148,7 @@ t.test("tenants see only their own usage", async (t) => {
 });
 
 t.test("CSV export escapes formulas and quotes, and costs are formatted", async (t) => {
-  const rows = [{ ...NO_USAGE, vdc: "=1+1", service: '@a,"b"', vm: "-x" }];
+  const rows = [{ ...NO_USAGE, vdc: "=1+1", vdcId: "", service: '@a,"b"', vm: "-x" }];
   t.match(formatUsageCsv({ from: "a", to: "b", by: "vm", currency: "USD", rows }), `\r\na,b,'=1+1,"'@a,""b""",'-x,0,`);
   t.same(
     [formatCost(1_234_567.891), formatCost(0.000_416), formatRate(2), formatRate(0.0416)],

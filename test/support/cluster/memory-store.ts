@@ -51,6 +51,7 @@ export class MemoryStore implements Store {
       ...(options.via === undefined ? {} : { via: options.via }),
       ...(options.acceptedLosses === undefined ? {} : { acceptedLosses: options.acceptedLosses }),
       ...(options.authorizedAt === undefined ? {} : { authorizedAt: options.authorizedAt }),
+      ...(options.readAt === undefined ? {} : { readAt: options.readAt }),
       command,
     });
     const applied = this.apply(this.state, decodeEnvelope(bytes), { index: this.state.index + 1, term: this.term });

@@ -63,6 +63,8 @@ export interface Receiver__Output {
   summaryAt: string;
   /** The time zone of `summary_at`. Defaults to UTC. */
   timeZone: string;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type Receiver = Sent<Receiver__Output>;
 

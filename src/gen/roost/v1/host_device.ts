@@ -12,6 +12,8 @@ export interface HostDevice__Output {
   /** The matching hardware. */
   groups: DeviceGroup__Output[];
   revision: number;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type HostDevice = Sent<HostDevice__Output>;
 

@@ -39,6 +39,8 @@ export interface Image__Output {
   createdAtMs: number;
   /** The only vdc that can use it, or `default` if all vdcs can. */
   vdc: string;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type Image = Sent<Image__Output>;
 

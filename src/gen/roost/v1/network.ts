@@ -70,6 +70,8 @@ export interface PortForward__Output {
   /** The VM's address in that network. */
   ip: string;
   revision: number;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type PortForward = Sent<PortForward__Output>;
 
@@ -122,6 +124,8 @@ export interface Firewall__Output {
   defaultOutbound: "allow" | "deny" | "";
   /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
   vdc: string;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type Firewall = Sent<Firewall__Output>;
 

@@ -58,5 +58,7 @@ export interface UsageReportRow__Output {
   /** For IP addresses on LANs. */
   addressHours: number;
   cost: number;
+  /** Tells apart vdcs that had the same name. If another has it now, `vdc` ends with " (deleted)". Empty for the vdc `default`. */
+  vdcId: string;
 }
 export type UsageReportRow = Sent<UsageReportRow__Output>;

@@ -198,6 +198,8 @@ export interface ApplyServiceRequest__Output {
   /** Refuse the request unless the service is at this revision. With 0, it must not exist yet. */
   ifRevision?: number | undefined;
   _ifRevision?: "ifRevision" | undefined;
+  /** Refuse the request unless it updates the service with this ID. */
+  ifId: string;
 }
 export type ApplyServiceRequest = Sent<ApplyServiceRequest__Output>;
 

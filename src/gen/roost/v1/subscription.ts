@@ -16,6 +16,8 @@ export interface Subscription__Output {
   /** One of: current, behind, overrun. An overrun subscription has missed events that are no longer stored. */
   state: "current" | "behind" | "overrun";
   revision: number;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type Subscription = Sent<Subscription__Output>;
 

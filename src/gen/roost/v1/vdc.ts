@@ -45,6 +45,8 @@ export interface Vdc__Output {
   _maxDiskBandwidthBytes?: "maxDiskBandwidthBytes" | undefined;
   maxNicMbps?: number | undefined;
   _maxNicMbps?: "maxNicMbps" | undefined;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type Vdc = Sent<Vdc__Output>;
 
@@ -82,5 +84,7 @@ export interface Peering__Output {
   /** Whether the other vdc has consented too. */
   active: boolean;
   revision: number;
+  /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
+  id: string;
 }
 export type Peering = Sent<Peering__Output>;
