@@ -34,7 +34,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
   "sources of live migrations": { "state/volume/copy-rows.ts": 1, "state/volume/disk-transfer.ts": 1 },
   "unused cloud addresses": { "cloud/ec2/devices.ts": 3 },
   "incomplete replicas": { "state/replica/replicas.ts": 2 },
-  "superseded replicas": { "agent/replica/receiver.ts": 1, "state/replica/replicas.ts": 1 },
+  "superseded replicas": { "agent/replica/receiver.ts": 1, "state/replica/replicas.ts": 2 },
   "unfinished work": {
     "agent/backup/backup-job.ts": 1,
     "agent/backup/copy-job.ts": 1,

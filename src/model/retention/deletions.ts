@@ -48,9 +48,11 @@ export const AUTOMATIC_DELETIONS = {
     continuesBecause: "The files stay in the trash until the hold has ended.",
   },
   "superseded replicas": {
-    fate: "final",
-    evidence: "The disk that it copies is in use on a responding node, or a user has deleted that disk there, or has purged its VM.",
-    continuesBecause: "Failover needs a current replica. Files from before a recovery are never deleted or overwritten.",
+    fate: "trash",
+    evidence:
+      "Replication was turned off, or the disk was replaced or removed, or a newer replica is complete. The replica of a purged VM goes with it.",
+    continuesBecause:
+      "The files stay in the trash until the hold has ended. Files from before a recovery are never deleted or overwritten.",
   },
   "unfinished work": {
     fate: "final",

@@ -96,6 +96,8 @@ export interface Volume extends CanaryMark {
     atMs: number;
     /** It has the writes that a failover to a replica lost. It does not expire while its node is down, and `atMs` is when that returned. */
     byFailover?: true;
+    /** The size of a superseded replica. It counts toward the quota only once it leaves the trash, so that no drain can use up a tenant's. */
+    uncountedBytes?: number;
   };
   /** `planned`: created when its VM starts. `making`: its data is being copied, and the row is deleted if that fails. */
   state: "planned" | "making" | "ready" | "deleting";

@@ -33,6 +33,8 @@ type SyncedDisk = RecoveryPoint["disks"][number];
 
 const MAX_MESSAGE_LENGTH = 500;
 const MAX_CHECKPOINT_LENGTH = 64;
+/** Any more of a VM's replicas in the trash count toward the quota, or a tenant could fill a pool by turning replication on and off. */
+const MAX_UNCOUNTED_REPLICAS = 2;
 /** Leaves room for the rest of a kept disk's name. */
 export const MAX_NAME_PREFIX = 35;
 
@@ -63,7 +65,6 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
   if (failure !== undefined && row.failover !== undefined) row.failover = { ...row.failover, isStuck: true };
   if (isLost === true) {
     tx.emit("vm.replica", vmId, vm.definition.name, msg("replica-file-missing"), origin);
-    trashRemainingCopies(tx, vm, replica);
     Object.assign(row, { point: null, disks: [] });
   }
   tx.put("diskReplicas", vmId, synced === undefined ? row : recordSync(tx, vm, row, synced));
@@ -148,8 +149,8 @@ export function updateReplica(tx: Transaction, vmId: string): void {
 }
 
 /**
- * Deletes a file of the replica, unless it may have the only copy of some data. Such a file goes to the trash if its VM has lost the disk. Otherwise
- * only its row is deleted, and `roost doctor` reports it as an orphan.
+ * A file of the replica goes to the trash, unless no sync has completed it, or its VM is deleted permanently. If it may have the only copy of a disk
+ * that is still needed, it must not even expire. Then only its row is deleted, and `roost doctor` reports it as an orphan.
  */
 function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void {
   const { vmId, point } = replica;
@@ -165,7 +166,13 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
   }
   const isNeeded = source?.state === "ready" && source.removed === undefined && (source.role.kind === "standalone" || isLive);
   const isOnlyCopy = isNeeded && copy.state === "ready" && isCutOff;
-  if (!isOnlyCopy && !mayHaveFailedOver(tx, copy)) return void discardVolume(tx, copy, msg("replica-not-needed"));
+  if (!isOnlyCopy && !mayHaveFailedOver(tx, copy)) {
+    const owner = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
+    const isPurged = (owner === undefined || !canRunAgain(owner)) && !isNeeded;
+    if (vm === undefined || synced === undefined || copy.state !== "ready" || isPurged)
+      return void discardVolume(tx, copy, msg("replica-not-needed"));
+    return trashCopy(tx, vm, synced, copy, countUncounted(tx, vm, copy) >= MAX_UNCOUNTED_REPLICAS * point!.disks.length);
+  }
   tx.put("volumes", copy.id, null);
   const file = { file: volumeReference(copy), node: tx.requireNode(copy.nodeId ?? "").name };
   tx.emit("vm.replica", vmId, vm?.definition.name ?? "", msg("replica-kept", { ...file, isOnlyCopy }));
@@ -176,11 +183,18 @@ function isPurge(command: Command | undefined): boolean {
   return command?.type === "trash.purge" || command?.type === "trash.expire";
 }
 
-/** The file has data that the VM's disk no longer has. */
-function trashCopy(tx: Transaction, { id, definition }: Vm, { target, sourceId, sizeBytes: syncedBytes }: SyncedDisk, copy: Volume): void {
+function countUncounted(tx: Transaction, { id }: Vm, { vdc }: Volume): number {
+  if (tx.get("vdcs", vdc)?.quota.diskBytes === undefined) return 0;
+  return tx.rows("volumes", ({ lastVmId, removed }) => lastVmId === id && removed?.uncountedBytes !== undefined).length;
+}
+
+/** @param counts toward the quota, like a disk. That is so if the file has data that the VM's disk no longer has. */
+function trashCopy(tx: Transaction, { id, definition }: Vm, disk: SyncedDisk, copy: Volume, counts = true): void {
+  const { target, sourceId, sizeBytes: syncedBytes } = disk;
   const name = `${definition.name.slice(0, MAX_NAME_PREFIX)}-${target}-replica`;
-  const sizeBytes = tx.get("volumes", sourceId)?.sizeBytes ?? (syncedBytes === 0 ? null : syncedBytes);
-  const removed = { vm: definition.name, atMs: tx.atMs };
+  const bytes = tx.get("volumes", sourceId)?.sizeBytes ?? (syncedBytes === 0 ? null : syncedBytes);
+  const sizeBytes = counts ? bytes : null;
+  const removed = { vm: definition.name, atMs: tx.atMs, ...(!counts && bytes !== null && { uncountedBytes: bytes }) };
   tx.put("volumes", copy.id, { ...copy, name, sizeBytes, lastVmId: id, role: { kind: "standalone" }, removed, revision: tx.index });
   tx.emit("vm.replica", id, definition.name, msg("replica-trashed", { target, volume: name }));
 }
@@ -196,14 +210,6 @@ export function trashCopiesOfDeletedDisks(tx: Transaction, vm: Vm, point: Recove
 function trashSyncedCopy(tx: Transaction, vm: Vm, disk: SyncedDisk): void {
   const copy = tx.get("volumes", disk.volumeId);
   if (copy?.role.kind === "replica" && copy.state === "ready" && !mayHaveFailedOver(tx, copy)) trashCopy(tx, vm, disk, copy);
-}
-
-/** One missing file makes the replica useless for a failover. The others are still the only second copy of their disks until the next sync. */
-function trashRemainingCopies(tx: Transaction, vm: Vm, { point }: DiskReplica): void {
-  if (point === null || point.disks.length === 1) return;
-  // A pool that keeps losing files must not fill up with them.
-  if (tx.rows("volumes", (row) => row.lastVmId === vm.id && row.nodeId === point.nodeId && row.removed !== undefined).length > 0) return;
-  for (const disk of point.disks) trashSyncedCopy(tx, vm, disk);
 }
 
 /** A recovered or restored state may be older than a failover, which would have made this file the VM's disk. */

@@ -179,7 +179,8 @@ export function undelete(tx: Transaction, { volumeId, name: newName }: Command<"
   }
   const name = newName ?? oldName;
   if (name !== undefined) requireVolumeNameFree(tx, volume.vdc, name, "choose another name with `--name`");
-  const row: Volume = { ...volume, ...(name !== undefined && { name }), role: { kind: "standalone" }, revision: tx.index };
+  const sizeBytes = volume.sizeBytes ?? removed.uncountedBytes ?? null;
+  const row: Volume = { ...volume, ...(name !== undefined && { name }), sizeBytes, role: { kind: "standalone" }, revision: tx.index };
   tx.put("volumes", row.id, row);
   tx.emit("volume.changed", row.id, volumeName(row), msg("untrashed"));
   return { ids: [row.id] };

@@ -107,7 +107,8 @@ export function isNameTaken(tx: Transaction, vdc: string, name: string): boolean
 
 /** The row of a volume that leaves the trash because a VM uses it. It loses its name if another volume has taken that since. */
 export function takeFromTrash(tx: Transaction, volume: Volume): Volume {
-  const { removed: _removed, name, ...row } = volume;
+  const { removed, name, ...rest } = volume;
+  const row = { ...rest, sizeBytes: rest.sizeBytes ?? removed?.uncountedBytes ?? null };
   return name === undefined || (!holdsName(volume) && isNameTaken(tx, row.vdc, name)) ? row : { ...row, name };
 }
 

@@ -72,3 +72,13 @@ t.test("no other VM writes to a replicated disk, whichever comes first", async (
   borrow("writer");
   t.throws(() => cluster.change({ ha: HA }), /another VM writes to/);
 });
+
+t.test("a replica that is turned off goes to the trash, and counts toward the quota once it is undeleted", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.change({ ha: { enabled: null, priority: 0, onQuorumLoss: "stop" } });
+  const trashed = [...log.state.volumes.values()].find(({ name }) => name === "v-vda-replica")!;
+  t.match(trashed, { state: "ready", nodeId: "n3", sizeBytes: null, removed: { vm: "v" } });
+  log.ok({ type: "volume.undelete", volumeId: trashed.id });
+  t.equal(log.state.volumes.get(trashed.id)!.sizeBytes, 2 ** 30);
+});

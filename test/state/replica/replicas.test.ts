@@ -55,7 +55,7 @@ t.test("a sync", async (t) => {
   t.equal(countTrashed(), 2, "and the old ones go to the trash");
   cluster.sync();
   log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, isLost: true }, { origin: "n2" });
-  t.equal(countTrashed(), 2, "but only once, so that a failing pool does not fill up");
+  t.equal(countTrashed(), 4, "each time");
 });
 
 t.test("a failover, the node's return, and a second failover", async (t) => {
@@ -261,7 +261,9 @@ t.test("the replica follows its VM", async (t) => {
   cluster.plan();
   t.same(cluster.listCopies(), ["n1 making", "n1 making", "n3 ready", "n3 ready"], "the old replica stays until the new one is complete");
   cluster.sync();
-  t.same(cluster.listCopies(), ["n1 ready", "n1 ready", "n3 deleting", "n3 deleting"]);
+  t.same(cluster.listCopies(), ["n1 ready", "n1 ready"]);
+  const listTrashed = () => [...log.state.volumes.values()].filter(({ name, removed }) => name?.endsWith("-replica") && removed);
+  t.equal(listTrashed().length, 2, "and then goes to the trash");
 
   log.ok({ type: "vm.migrate", vmId: "v", nodeId: "n1", generation: log.vm("v").claim!.generation, why: "" });
   log.report("v", { kind: "handed-over", generation: log.vm("v").migration!.claim.generation });
