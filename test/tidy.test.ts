@@ -30,6 +30,7 @@ import { programFindings } from "../scripts/tidy/programs.ts";
 import { uncheckedJsonFindings } from "../scripts/tidy/unchecked-json.ts";
 import { poolDriverFindings } from "../scripts/tidy/pool-drivers.ts";
 import { messageMatchingFindings } from "../scripts/tidy/message-matching.ts";
+import { volumeAccessFindings } from "../scripts/tidy/volume-access.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const ENTRIES = [
@@ -135,6 +136,14 @@ t.test("files in pools are reached only through no-follow.ts", (t) => {
   t.equal(check('import { syncPath } from "../base/files/atomic-write.ts";'), 1);
   t.equal(check('import { open } from "../base/files/no-follow.ts";\nimport type { Stats } from "node:fs";'), 0);
   t.same(fileAccessFindings(FILES), []);
+  t.end();
+});
+
+t.test("volumes are opened only through open-volume.ts", (t) => {
+  const check = (source: string): number => volumeAccessFindings(made({ "src/agent/new.ts": source })).length;
+  t.equal(check("pool.attach(name, want); pools.get(name)?.file(name); storage.resize(name, size);"), 3);
+  t.equal(check("openVolume(pool, expected, want); pool.stat(volume.file);"), 0);
+  t.same(volumeAccessFindings(FILES), []);
   t.end();
 });
 

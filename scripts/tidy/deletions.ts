@@ -37,6 +37,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
   "superseded replicas": { "agent/replica/receiver.ts": 1, "state/replica/replicas.ts": 2 },
   "unfinished work": {
     "agent/backup/backup-job.ts": 1,
+    "hypervisor/process/last-status.ts": 1,
     "agent/backup/copy-job.ts": 1,
     "agent/replica/receiver.ts": 2,
     "agent/volume/copy-volumes.ts": 1,

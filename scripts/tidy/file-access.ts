@@ -21,6 +21,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "agent/transfer/transport.ts": "chmod lchown mkdir",
   "hypervisor/libvirt/backups.ts": "existsSync mkdir readFile rm writeFile",
   "hypervisor/libvirt/block-pull.ts": "mkdir",
+  "hypervisor/libvirt/disk-chains.ts": "readdir readFile stat",
+  "hypervisor/process/last-status.ts": "link mkdir readdir rename unlink watch",
   "hypervisor/libvirt/file-ownership.ts": "chown mkdir readFile",
   "hypervisor/libvirt/migration.ts": "chmod chown lstat",
   "hypervisor/libvirt/secrets.ts": "readFile",

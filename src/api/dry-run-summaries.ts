@@ -157,6 +157,7 @@ const SUMMARIES: Summaries = {
   SetVolume: ({ volume, name }) => `rename volume ${volume} to ${name}`,
   ResizeVolume: ({ volume, sizeBytes }) => `grow volume ${volume} to ${formatBytes(sizeBytes)}`,
   AttachVolume: ({ volume, vm, insteadOf }) => `attach volume ${volume} to VM ${vm}${clause("instead of disk", insteadOf)}`,
+  AcceptVolumeFile: ({ volume }) => `accept the file of volume ${volume} as it is`,
   DetachVolume: ({ volume }) => `detach volume ${volume} from its VM`,
   DeleteVolume: ({ volume }) => `delete volume ${volume}`,
   UndeleteVolume: ({ volume, name }) => `restore volume ${volume} from the trash${clause("as", name)}`,

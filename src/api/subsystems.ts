@@ -35,6 +35,7 @@ import type { FenceDevice } from "../model/ha/fencing.ts";
 import type { Consent } from "../model/disruption/cost.ts";
 import type { Position } from "../state/state.ts";
 import type { Upgrade__Output } from "../gen/roost/v1/node.ts";
+import type { Volume } from "../model/volume/volume.ts";
 
 export interface Subsystems {
   consensus: LocalConsensus;
@@ -114,10 +115,7 @@ interface LocalVms {
 
 interface LocalVolumes {
   /** Streams a file in a pool, starting at an offset. */
-  read: (
-    at: { pool: string; file: string; from: number; format?: ExportFormat | undefined },
-    signal: AbortSignal,
-  ) => AsyncIterable<FilePart>;
+  read: (at: { volume: Volume; from: number; format?: ExportFormat | undefined }, signal: AbortSignal) => AsyncIterable<FilePart>;
   /** Stores a chunk of an upload in a pool. Returns the total bytes received. */
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array; isForeign: boolean }) => Promise<number>;
   /** Serves a volume to another node, if that has a reason to read it. */

@@ -10,6 +10,7 @@ import { collectGarbage } from "../base/process/gc.ts";
 import { asRoostError, invalid } from "../base/errors.ts";
 import { runInBackground } from "../base/failures.ts";
 import type { Logger } from "../base/log.ts";
+import { keepLastStatuses } from "../hypervisor/process/last-status.ts";
 
 const KILL_LEAD_MS = 500;
 
@@ -39,7 +40,9 @@ export async function keeperMain(words: readonly string[]): Promise<number> {
   const running = await runKeeper({ ...options, isSuccessor }, { log });
   process.on("SIGTERM", () => running.shutdown()).on("SIGINT", () => running.shutdown());
   if (!isSuccessor) runInBackground("tuning the keeper", tuneProcess(log));
+  const stopKeepingStatuses = keepLastStatuses();
   await running.done;
+  await stopKeepingStatuses();
   return 0;
 }
 

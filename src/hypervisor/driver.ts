@@ -66,7 +66,18 @@ export interface Driver {
    * while the hypervisor daemon is unresponsive, and throws if it cannot tell. Absent: the driver keeps no files open.
    */
   detachedDisks?(domain: DomainRef, options?: { probe: boolean }): Promise<DetachedDisk[]>;
+  /**
+   * The files that the domain's disks consist of, or did when it ended, unless they are gone. Null if that is unknown. It works while the hypervisor daemon is
+   * unresponsive, and returns the same array until the domain changes. Absent: no other tool can add a file.
+   */
+  diskChains?(domain: DomainRef): Promise<DiskChain[] | null>;
   close(): Promise<void>;
+}
+
+export interface DiskChain {
+  target: string;
+  /** The guest writes to the first, and each is backed by the next. */
+  layers: { address: string; isFile: boolean; isExport: boolean }[];
 }
 
 /** One session, as callers see it. All calls throw RoostError. */

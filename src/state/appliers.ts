@@ -53,6 +53,7 @@ import * as changes from "./vm/update.ts";
 import * as vm from "./vm/vm.ts";
 import * as volumeManagement from "./volume/management.ts";
 import { exportImage } from "./cloud/export-image.ts";
+import * as measurements from "./volume/measurements.ts";
 import * as volume from "./volume/volumes.ts";
 import type { Command, CommandType } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
@@ -193,6 +194,9 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.protect": changes.protect,
   "vm.move-disks": diskMove.moveDisks,
   "vm.rescue-disk": diskMove.rescueDisk,
+  "volume.measure": measurements.recordMeasurements,
+  "volume.overlay": measurements.recordOverlay,
+  "volume.accept-file": measurements.acceptFile,
   "vm.rehome": vm.rehome,
   "vm.migrate": migration.migrate,
   "vm.abort-migration": migration.abort,

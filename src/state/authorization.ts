@@ -24,6 +24,8 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "vm.devices",
   "vm.unplugs",
   "vm.rescue-disk",
+  "volume.measure",
+  "volume.overlay",
   "guest.addresses",
   "guest.lease",
   "guest.quiesce-own",

@@ -25,6 +25,7 @@ import { discardStaleImage } from "./vm/suspend.ts";
 import { collectDeletedVm } from "./vm/trash.ts";
 import { deleteUnusedUserData, releaseUserData } from "./vm/user-data.ts";
 import { endDiskTransfers } from "./volume/disk-transfer.ts";
+import { followFile } from "./volume/measurements.ts";
 import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
 import { recordLastWriter } from "./volume/file-owners.ts";
@@ -66,6 +67,7 @@ export const REACTIONS: Reactions = {
   volumes: {
     markCanary: markCanary("volumes"),
     discardStaleImage: (tx, { before }) => discardStaleImage(tx, findOwnerId(before, "memory") ?? before?.vmId ?? ""),
+    followFile,
     followVolumeRename,
     followSnapshotVolume,
     resizePlannedCopies,

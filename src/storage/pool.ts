@@ -21,7 +21,6 @@ import type { DiskAddress, NbdAddress } from "../model/volume/disk.ts";
 import { formatBytes, formatBytesExact } from "../base/units.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../model/pool/pool.ts";
 import type { StoragePolicy } from "../model/pool/storage-policy.ts";
-import type { RawFile } from "../model/pool/raw-files.ts";
 import type { VolumeTags } from "../model/volume/tags.ts";
 import type { IscsiHost } from "./iscsi/host.ts";
 
@@ -89,8 +88,8 @@ export interface StoragePool {
   delete(name: string, options?: DeleteOptions): Promise<boolean>;
   /**
    * Returns how a hypervisor, or `clone`, can open the volume. With `format` null it has the volume's own format; otherwise it must have this one.
-   * With `exclusive`, throws `conflict` while another process has it open, and `precondition` if the newest data are in a snapshot that
-   * another tool has made. Also throws `not-found` and `denied`.
+   * With `exclusive`, throws `conflict` while another process has it open. Also throws `not-found` and `denied`. Like `resize` and `file`, it does
+   * not know what the file should be like, so other layers go through ./open-volume.ts.
    */
   attach(name: string, want: AttachRequest, options?: CallOptions): Promise<VolumeLocation>;
   /** Releases whatever `attach` has set up on this node for the holder, such as a login or a mapped device. Idempotent, and quick if there is nothing. */
@@ -174,6 +173,10 @@ export interface PoolFiles {
   isExposed(): Promise<boolean>;
   /** Null if there is no such volume. */
   version(name: string): Promise<FileVersion | null>;
+  /** Those of these qcow2 images and TPM states whose own tables refer to data beyond their end. */
+  listTruncated(names: readonly string[]): Promise<string[]>;
+  /** The images next to these volumes that name one of them as their backing file. */
+  listOverlays(names: readonly string[]): Promise<OverlayFile[]>;
   /** Writes back the host's cache of a volume that may be in use. */
   flush(name: string): Promise<void>;
   /** Reserves the path of a temporary file, but does not create it. Throws `exhausted` if the pool is full. */
@@ -184,6 +187,14 @@ export interface PoolFiles {
   listScratch(): Promise<ScratchUsage[]>;
   /** Deletes a node's temporary files, except those that this process is using. */
   sweepScratch(nodeId: string): Promise<void>;
+}
+
+export interface OverlayFile {
+  /** The volume's name. */
+  base: string;
+  path: string;
+  /** The same on all nodes. It changes on every write. */
+  stamp: string;
 }
 
 export interface FileVersion {
@@ -222,8 +233,6 @@ export interface VolumeHolder {
 export interface AttachRequest {
   format: VolumeFormat | null;
   exclusive: boolean;
-  /** Accepts a volume that has a newer overlay, unless `exclusive` is set. By default that is refused, because the latest data is in the overlay. */
-  mayBeBase?: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
   /** The caller only checks that the volume can be attached, and will not open it. */
@@ -356,7 +365,7 @@ export interface OpenOptions {
   /** The host directories that the API may access. If absent, all are allowed, for tests. */
   hostDirs?: HostDirs;
   /** The pool's files that the cluster has recorded as raw. Their content is not probed, because a guest may have written it. */
-  rawFiles?: () => readonly RawFile[];
+  rawFiles?: () => readonly string[];
   /** Decrypts the pool's secret settings. On a node that is not a voter this asks a voter, so it can fail; the driver should keep the result. */
   secrets?: () => Promise<Readonly<Record<string, string>>>;
   /** For the cluster storage: the Ceph user whose key `secrets` would return now. It changes when the keys are rotated. */
@@ -428,6 +437,8 @@ export interface VolumeInfo {
   allocatedBytes: number;
   /** It contains dirty bitmaps. */
   hasBitmaps?: true;
+  /** Its block device is smaller than the volume. For files, see `PoolFiles.listTruncated`. */
+  isTruncated?: true;
 }
 
 export interface CallOptions {

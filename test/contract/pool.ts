@@ -2,9 +2,11 @@
 import { open } from "node:fs/promises";
 import type { Test } from "tap";
 import type { StoragePool, VolumeFormat, VolumeLocation } from "../../src/storage/pool.ts";
-import { faultOf } from "../storage/support.ts";
+import { faultOf, measuredVolume } from "../storage/support.ts";
 import { generationMarksContract } from "./generation-marks.ts";
 import { ownershipContract, type OwnershipUnderTest } from "./ownership.ts";
+import { expectVolume } from "../../src/model/volume/expected-file.ts";
+import { growVolume, openVolume } from "../../src/storage/open-volume.ts";
 
 export interface PoolUnderTest {
   name: string;
@@ -57,6 +59,18 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
   if (typeof under.ownership !== "string") await ownershipContract(t, under.name, async (t) => (await under.open(t)).a, under.ownership);
 
   for (const format of under.formats) {
+    await t.test(`${under.name}: a ${format} volume is opened only if it is as long as recorded`, async (t) => {
+      const { a } = await under.open(t);
+      const file = `v.${format}`;
+      const { sizeBytes } = await a.create(file, { format, sizeBytes: MIB }, { confirm: null });
+      const expect = (lengthBytes: number) => expectVolume(measuredVolume(a.pool.name, file, format, lengthBytes));
+      t.match(await openVolume(a, expect(sizeBytes), { exclusive: false, isLookup: true }), { sizeBytes });
+      const refusal = { code: "volume-damaged" };
+      t.match(await faultOf(openVolume(a, expect(2 * sizeBytes), { exclusive: true })), refusal);
+      t.match(await faultOf(growVolume(a, expect(2 * sizeBytes), 4 * sizeBytes)), refusal);
+      t.match(await a.stat(file), { sizeBytes }, "it was not padded");
+    });
+
     await t.test(`${under.name}: lifecycle of a ${format} volume`, async (t) => {
       const { a, b } = await under.open(t);
       t.equal(await a.stat(`v.${format}`), null);

@@ -207,7 +207,7 @@ export class Generator {
   }
 
   #chooseFileStep(root: Picker): string[] {
-    if (!IS_SWITCHED_OFF["damaged file"] && !this.#run.hasFaults && root.chance(10)) return this.#damageFile(root);
+    if (!this.#run.hasFaults && root.chance(10)) return this.#damageFile(root);
     const pick = root.chance(35) ? this.#createPicker(root.oneOf(...TENANTS)) : root;
     const marks = IS_SWITCHED_OFF["file on another node"] ? MARKS.filter((mark) => mark !== "?") : MARKS;
     return this.#toLines(pick, this.#chooseWeighted(FILE_OPERATIONS)(pick), marks);

@@ -6,6 +6,4 @@ export const IS_SWITCHED_OFF = {
   "reused name": true,
   /** A VM that names a file in a local pool goes to the node that has it, or is refused like its dry run. */
   "file on another node": true,
-  /** The faults `truncate-file`, `swap-format` and `add-overlay`. */
-  "damaged file": true,
 } as const satisfies Record<string, boolean>;

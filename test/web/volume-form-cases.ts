@@ -25,6 +25,7 @@ export const VOLUME_CASES: Record<string, Case> = {
     fill: { name: "spare" },
     would: /spare/,
   },
+  "actionForm AcceptVolumeFile": { at: "/volumes", press: ["Actions for spare", "Accept file"], row: "spare", would: /spare/ },
   "actionForm AttachVolume": { at: "/volumes", press: ["Actions for logs", "Attach"], row: "logs", fill: { vm: "guest" }, would: /guest/ },
   "actionForm DetachVolume": { at: "/volumes", press: ["Actions for logs", "Detach"], row: "logs", would: /guest/ },
   "actionForm DeleteVolume": { at: "/volumes", press: ["Actions for spare", "Delete"], row: "spare", would: /spare/, shows: "in trash" },

@@ -11,6 +11,8 @@ import { formatBytes } from "../../base/units.ts";
 import type { NbdAddress } from "../../model/volume/disk.ts";
 import { withDamageMasked } from "../../storage/copy/mask-damage.ts";
 import { ignore } from "../../base/failures.ts";
+import { expectVolume } from "../../model/volume/expected-file.ts";
+import { verifyVolume } from "../../storage/open-volume.ts";
 
 const POLL_MS = 250;
 /** After an agent restart, QEMU fails the first requests while it reconnects. */
@@ -72,6 +74,7 @@ export async function fillVolume(context: JobContext, volumeId: string, skipDama
   const pool = requirePool(context.pools, volume.pool, `disk ${disk}`);
   const { overlays } = pool;
   if (overlays === undefined) throw unsupportedError(pool.pool, "a live restore");
+  await verifyVolume(pool, expectVolume(volume));
   const fill = (backing: NbdAddress): Promise<void> =>
     overlays.fill(volume.file, backing, {
       signal,

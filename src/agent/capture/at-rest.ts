@@ -11,6 +11,7 @@ import { type CaptureContext, type InstantDisk, interruptedError, planSnapshot, 
 import type { PlannedSource, Source } from "./sources.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { detachVolumes } from "../vm/disks/pool-access.ts";
+import { openVolume } from "../../storage/open-volume.ts";
 
 const LOCK_CHECK_TIMEOUT_MS = 30_000;
 
@@ -31,11 +32,11 @@ export async function captureAtRest(context: CaptureContext, source: Source): Pr
 
 /** A device has no image lock. The attachment keeps other nodes out while its bitmaps change, and having it open keeps out this one. */
 async function trackOnDevice(context: CaptureContext, source: Source, device: BlockAddress): Promise<string | null> {
-  const { pool, name } = source;
+  const { pool, expected } = source;
   const holder = { owner: `capture-${context.vm.id}`, generation: 1 };
   await using _attachment = deferAsync(() => detachVolumes([pool], holder, context));
   // The disk's content stays the same, so if this node fails, the pool may cut it off without a proof.
-  await pool.attach(name, { format: "qcow2", exclusive: true, readonly: true, holder }, context);
+  await openVolume(pool, expected, { exclusive: true, readonly: true, holder }, context);
   await using _handle = await holdDevice(device.path);
   context.signal.throwIfAborted();
   return await trackChanges(context, source, await readBitmaps(device), (change) => changeBitmaps(device, change));

@@ -9,6 +9,9 @@ import type { StoragePool } from "../../storage/pool.ts";
 import type { Pools } from "../vm/disks/disks.ts";
 import type { CaptureDeps } from "./context.ts";
 import { findStaleCheckpoints } from "./stale-checkpoints.ts";
+import { ignore } from "../../base/failures.ts";
+import { type ExpectedFile, expectVolume } from "../../model/volume/expected-file.ts";
+import { openFile, openVolume } from "../../storage/open-volume.ts";
 
 interface Removable extends Leftover {
   remove(): Promise<unknown>;
@@ -97,18 +100,20 @@ export class Leftovers {
       const nodeId = vm.claim?.nodeId ?? volumeNodeId(view, volume);
       const isHere = nodeId === null ? pool.pool.shared && this.#isResponsibleFor(pool.pool) : nodeId === this.#deps.nodeId;
       if (!isHere || !(await pool.status()).available || (await pool.stat(volume.file))?.hasBitmaps !== true) continue;
-      const removal =
-        vm.claim === null ? await checkFile(pool, volume.file) : await this.#checkOpenDisk(vm, disk.target, pool, volume.file);
+      const expected = expectVolume(volume);
+      const checking = vm.claim === null ? checkFile(pool, expected) : this.#checkOpenDisk(vm, disk.target, pool, expected);
+      // That has a finding of its own.
+      const removal = await checking.catch(ignore("volume-damaged", null));
       if (removal !== null) removals.push(removal);
     }
     return removals.length === 0 ? [] : [{ kind: "bitmaps", id: vm.id, bytes: 0, remove: () => Promise.all(removals.map((run) => run())) }];
   }
 
   /** In the file of an open disk, every bitmap looks broken. Only QEMU knows. */
-  async #checkOpenDisk(vm: Vm, target: string, pool: StoragePool, name: string): Promise<(() => Promise<unknown>) | null> {
+  async #checkOpenDisk(vm: Vm, target: string, pool: StoragePool, expected: ExpectedFile): Promise<(() => Promise<unknown>) | null> {
     const { hypervisor } = this.#deps;
     const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
-    const source = await pool.attach(name, { format: null, exclusive: false, mayBeBase: true });
+    const { location: source } = await openVolume(pool, expected, { exclusive: false, mayBeBase: true });
     const [disk] = await hypervisor.withSession((call) =>
       call("inspecting disks", (session) => session.inspectDisks(ref, [{ target, source }])),
     );
@@ -123,8 +128,8 @@ export class Leftovers {
   }
 }
 
-async function checkFile(pool: StoragePool, name: string): Promise<(() => Promise<unknown>) | null> {
-  if (listBrokenBitmaps(await readBitmaps(await pool.file(name))).length === 0) return null;
+async function checkFile(pool: StoragePool, expected: ExpectedFile): Promise<(() => Promise<unknown>) | null> {
+  if (listBrokenBitmaps(await readBitmaps(await openFile(pool, expected))).length === 0) return null;
   // This removes them, once it has made sure that nothing has the file open.
-  return () => pool.attach(name, { format: null, exclusive: true });
+  return () => openVolume(pool, expected, { exclusive: true });
 }

@@ -29,6 +29,7 @@ import {
 import type { Source } from "./sources.ts";
 import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
 import { mayHaveImage } from "../../model/vm/memory-image.ts";
+import { openFile } from "../../storage/open-volume.ts";
 
 const HOLD_RETRY_MS = 50;
 const WATCH_INTERVAL_MS = 500;
@@ -321,9 +322,9 @@ export class RunningCapture {
 }
 
 async function planCopy(source: Source, file: ScratchFile): Promise<FileCopy> {
-  const { disk, pool, name, location, sizeBytes } = source;
+  const { disk, pool, expected, location, sizeBytes } = source;
   if (pool.staging === undefined) {
-    const from = await pool.file(name);
+    const from = await openFile(pool, expected);
     return { source, file, take: (how) => file.copyFrom(from, how), isCurrent: () => file.equals(from) };
   }
   const copy = { kind: "file", path: file.path, format: "raw" } as const;

@@ -1,20 +1,24 @@
 /** Finds the volumes that a capture reads. */
 import { notFound, precondition } from "../../base/errors.ts";
 import { isNvram, isUefiVariables, listNvramDisks } from "../../model/volume/nvram.ts";
-import { diskFileName, mustExist } from "../../model/volume/volume.ts";
+import { mustExist } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import type { AttachRequest, StoragePool } from "../../storage/pool.ts";
-import { diskLostError, type Pools, requireNotEmptied, requirePool, vmOwner } from "../vm/disks/disks.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import { type Pools, requirePool, vmOwner } from "../vm/disks/disks.ts";
+import { expectDisk, type ExpectedFile, expectSource, getNodeId } from "../../model/volume/expected-file.ts";
+import { openVolume } from "../../storage/open-volume.ts";
+import { diskLostError, toDiskError } from "../vm/disks/errors.ts";
 
 /** A disk and the volume that holds its content. */
 export interface Source extends ReadableDisk {
   disk: DiskDefinition;
   pool: StoragePool;
   name: string;
+  expected: ExpectedFile;
 }
 
 /** A disk that the VM will get at its next start. It has no volume yet, so its content is that of its image, or all zeros. */
@@ -42,27 +46,24 @@ export async function findSources(
   const planned: PlannedSource[] = [];
   for (const disk of disks) {
     const pool = requirePool(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`);
-    const name = diskFileName(view, vm.id, disk);
+    const expected = expectDisk(view, vm, disk);
+    const name = expected.file;
     // A running VM is read through QEMU, which follows an external snapshot.
-    const source = await openSource(disk, pool, name, { format: disk.format, mayBeBase: vm.claim !== null });
-    if (source !== null) requireNotEmptied(view, vm, source, source.sizeBytes);
-    // A copy of an empty file could never be restored.
-    if (source !== null && (source.sizeBytes > 0 || disk.type === "swap")) sources.push(source);
+    const source = await openSource(disk, pool, expected, vm.claim !== null).catch(async (error: unknown) => {
+      // The next start replaces an empty file that nobody needs.
+      if ((await pool.stat(name))?.sizeBytes === 0 && !(await wasCreated(view, vm, { disk, pool, name }))) return null;
+      throw toDiskError(vm, { disk, pool, name }, error);
+    });
+    if (source !== null) sources.push(source);
     else if (await wasCreated(view, vm, { disk, pool, name })) throw diskLostError(vm, { disk, pool, name });
-    else if (!isNvram(disk)) planned.push({ disk, image: await openImage(vm, disk, pools) });
+    else if (!isNvram(disk)) planned.push({ disk, image: await openImage(view, vm, disk, pools) });
   }
   return { sources, planned };
 }
 
-async function openSource(
-  disk: DiskDefinition,
-  pool: StoragePool,
-  name: string,
-  want: Pick<AttachRequest, "format" | "mayBeBase">,
-): Promise<Source | null> {
-  const info = await pool.stat(name);
-  if (info === null) return null;
-  return { disk, pool, name, sizeBytes: info.sizeBytes, location: await pool.attach(name, { ...want, exclusive: false }) };
+async function openSource(disk: DiskDefinition, pool: StoragePool, expected: ExpectedFile, mayBeBase: boolean): Promise<Source | null> {
+  if ((await pool.stat(expected.file)) === null) return null;
+  return { disk, pool, name: expected.file, expected, ...(await openVolume(pool, expected, { exclusive: false, mayBeBase })) };
 }
 
 /** Follows `prepareDisks`, which recreates lost UEFI variables but no other volume. */
@@ -73,13 +74,12 @@ async function wasCreated(view: View, vm: Vm, { disk, pool, name }: Pick<Source,
   return vm.generation > 0 && (await pool.marks.read(vmOwner(vm.id), vm.generation))?.volumes.includes(name) === true;
 }
 
-async function openImage({ definition }: Vm, disk: DiskDefinition, pools: Pools): Promise<Source | null> {
+async function openImage(view: View, vm: Vm, disk: DiskDefinition, pools: Pools): Promise<Source | null> {
+  const { definition } = vm;
   if (disk.source === null && disk.sizeBytes !== null) return null;
-  const reference = disk.source === null ? null : parseVolumeReference(disk.source);
-  const pool = pools.get(reference?.pool ?? "");
-  const image =
-    reference === null || pool === undefined ? null : await openSource(disk, pool, reference.file, { format: null, mayBeBase: true });
-  if (image !== null && image.sizeBytes > 0) return image;
+  const pool = disk.source === null ? undefined : pools.get(parseVolumeReference(disk.source).pool);
+  const image = pool && (await openSource(disk, pool, expectSource(view, disk.source!, getNodeId(vm)), true));
+  if (image) return image;
   const hint = `start the VM once with \`roost vm start ${definition.name}\``;
   throw precondition("disk-not-created", `disk ${disk.target} of VM ${definition.name} has not been created yet`, hint);
 }

@@ -29,8 +29,9 @@ import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { PoolStalledError } from "../../storage/errors.ts";
 import { listDiskPools, type Pools } from "../vm/disks/disks.ts";
-import { InterruptedError, type NodeServices } from "./handler.ts";
+import { InterruptedError, type JobContext, type NodeServices } from "./handler.ts";
 import { runHandler } from "./handlers.ts";
+import { recordNewFiles } from "../volume/measure.ts";
 
 const REPORT_RETRY_MS = 500;
 /** The progress of a long job is reported at this interval. */
@@ -126,7 +127,7 @@ export class JobWorker {
   /** Settles only after the handler has, even on a timeout, so that the undo finds nothing that is still changing. */
   async #callHandler(work: ActiveJob): Promise<object | undefined> {
     const { task, job, steps, abort } = work;
-    const done = runHandler({
+    const context: JobContext = {
       ...this.#effects,
       task,
       job,
@@ -140,6 +141,10 @@ export class JobWorker {
       // The cluster accepts progress only for the current attempt.
       confirmAttempt: () => this.#retry(work, () => this.#reportProgress(work)),
       report: (command) => this.#retry(work, async () => void (await this.#store.propose(command, { actor: `node:${this.#nodeId}` }))),
+    };
+    const done = runHandler(context).then(async (result) => {
+      if (job.state === "sent") await recordNewFiles(context, this.#nodeId);
+      return result;
     });
     try {
       return await this.#withJobTimeout(work, done);

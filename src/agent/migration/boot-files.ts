@@ -20,6 +20,8 @@ import type { Tunnels } from "../transfer/transport.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { requireSpaceFor } from "../volume/new-file.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { expectNewFile, expectSource, getNodeId } from "../../model/volume/expected-file.ts";
+import { openFile } from "../../storage/open-volume.ts";
 
 export const bootFileSchema = object({
   reference: text,
@@ -46,8 +48,8 @@ export interface BootFileCarrier {
 export async function offerBootFiles(view: View, vm: Vm, pools: Pools, { transport, ...peer }: Peer): Promise<BootFile[]> {
   const offered: BootFile[] = [];
   for (const reference of listLocalBootFiles(view, vm.definition)) {
-    const { pool, file } = parseVolumeReference(reference);
-    const path = await requirePool(pools, pool, reference).file(file);
+    const pool = requirePool(pools, parseVolumeReference(reference).pool, reference);
+    const path = await openFile(pool, expectSource(view, reference, getNodeId(vm)));
     const sha256 = await computeChecksum(path, "sha256", `reading ${reference}`, peer);
     offered.push({ reference, sizeBytes: (await lstat(path)).size, sha256, ticket: (await transport.offerFile(path, peer)).ticket });
   }
@@ -62,9 +64,11 @@ export async function receiveBootFiles(view: View, vm: Vm, pools: Pools, offered
       throw invalid("boot", `the source node did not offer ${reference}, or it is too large for a kernel or an initrd`);
     const { pool: name, file } = parseVolumeReference(reference);
     const pool = requirePool(pools, name, reference);
+    // It is compared with the source's file.
+    const expected = expectNewFile(file, null);
     const matches = async (path: string): Promise<boolean> =>
       (await computeChecksum(path, "sha256", `reading ${reference}`, peer)) === wanted.sha256;
-    if ((await pool.file(file).catch(ignore("not-found", null))) === null) {
+    if ((await openFile(pool, expected).catch(ignore("not-found", null))) === null) {
       if (view.nodes.get(peer.peerId)?.role !== "voter")
         throw precondition(
           "boot-file-missing",
@@ -78,7 +82,7 @@ export async function receiveBootFiles(view: View, vm: Vm, pools: Pools, offered
       // Another migration may bring the same file.
       await pool.createFile?.(file, "raw", { signal: peer.signal, confirm: null, mayNest: true }, write).catch(ignore("exists"));
     }
-    if (!(await matches(await pool.file(file))))
+    if (!(await matches(await openFile(pool, expected))))
       throw precondition("boot-file-differs", `${reference} differs between the two nodes`, "make them equal, or rename the target's file");
   }
 }

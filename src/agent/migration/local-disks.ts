@@ -11,7 +11,7 @@ import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import type { Settings } from "../../model/settings.ts";
 import { resolveTransfers } from "../../model/volume/disk-transfer.ts";
 import { isTpmState, NETWORK_TPM_BYTES, isNvram } from "../../model/volume/nvram.ts";
-import { diskFileName, type Volume } from "../../model/volume/volume.ts";
+import type { Volume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
@@ -19,6 +19,9 @@ import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { copyIntoFile, createMirrorTarget, type FileWriter, requireSpaceFor } from "../volume/new-file.ts";
 import { hasFiles } from "../../model/pool/pool.ts";
 import { createTempDir } from "../../base/files/runtime-dirs.ts";
+import { expectDisk } from "../../model/volume/expected-file.ts";
+import { openFile } from "../../storage/open-volume.ts";
+import { type Host, verifyOpenDisk } from "../vm/disks/open-disk.ts";
 
 /** What the target needs to create one of the VM's files. */
 export interface LocalFile {
@@ -55,16 +58,19 @@ export function getMigrationTimeout(settings: Settings, vm: Vm): { afterMs: numb
   return { afterMs: Math.min(2 ** 31 - 1, afterMs + settings["volume.importTimeoutMs"]), setting: "volume.importTimeoutMs" };
 }
 
-export async function describeLocalFiles(view: Rows, vm: Vm, pools: Pools, session: Session, ref: DomainRef): Promise<LocalFile[]> {
+export async function describeLocalFiles(host: Host, vm: Vm, session: Session, ref: DomainRef): Promise<LocalFile[]> {
+  const { pools } = host;
+  const view = host.view();
   const files: LocalFile[] = [];
   for (const { disk, copy } of resolveTransfers(view, vm, vm.migration?.copies ?? [])) {
     const { target } = disk;
     if (isNvram(disk)) {
-      const data = await readFile(await requirePool(pools, disk.pool, target).file(diskFileName(view, vm.id, disk)), MAX_STATE_BYTES);
+      const data = await readFile(await openFile(requirePool(pools, disk.pool, target), expectDisk(view, vm, disk)), MAX_STATE_BYTES);
       const content = (await promisify(gzip)(data)).toString("base64");
       files.push({ target, sizeBytes: data.length, allocatedBytes: data.length, content });
       continue;
     }
+    await verifyOpenDisk(host, vm, disk);
     const { sizeBytes, allocatedBytes } = await session.diskStatus(ref, target);
     // QEMU's NBD server allocates the zeros that it receives for a raw file.
     files.push({ target, sizeBytes, allocatedBytes: copy.format === "raw" ? sizeBytes : allocatedBytes });

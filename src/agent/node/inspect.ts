@@ -4,7 +4,7 @@ import { asRoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { FailedCheck, Inspection } from "../../model/health/doctor.ts";
-import type { StoragePool } from "../../storage/pool.ts";
+import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
 import type { Leftovers } from "../capture/leftovers.ts";
 import type { Keeper } from "../keeper/client.ts";
 import { toEdgeId } from "../../model/edge/edge.ts";
@@ -54,7 +54,7 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
     check(
       noVolumes,
       "the volumes",
-      unlessOneVm(noVolumes, async () => listVolumes(await pools())),
+      unlessOneVm(noVolumes, async () => listVolumes(await pools(), unchecked)),
     ),
     check([], "the open disk files", () => listDetachedDisks(deps, onlyVmId, unchecked)),
     check(
@@ -116,7 +116,23 @@ async function listDetachedDisks({ driver, listVms }: InspectDeps, onlyVmId: str
   return results.flat();
 }
 
-async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspection, "listedPoolIds" | "volumes" | "missingPools">> {
+async function findTruncated({ files, pool }: StoragePool, listed: readonly VolumeInfo[], unchecked: FailedCheck[]): Promise<string[]> {
+  const names = listed.filter(({ name, format }) => format === "qcow2" || name.endsWith("-tpm.raw")).map(({ name }) => name);
+  const what = `the length of the images in pool ${pool.name}`;
+  const { value, problem } = await tryInspect(
+    [],
+    `checking ${what}`,
+    async () => (await files?.listTruncated(names)) ?? [],
+    INSPECT_TIMEOUT_MS / 2,
+  );
+  if (problem !== "") unchecked.push({ what, problem });
+  return value;
+}
+
+async function listVolumes(
+  pools: readonly StoragePool[],
+  unchecked: FailedCheck[],
+): Promise<Pick<Inspection, "listedPoolIds" | "volumes" | "missingPools">> {
   const listedPoolIds: string[] = [];
   const volumes: Inspection["volumes"] = [];
   const missingPools: Inspection["missingPools"] = [];
@@ -129,8 +145,9 @@ async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspecti
     const listed = await tryInspect([], `listing pool ${storage.pool.name}`, () => storage.list());
     if (listed.problem === "") listedPoolIds.push(storage.pool.id);
     else missingPools.push({ ...status, available: false, problem: listed.problem });
-    for (const { name, allocatedBytes, sizeBytes } of listed.value)
-      volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes });
+    const truncated = new Set(await findTruncated(storage, listed.value, unchecked));
+    for (const { name, allocatedBytes, sizeBytes, format, isTruncated = truncated.has(name) } of listed.value)
+      volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes, format, isTruncated });
   }
   return { listedPoolIds, volumes, missingPools };
 }

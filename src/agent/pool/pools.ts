@@ -24,7 +24,7 @@ import {
   witnessError,
   namesSameLun,
 } from "../../model/pool/pool.ts";
-import { listRawFiles } from "../../model/pool/raw-files.ts";
+import { listRawFileNames } from "../../model/volume/expected-file.ts";
 import { isWritten } from "../../model/volume/written-disks.ts";
 import type { View } from "../../model/view.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
@@ -360,7 +360,7 @@ export class PoolManager {
       secrets: async () => (await this.#readSecrets?.(pool, cephEntity())) ?? {},
       cephEntity,
       members: describeMembers(this.#store, this.#nodeId, pool.id),
-      rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
+      rawFiles: () => listRawFileNames(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
       hasVms: () => listClaimedVms(this.#store.view(), this.#nodeId).some((vm) => listRequiredPools(vm.definition).includes(pool.name)),
       findLunOwner: (lunId) =>

@@ -1,7 +1,7 @@
 /** The node that holds a disk replica. It receives syncs, merges those that were committed, and hands the files over in a failover. */
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { asRoostError, denied, notFound, type RoostError, unavailable } from "../../base/errors.ts";
-import { settled } from "../../base/failures.ts";
+import { ignore, settled } from "../../base/failures.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { DiskReplica, ReplicaDisk } from "../../model/replica/replica.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
@@ -11,6 +11,9 @@ import { type ByteRange, type Increments, type StoragePool, unsupportedError } f
 import type { Tunnels } from "../transfer/transport.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { copyIntoFile } from "../volume/new-file.ts";
+import { expectVolume } from "../../model/volume/expected-file.ts";
+import { verifyVolume } from "../../storage/open-volume.ts";
+import { createRecorder, toMeasurements } from "../volume/measure.ts";
 
 export interface ReceiverDeps {
   nodeId: string;
@@ -79,7 +82,7 @@ export class ReplicaReceiver {
         if (!isComplete && failover !== undefined)
           return void (await store.propose({ type: "replica.report", vmId, revision, isLost: true }, options));
         if (!isComplete) {
-          const missing = unavailable("replica-file-missing", "a file of the replica is missing");
+          const missing = unavailable("replica-file-missing", "a file of the replica is missing or damaged");
           // This makes a sync due. That gives up the other files only once it has opened the VM's own disks.
           if (replica.failure === undefined)
             await store.propose({ type: "replica.report", vmId, revision, failure: missing.message }, options);
@@ -110,14 +113,19 @@ export class ReplicaReceiver {
     });
   }
 
-  /** Returns false if a file is missing. The others are still merged, because they go to the trash, where nothing completes a merge. */
+  /** Returns false if a file is missing or damaged. The others are still merged, because they go to the trash, where nothing completes a merge. */
   async #mergePoint({ point }: DiskReplica): Promise<boolean> {
     if (point?.nodeId !== this.#deps.nodeId) return true;
+    const record = createRecorder(this.#deps.store, this.#deps.nodeId);
     let isComplete = true;
     for (const { volume, pool, increments } of await this.#findFiles(point.disks)) {
       if (volume.state !== "ready") continue;
-      if ((await pool.stat(volume.file)) === null) isComplete = false;
-      else await increments.merge(volume.file, point.number);
+      if ((await verifyVolume(pool, expectVolume(volume)).catch(ignore("volume-damaged", null))) === null) {
+        isComplete = false;
+        continue;
+      }
+      await increments.merge(volume.file, point.number);
+      await record(await toMeasurements(pool, volume, await pool.stat(volume.file)));
     }
     return isComplete;
   }
@@ -141,8 +149,10 @@ export class ReplicaReceiver {
           throw unavailable("invalid-export", `the sync has no valid export for ${target}`);
         const { socketPath } = await this.#deps.transport.connect(offer.ticket, { peerId });
         const address = { kind: "nbd", socketPath, exportName: offer.exportName } as const;
-        if (volume.state === "making") await copyIntoFile({ signal, confirmAttempt: null }, pool, volume, { ...address, format: "raw" });
-        else
+        if (volume.state === "making") {
+          const made = await copyIntoFile({ signal, confirmAttempt: null }, pool, volume, { ...address, format: "raw" });
+          await createRecorder(this.#deps.store, this.#deps.nodeId)(await toMeasurements(pool, volume, made));
+        } else
           await increments.stage(
             volume.file,
             number,

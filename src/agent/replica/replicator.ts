@@ -29,7 +29,8 @@ import type { ReplicaReceiver, SyncRequest } from "./receiver.ts";
 import { getMaxLossMs, getSyncIntervalMs } from "../../model/vm/max-loss.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import type { Hypervisor } from "../hypervisor.ts";
-import { DiskLostError, type Pools } from "../vm/disks/disks.ts";
+import type { Pools } from "../vm/disks/disks.ts";
+import { DiskLostError } from "../vm/disks/errors.ts";
 
 /** They must fit in one API message. With more, the disks are compared. */
 const MAX_RANGES = 50_000;

@@ -1,5 +1,5 @@
 /** Reads volumes wherever they are stored, and serves this node's volumes to the nodes that have a reason to read them. */
-import { denied, notFound, unavailable } from "../../base/errors.ts";
+import { denied, unavailable } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
 import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
@@ -7,12 +7,14 @@ import { groupImageCopies } from "../../model/image/image.ts";
 import type { View } from "../../model/view.ts";
 import { isExpected } from "../../base/failures.ts";
 import { mayReadVolume } from "../../model/volume/access.ts";
-import { type Volume, volumeName, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
+import { type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import type { OpenDisk, ReadableDisk } from "../../storage/copy/disk-reader.ts";
 import { exportVolume } from "../../storage/copy/export.ts";
 import type { RemoteFile, StoragePool } from "../../storage/pool.ts";
 import type { Pools } from "../vm/disks/disks.ts";
 import type { Offer, Tunnel, Tunnels } from "./transport.ts";
+import { expectStored, expectVolume, findMeasured } from "../../model/volume/expected-file.ts";
+import { openFile, openVolume } from "../../storage/open-volume.ts";
 
 export interface VolumeTransferDeps {
   nodeId: string;
@@ -108,7 +110,7 @@ export class VolumeTransfers {
 
   async #offerFile(volume: Volume, options: { peerId: string; signal: AbortSignal }) {
     if (volume.image === undefined) throw denied("not-an-image", `volume ${volumeName(volume)} is not an image`);
-    const path = await (await this.#requirePool(volume)).file(volume.file);
+    const path = await openFile(await this.#requirePool(volume), expectVolume(volume));
     return { offer: await this.#deps.transport.offerFile(path, options), exportName: "", sizeBytes: 0 };
   }
 
@@ -137,11 +139,8 @@ export class VolumeTransfers {
   async #locate(volume: Volume, signal: AbortSignal): Promise<ReadableDisk> {
     const pool = await this.#requirePool(volume);
     // Disks that roost does not manage may be based on an imported file.
-    const mayBeBase = volume.role.kind === "imported";
-    const location = await pool.attach(volume.file, { format: volume.format, exclusive: false, mayBeBase }, { signal });
-    const info = await pool.stat(volume.file);
-    if (info === null) throw notFound("volume", volumeReference(volume));
-    return { location, sizeBytes: info.sizeBytes };
+    const mayBeBase = volume.role.kind === "imported" && findMeasured(volume)?.overlay === undefined;
+    return await openVolume(pool, expectStored(this.#deps.store.view(), volume), { exclusive: false, mayBeBase }, { signal });
   }
 
   /** Not `not-found`, which callers take to mean that the file does not exist. */

@@ -9,7 +9,7 @@ import type { VmObservation } from "../../state/vm/commands.ts";
 import { unreportedSteps } from "./reconcile-cache.ts";
 import { ClaimLostError, JobTimeoutError, KeeperRejectedError, type OperationDeps, Operations } from "./operations.ts";
 import { jobTimeoutError, OUTCOME_UNKNOWN } from "./job-errors.ts";
-import { DiskLostError, DiskOutdatedError } from "./disks/disks.ts";
+import { DiskLostError, DiskOutdatedError } from "./disks/errors.ts";
 import { PoolStalledError } from "../../storage/errors.ts";
 import { DiskLockedError } from "./disks/pool-access.ts";
 import type { Action, DispatchedJob, Plan } from "./plan.ts";

@@ -40,6 +40,10 @@ export interface VmVolumes extends Partial<BootFileCarrier> {
   detach(ref: DomainRef): Promise<void>;
   /** Absent: the hypervisor can enlarge every volume itself. */
   grow?(vm: Vm, disk: { target: string; sizeBytes: number }): Promise<void>;
+  /** Records the length of the running VM's volumes. Never throws. */
+  measure?(vm: Vm): Promise<void>;
+  /** Records the external snapshots that the domain has, or had when it ended. Absent: the hypervisor has none. */
+  recordOverlays?(vmId: string): Promise<void>;
   /** Resolves once this node has no writes in flight to these files. */
   waitForWrites(paths: readonly string[]): Promise<void>;
   /** True if the VM's pools are available and have free space for its writes. */
@@ -112,6 +116,11 @@ export class JobTimeoutError extends RoostError {}
 /** The limit in ms, or the rest of the job's time if that is less. */
 type Timeout = number | "job";
 
+/** With these, the disks of one domain may pass to another. */
+function mayHandOverDisks({ op }: Action): boolean {
+  return op === "report" || op === "report-saved" || op === "answer" || op === "plug" || op === "prepare-disks";
+}
+
 /** The session of one plan, and the results that its operations pass on. */
 export class Operations {
   readonly #plan: Plan;
@@ -144,6 +153,8 @@ export class Operations {
     const { ref } = this;
     const { job } = this.#plan;
     const limit: Timeout = always || job === null ? SHORT_TIMEOUT_MS : "job";
+    if (mayHandOverDisks(action))
+      await this.#withTimeout("recording external snapshots", SHORT_TIMEOUT_MS, null, async () => await volumes.recordOverlays?.(ref.vmId));
     const awaitReport = (what: Promise<void>): Promise<void> =>
       this.#withTimeout("reporting to the cluster", SHORT_TIMEOUT_MS, null, () => what);
     const inSession = async (what: string, run: (session: Session) => Promise<void>): Promise<void> => {
@@ -386,6 +397,7 @@ export class Operations {
       await change(disk.target, STEPS.diskGrown, async () => {
         await this.#deps.volumes.grow?.(this.#requireVm(), disk);
         await session.grow(ref, disk);
+        await this.#deps.volumes.measure?.(this.#requireVm());
       });
     const confirm = (): Promise<unknown> => this.#callKeeper(this.#deps.keeper.confirm(ref));
     for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }, confirm));

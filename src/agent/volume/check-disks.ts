@@ -7,6 +7,9 @@ import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { requirePool } from "../vm/disks/disks.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
+import { ignore } from "../../base/failures.ts";
+import { expectDisk } from "../../model/volume/expected-file.ts";
+import { verifyVolume } from "../../storage/open-volume.ts";
 
 type DiskReport = JobResult<"check-disks">["disks"][number];
 
@@ -35,12 +38,14 @@ async function findReplacedDisks({ hypervisor, job }: JobContext, vm: Vm): Promi
 
 async function checkDisk({ pools, view }: JobContext, vm: Vm, disk: DiskDefinition, isReplaced: boolean): Promise<DiskReport> {
   const { pool, file } = locateDisk(view(), vm.id, disk);
-  const info = await requirePool(pools, pool, `disk ${disk.target}`).stat(file);
+  const storage = requirePool(pools, pool, `disk ${disk.target}`);
+  const info = await storage.stat(file);
+  const isDamaged = await verifyVolume(storage, expectDisk(view(), vm, disk)).then(() => false, ignore("volume-damaged", true));
   const absence = isOwnDisk(disk) && !mayHoldData(view(), vm, disk) ? "not-created" : "missing";
   return {
     target: disk.target,
     volume: `${pool}/${file}`,
-    status: isReplaced ? "replaced" : info === null || info.sizeBytes === 0 ? absence : "ok",
+    status: isReplaced ? "replaced" : info === null || info.sizeBytes === 0 ? absence : isDamaged ? "damaged" : "ok",
     sizeBytes: info?.sizeBytes ?? 0,
     allocatedBytes: info?.allocatedBytes ?? 0,
   };

@@ -5,7 +5,7 @@ import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import type { DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
-import { diskFileName, diskVolumeId, listAttachedVolumes, type Volume, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
+import { diskFileName, diskVolumeId, listAttachedVolumes, type Volume, volumeNodeId } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -16,7 +16,7 @@ import { InterruptedError, type JobContext, type JobHandler, requireVm } from ".
 import { exportAddress } from "../backup/exports.ts";
 import { fillVolume, readBackupDisk } from "../backup/finish-restore.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
-import { copyIntoFile, type FileWriter, rejectEmptyFile, toCreateOptions } from "./new-file.ts";
+import { copyIntoFile, type FileWriter, toCreateOptions } from "./new-file.ts";
 
 interface Target extends DiskCopy {
   volume: Volume;
@@ -81,7 +81,7 @@ function listNvramFiles(view: View, vm: Vm, nodeId: string | null): Pick<Volume,
 
 async function fillTargets(
   context: JobContext,
-  { origin, destination }: VolumeCopy,
+  { origin }: VolumeCopy,
   targets: readonly Target[],
 ): Promise<Omit<JobResult<"copy-volumes">, "sizes">> {
   const { signal, step } = context;
@@ -104,8 +104,6 @@ async function fillTargets(
         if ((volume.nodeId ?? context.job.nodeId) === context.job.nodeId) await fillVolume(context, volume.id);
         const source = await context.openVolume(volume, signal);
         await using _ = deferAsync(() => source.close());
-        const isSwap = destination.kind === "vm" && destination.disks.some((disk) => disk.target === target.target && disk.type === "swap");
-        if (!isSwap) rejectEmptyFile(volumeReference(volume), source);
         await fill(context, target, source);
       }
       return { consistency: "stopped" };

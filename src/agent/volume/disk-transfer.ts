@@ -14,12 +14,16 @@ import { STEPS } from "../../model/task/definitions.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import type { StoragePool, VolumeInfo, VolumeLocation } from "../../storage/pool.ts";
-import { attachCopy, diskLostError, requireNotEmptied, requirePool } from "../vm/disks/disks.ts";
-import { copyIntoFile, createMirrorTarget, rejectEmptyFile, requireSpaceFor } from "./new-file.ts";
+import { requirePool } from "../vm/disks/disks.ts";
+import { copyIntoFile, createMirrorTarget, requireSpaceFor } from "./new-file.ts";
 import { type JobContext, type JobHandler, pause, requireVm } from "../jobs/handler.ts";
 import { ignore } from "../../base/failures.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { expectDisk } from "../../model/volume/expected-file.ts";
+import { openVolume } from "../../storage/open-volume.ts";
+import { diskLostError, toDiskError } from "../vm/disks/errors.ts";
+import { attachCopy, verifyOpenDisk } from "../vm/disks/open-disk.ts";
 
 const POLL_MS = 250;
 const SYNC_TIMEOUT_MS = 3_600_000;
@@ -30,12 +34,13 @@ export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
     // The move may have ended since, and the guest would then be mirrored onto its own disk.
     requireTaskSinceRecovery(context.view(), context.task, "check `roost doctor`, then move the disks again");
     const pool = requirePool(context.pools, name, "target of the move");
-    const { ref, transfers } = await confirmMove(context);
+    const { vm, ref, transfers } = await confirmMove(context);
     const locations: VolumeLocation[] = [];
     const sizes: Record<string, number> = {};
     // One at a time, so that the space check of each disk sees what the previous ones took.
     for (const { disk, copy } of transfers) {
       const { target } = disk;
+      await verifyOpenDisk(context, vm, disk);
       const status = await callPatiently(context, (session) => session.diskStatus(ref, target));
       if (status.mirror === null) await createMirrorTarget(context, pool, copy, status);
       const to = await attachCopy(pool, copy, ref, context);
@@ -127,24 +132,24 @@ async function copyDisk(
   const existing = await to.stat(copy.file);
   if (existing !== null) return existing;
   const isRemote = !from.pool.shared && vm.homeNodeId !== context.job.nodeId;
-  const source = isRemote ? await openRemoteDisk(context, vm, disk) : await openLocalDisk(context, from, name, disk);
+  const source = await (isRemote ? openRemoteDisk(context, vm, disk) : openLocalDisk(context, vm, from, disk)).catch((error: unknown) => {
+    throw toDiskError(vm, { disk, pool: from, name }, error);
+  });
   if (source === null && !isOwnDisk(disk)) throw notFound("file", `${pool}/${name}`);
   if (source === null && mustExist(view(), vm, disk)) throw diskLostError(vm, { disk, pool: from, name });
   if (source === null) return null;
   await using _ = deferAsync(() => source.close());
-  // Another pool may round its size up, which would hide the loss.
-  if (isOwnDisk(disk)) requireNotEmptied(view(), vm, { disk, pool: from, name }, source.sizeBytes);
-  else rejectEmptyFile(`${pool}/${name}`, source);
   const what = `${disk.target} ${isRemote ? `from ${nodeName(view(), vm.homeNodeId ?? "")}` : `to pool ${copy.pool}`}`;
   return await copyIntoFile(context, to, copy, source.location, { what, compare: true });
 }
 
 /** @throws RoostError `conflict` if a process has the file open */
-async function openLocalDisk(context: JobContext, pool: StoragePool, name: string, { format }: DiskDefinition): Promise<OpenDisk | null> {
-  const info = await pool.stat(name);
-  if (info === null) return null;
-  const location = await pool.attach(name, { format, exclusive: true }, context);
-  return { location, sizeBytes: info.sizeBytes, close: () => Promise.resolve() };
+async function openLocalDisk(context: JobContext, vm: Vm, pool: StoragePool, disk: DiskDefinition): Promise<OpenDisk | null> {
+  const expected = expectDisk(context.view(), vm, disk);
+  const info = await pool.stat(expected.file);
+  // The next start replaces an empty file that nobody needs.
+  if (info === null || (info.sizeBytes === 0 && isOwnDisk(disk) && !mustExist(context.view(), vm, disk))) return null;
+  return { ...(await openVolume(pool, expected, { exclusive: true }, context)), close: () => Promise.resolve() };
 }
 
 async function openRemoteDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<OpenDisk | null> {

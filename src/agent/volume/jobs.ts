@@ -38,8 +38,10 @@ import { vmOwner, volumeMarkOwner } from "../vm/disks/disks.ts";
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { chooseFormat, hasFiles } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
-import { copyIntoFile, createBlankFile, type FileWriter, rejectEmptyFile, reportBytes, stampInMark, toCreateOptions } from "./new-file.ts";
+import { copyIntoFile, createBlankFile, type FileWriter, reportBytes, stampInMark, toCreateOptions } from "./new-file.ts";
 import { listOpenTasks } from "../../model/task/conflicts.ts";
+import { expectNewFile, expectSource, expectVolume } from "../../model/volume/expected-file.ts";
+import { growVolume, openVolume } from "../../storage/open-volume.ts";
 
 type Call = JobContext;
 
@@ -68,8 +70,7 @@ export const resizeVolumeJob: JobHandler<"resize-volume"> = {
   async run(call) {
     const [volume, pool] = findVolume(call);
     await pool.marks.check(volumeMarkOwner(volume), volume.generation ?? GENERATION, "none above");
-    rejectEmptyFile(volumeReference(volume), await pool.stat(volume.file));
-    const { sizeBytes } = await pool.resize(volume.file, volume.sizeBytes ?? 0, call);
+    const { sizeBytes } = await growVolume(pool, expectVolume(volume), volume.sizeBytes ?? 0, call);
     call.step(STEPS.diskGrown, `${volumeReference(volume)}, ${formatBytes(sizeBytes)}`);
     return {};
   },
@@ -172,11 +173,10 @@ async function fetchSource(volume: Volume, pool: StoragePool, call: Call): Promi
 
 /** Throws `conflict` if the volume is open, because the copy would be inconsistent. */
 async function requireUnusedVolume(reference: string, call: Call): Promise<VolumeLocation> {
-  const { pool: name, file } = parseVolumeReference(reference);
+  const { pool: name } = parseVolumeReference(reference);
   const pool = call.pools.get(name);
   if (pool === undefined) throw notFound("pool", name);
-  rejectEmptyFile(reference, await pool.stat(file));
-  return await pool.attach(file, { format: null, exclusive: true }, call);
+  return (await openVolume(pool, expectSource(call.view(), reference, call.job.nodeId), { exclusive: true }, call)).location;
 }
 
 /** Called once the volume has its own copy, or is abandoned. */
@@ -254,7 +254,7 @@ async function readMetadata(
   isVerbatim: boolean,
 ): Promise<VolumeMetadata> {
   if (volume.image === undefined || volume.copy === true || (isVerbatim && volume.checksum !== undefined)) return { format, sizeBytes };
-  const at = await pool.attach(volume.file, { format, exclusive: false }, call);
+  const { location: at } = await openVolume(pool, expectNewFile(volume.file, format), { exclusive: false }, call);
   if (at.kind !== "file") return { format, sizeBytes };
   const checksum = await computeChecksum(at.path, "sha256", `computing the checksum of ${volumeReference(volume)}`, call);
   return { format, sizeBytes, checksum };

@@ -21,7 +21,7 @@
  * Three copies do change the file of an existing volume, each in a way that survives a crash. `finish-restore` adds the blocks that an overlay
  * lacks, a replica merges a committed increment, and `save-disk` replaces the file that the user has named in one step.
  */
-import { exhausted, invalid, unavailable } from "../../base/errors.ts";
+import { exhausted, unavailable } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../model/pool/pool.ts";
 import type { StoragePolicy } from "../../model/pool/storage-policy.ts";
@@ -63,12 +63,6 @@ interface CopyRequest extends Pick<CreateVolumeOptions, "compare" | "keepBitmaps
   what?: string;
   /** Default: the size of the source. */
   sizeBytes?: number | null;
-}
-
-/** A file that was emptied is a valid raw disk. Copying or growing it would hide the loss behind a blank one. */
-export function rejectEmptyFile(what: string, found: Pick<VolumeInfo, "sizeBytes"> | null): void {
-  if (found?.sizeBytes === 0)
-    throw invalid("source", `${what} is an empty file, so its data is lost`, "restore the file, or use another source");
 }
 
 export async function copyIntoFile(

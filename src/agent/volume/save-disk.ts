@@ -7,7 +7,7 @@ import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { diskFileName, findAttachedVolume, listVmsWithTrashed, volumeNodeId } from "../../model/volume/volume.ts";
+import { findAttachedVolume, listVmsWithTrashed, volumeNodeId } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
@@ -15,7 +15,9 @@ import { requirePool } from "../vm/disks/disks.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { formatFromName } from "./jobs.ts";
 import { compareVolumes } from "../../storage/copy/copy-volume.ts";
-import { rejectEmptyFile, toCreateOptions } from "./new-file.ts";
+import { toCreateOptions } from "./new-file.ts";
+import { expectDisk, expectNewFile, expectOverwritten } from "../../model/volume/expected-file.ts";
+import { openVolume, resolveFile } from "../../storage/open-volume.ts";
 
 const COMPARE_TIMEOUT_MS = 24 * 3_600_000;
 
@@ -29,7 +31,6 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
     const pool = requirePool(pools, poolName, to);
     const source = await openDisk(context, vm, disk);
     await using _ = deferAsync(() => source.close());
-    rejectEmptyFile(`disk ${target}`, source);
     const from = source.location;
     const old = await pool.stat(file);
     const replace = old !== null && to === disk.source;
@@ -39,7 +40,7 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
       if (refusal !== null) throw refusal;
       if (!replace) return;
       // This refuses a file that is open, or that backs another image.
-      await pool.attach(file, { format: null, exclusive: true }, context);
+      await openVolume(pool, expectOverwritten(view(), to, job.nodeId), { exclusive: true }, context);
       await rejectAliases(view(), vm, pool, file);
     };
     await requireAllowed();
@@ -53,7 +54,12 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
       const options = toCreateOptions({ ...context, confirmAttempt }, { file }, `saving ${target} to ${to}`);
       await pool.clone(from, file, want, { ...options, compare: true, replace, mayNest: true });
     }
-    const saved = await pool.attach(file, { format: null, exclusive: false }, context);
+    const { location: saved, sizeBytes } = await openVolume(
+      pool,
+      expectNewFile(file, null),
+      { exclusive: false, mayBeBase: true },
+      context,
+    );
     // The file may be from an attempt that crashed before it could report.
     if (old !== null && !replace)
       await compareVolumes(from, saved, { what: `comparing ${to}`, timeoutMs: COMPARE_TIMEOUT_MS, signal }).catch((cause: unknown) => {
@@ -64,7 +70,7 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
     const checksum =
       isImage && "path" in saved ? await computeChecksum(saved.path, "sha256", `computing the checksum of ${to}`, context) : null;
     return {
-      volume: { format: saved.format, sizeBytes: (await pool.stat(file))?.sizeBytes ?? null, ...(checksum !== null && { checksum }) },
+      volume: { format: saved.format, sizeBytes, ...(checksum !== null && { checksum }) },
     };
   },
   undo: null,
@@ -77,17 +83,15 @@ async function openDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Prom
   if (volume !== undefined && (volumeNodeId(view, volume) ?? context.job.nodeId) !== context.job.nodeId)
     return await context.openVolume(volume, context.signal);
   const pool = requirePool(context.pools, disk.pool, disk.target);
-  const file = diskFileName(view, vm.id, disk);
-  const location = await pool.attach(file, { format: disk.format, exclusive: true }, context);
-  return { location, sizeBytes: (await pool.stat(file))?.sizeBytes ?? 0, close: () => Promise.resolve() };
+  return { ...(await openVolume(pool, expectDisk(view, vm, disk), { exclusive: true }, context)), close: () => Promise.resolve() };
 }
 
 /** The cluster compares names. Only this node sees that a symbolic link gives the file a second one, under which it may be another VM's disk. */
 async function rejectAliases(view: View, saver: Vm, pool: StoragePool, file: string): Promise<void> {
-  const path = await pool.file(file);
+  const path = await resolveFile(pool, file);
   const prefix = `${pool.pool.name}/`;
   for (const vm of listVmsWithTrashed(view))
     for (const other of listNeededFiles(vm, saver).filter((one) => one.startsWith(prefix)))
-      if ((await pool.file(other.slice(prefix.length)).catch(ignore(["not-found", "invalid", "denied"], null))) === path)
+      if ((await resolveFile(pool, other.slice(prefix.length)).catch(ignore(["not-found", "invalid", "denied"], null))) === path)
         throw precondition("save-refused", `VM ${vm.definition.name} uses ${prefix}${file} through the symbolic link ${other}`);
 }

@@ -281,6 +281,8 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "vm.retry": CLUSTER,
   "vm.unplugs": CLUSTER,
   "vm.rescue-disk": CLUSTER,
+  "volume.measure": CLUSTER,
+  "volume.overlay": CLUSTER,
   "volume.adopt-orphan": CLUSTER,
   "zone.set": CLUSTER,
 };

@@ -140,7 +140,7 @@ const METHOD_RULES: TenantMethods = {
     },
   },
 
-  ...forFields(ONE_VOLUME, "GetVolume", "ResizeVolume", "DetachVolume", "DeleteVolume"),
+  ...forFields(ONE_VOLUME, "GetVolume", "ResizeVolume", "DetachVolume", "AcceptVolumeFile", "DeleteVolume"),
   CreateVolume: { name: PLAIN, pool: POOL, node: NODE, format: PLAIN, vdc: VDC, policy: STORAGE_POLICY },
   CloneVolume: { volume: VOLUME, name: PLAIN, pool: POOL, node: NODE, policy: STORAGE_POLICY },
   SetVolume: { volume: VOLUME, name: PLAIN },

@@ -313,8 +313,8 @@ export const imageService: ApiHandlers<"ImageService"> = {
     for (const { volume } of found) requireReader(context, view, volume);
     const here = found.find(({ node }) => node.id === context.nodeId);
     if (here !== undefined) {
-      const { pool, file } = here.volume;
-      return yield* whileReadable(context, here.volume, context.subsystems.volumes.read({ pool, file, from, format }, context.signal));
+      const { volume } = here;
+      return yield* whileReadable(context, volume, context.subsystems.volumes.read({ volume, from, format }, context.signal));
     }
     const there = found.find(({ node }) => isResponsive(node));
     // A request for this node's own copy is never forwarded.

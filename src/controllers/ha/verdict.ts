@@ -58,7 +58,13 @@ const UNPROVEN: VmVerdict = {
 };
 
 const DISK_LOST: VmVerdict = { code: "disk-lost", reason: "one of its disks is missing or unreadable, so no other node could open it" };
-const LOST_DISK_CODES: ReadonlySet<string> = new Set<FindingCode>(["detached-disk", "lost-volume", "unreadable-disk"]);
+const LOST_DISK_CODES: ReadonlySet<string> = new Set<FindingCode>([
+  "detached-disk",
+  "lost-volume",
+  "damaged-volume",
+  "external-snapshot",
+  "unreadable-disk",
+]);
 
 export function isLostDisk({ code }: Problem): boolean {
   return LOST_DISK_CODES.has(code);

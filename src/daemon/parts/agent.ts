@@ -21,12 +21,10 @@ import {
   requirePool,
   poolsHealthy,
   cleanDisks,
-  growDiskInUse,
   vmOwner,
   prepareDisks,
   type PrepareOptions,
   rollbackPrepare,
-  locateCopy,
 } from "../../agent/vm/disks/disks.ts";
 import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vm/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vm/disks/pending-writes.ts";
@@ -86,6 +84,11 @@ import { openReplication } from "./replication.ts";
 import type { EdgeReconciler } from "../../agent/edge/reconciler.ts";
 import { openEdges } from "./edges.ts";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
+import { OverlayWatcher } from "../../agent/vm/disks/overlay-watcher.ts";
+import { createRecorder, createVolumeMeasurer, measureVolumes } from "../../agent/volume/measure.ts";
+import { listAttachedVolumes } from "../../model/volume/volume.ts";
+import { logFailure } from "../../base/failures.ts";
+import { growDiskInUse, locateCopy } from "../../agent/vm/disks/open-disk.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -168,6 +171,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const { captures, exports, replication } = copying;
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const stranded = new StrandedVms(nodeId);
+  const overlays = new OverlayWatcher({ nodeId, store, pools: () => pools.byName, driver, clock });
   const agent: Agent = new Agent(
     { nodeId, apiAddress, peerAddress, run, parallel: MAX_CONCURRENT_PLANS },
     {
@@ -181,6 +185,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
         releaseDisks: (vm) => captures.releaseDisks(vm.id),
         exports,
         seeds,
+        overlays,
+        hypervisor: handle.hypervisor,
       }),
       nodeInfo: health.describe,
       listStranded: () => stranded.list(store.view(), clock.monotonicMs(), ceph.isCutOff()),
@@ -220,6 +226,9 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     maintainSeeds(context, store, seeds, agent.ready);
     if (identity.witness === true) return;
     controllers.start(createVolumeTagger({ nodeId, store, listPools, ready: agent.ready, clock, log }));
+    controllers.start(createVolumeMeasurer({ nodeId, store, pools: () => pools.current(), ready: agent.ready }));
+    controllers.start(overlays);
+    controllers.start({ name: "overlay-collector", startsAfter: agent.ready, reconcile: () => overlays.recordEndedRuns() });
     captures.start(controllers);
     controllers.start(health.storeMonitor);
     replication.replicator.start(controllers);
@@ -442,18 +451,23 @@ interface DiskSources {
   /** Ends captures of the stopped VM. */
   releaseDisks: (vm: Vm) => Promise<void>;
   seeds: SeedStore;
+  overlays: OverlayWatcher;
+  hypervisor: AgentHandle["hypervisor"];
 }
 
 function createVmVolumes(
   context: PartContext,
   store: RaftStore,
   pools: PoolManager,
-  { waitForImages, releaseDisks, seeds, exports }: DiskSources,
+  { waitForImages, releaseDisks, seeds, exports, overlays, hypervisor }: DiskSources,
 ): VmVolumes {
+  const { nodeId } = context.identity;
+  const record = createRecorder(store, nodeId);
   const withSeed = async (vm: Vm, options: PrepareOptions, rows?: Pick<View, "volumes">): Promise<Attachments> => {
     await releaseDisks(vm);
     const prepared = await prepareDisks(rows ?? store.view(), vm, await pools.current(), {
       ...options,
+      record,
       backings: await exports.openBackings(vm),
       hostDisks: { blockDevices: context.config.blockDevices, cephDisks: store.view().cephDisks },
     });
@@ -479,17 +493,23 @@ function createVmVolumes(
       const rows = { volumes: arrived.view.volumes, cluster: view.cluster, nodes: view.nodes, pools: view.pools };
       return await withSeed(arrived.vm, { signal, arriving: true }, rows);
     },
-    describeLocalFiles: async (vm, session, ref) => await describeLocalFiles(store.view(), vm, await pools.current(), session, ref),
+    describeLocalFiles: async (vm, session, ref) =>
+      await describeLocalFiles({ view: () => store.view(), pools: await pools.current(), hypervisor }, vm, session, ref),
     offerBootFiles: async (vm, peer) => await offerBootFiles(store.view(), vm, await pools.current(), peer),
     receiveBootFiles: async (vm, offered, peer) => await receiveBootFiles(store.view(), vm, await pools.current(), offered, peer),
     createMemoryImage: async (vm, signal) => await createMemoryImage(store.view(), vm, await pools.current(), { signal }),
     findMemoryImage: async (vm, purpose) => await findMemoryImage(store.view(), vm, await pools.current(), purpose),
-    storeMemoryImage: async (vm) => await storeMemoryImage(store.view(), vm, await pools.current()),
+    storeMemoryImage: async (vm) => await storeMemoryImage(store.view(), vm, await pools.current(), record),
     unstageMemoryImage: (vmId) => unstageMemoryImages(store.view(), vmId, pools.byName),
     locateCopy: (copy, ref) => locateCopy(requirePool(pools.byName, copy.pool, copy.file), copy, ref),
     rollbackPrepare: async (vm, call) => await rollbackPrepare(store.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await cleanDisks(store.view(), vm, await pools.current(), call),
     grow: async (vm, disk) => await growDiskInUse(store.view(), vm, await pools.current(), disk),
+    measure: (vm) =>
+      measureVolumes(store.view(), nodeId, pools.byName, listAttachedVolumes(store.view(), vm))
+        .then(record)
+        .catch(logFailure(context.log, "failed to measure a VM's volumes")),
+    recordOverlays: (vmId) => overlays.record(vmId),
     recordClients: ({ vmId, generation }) => recordClients(pools.byName.values(), { owner: vmOwner(vmId), generation }, context.log),
     detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),
     poolsHealthy: async (vm) => exports.isServing(vm) && (await poolsHealthy(vm, pools.byName)),

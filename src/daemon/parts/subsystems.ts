@@ -34,7 +34,7 @@ import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 import type { TransferPart } from "./transfer.ts";
 import { waitForEdgeRelease } from "../host/shutdown.ts";
-import { rejectEmptyFile } from "../../agent/volume/new-file.ts";
+import { expectVolume } from "../../model/volume/expected-file.ts";
 import { openFileBrowser } from "./backups.ts";
 import type { Subsystems, Autoscaling } from "../../api/subsystems.ts";
 
@@ -136,7 +136,7 @@ function openVms(
     removeLeftover: (leftover) => leftovers.remove(leftover),
     async checkDisks(definitions, signal) {
       const vms = definitions.map((definition) => ({ id: newId(), definition }));
-      return await checkDisks(vms, await pools.current(), { signal });
+      return await checkDisks(store.view(), nodeId, vms, await pools.current(), { signal });
     },
     async describeUnmanaged(name) {
       const session = await hypervisor.driver.login();
@@ -169,11 +169,10 @@ function openConsoles(
 
 function openVolumes({ pools, transfers, iscsi, diskReplicas }: AgentPart): Subsystems["volumes"] {
   return {
-    async *read({ pool: name, file, from, format: wanted }, signal) {
-      const pool = await pools.require(name);
-      const info = await pool.stat(file);
-      rejectEmptyFile(`${name}/${file}`, info);
-      const format = wanted ?? (pool.staging && info?.format);
+    async *read({ volume, from, format: wanted }, signal) {
+      const pool = await pools.require(volume.pool);
+      const file = expectVolume(volume);
+      const format = wanted ?? (pool.staging && (await pool.stat(volume.file))?.format);
       if (format === undefined) yield* readVolume(pool, file, from, signal);
       else yield* (await import("../../storage/import/export.ts")).readConverted(pool, file, format, signal, wanted ? 0 : from);
     },

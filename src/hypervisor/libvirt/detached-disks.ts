@@ -13,10 +13,9 @@ import { findProcesses } from "../process/kill.ts";
 import { findTpmState } from "../process/tpm.ts";
 import { processMark } from "./domain-mark.ts";
 import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarget, textContent } from "./xml/elements.ts";
+import { STATUS_DIRS } from "../process/last-status.ts";
 
 const RUN_OPTIONS = { privileges: PRIVILEGES.openFiles, timeoutMs: 4_000, okExitCodes: [0, 1] };
-/** Where libvirtd keeps the current definition of each running domain. */
-const STATUS_DIR = "/run/libvirt/qemu";
 
 interface DiskFile {
   target: string;
@@ -43,7 +42,7 @@ export async function findDetachedDisks(ref: DomainRef, { tpmDir, readDefinition
   const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
   const command = qemu === undefined ? null : await nullIfGone(readFile(`/proc/${qemu.pid}/cmdline`, "utf8"));
   if (qemu === undefined || !command) return [];
-  const status = await nullIfGone(readFile(`${STATUS_DIR}/${/\0guest=([^,/\0]+)/.exec(command)?.[1] ?? ""}.xml`, "utf8"));
+  const status = await nullIfGone(readFile(`${STATUS_DIRS.live}/${/\0guest=([^,/\0]+)/.exec(command)?.[1] ?? ""}.xml`, "utf8"));
   const [named = ""] = /<domain [^]*<\/domain>/.exec(status ?? "") ?? [];
   // A compromised QEMU can put another domain's name into its command line.
   const xml = /<uuid>(.*?)</.exec(named)?.[1] === ref.vmId ? named : await readDefinition();

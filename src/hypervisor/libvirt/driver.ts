@@ -8,7 +8,7 @@ import { logFailure, markHandled } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
 import { directSession } from "../partial-session.ts";
-import type { Capabilities, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, OwnerFilter, Session } from "../driver.ts";
+import type { Capabilities, DiskChain, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, OwnerFilter, Session } from "../driver.ts";
 import { kill, listProcesses } from "../process/kill.ts";
 import { refKey, SessionCounter } from "../driver-helpers.ts";
 import { DEFAULT_CLIENT_OPTIONS, LibvirtClient, type LibvirtClientOptions } from "./rpc/client.ts";
@@ -28,6 +28,7 @@ import { LibvirtSession } from "./session.ts";
 import { listDeviceGroups } from "./host-devices.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
 import { type AccelerationMode, watchAcceleration } from "./acceleration.ts";
+import { DiskChainReader } from "./disk-chains.ts";
 
 export interface LibvirtDriverOptions {
   /** Only domains with the mark of this cluster are seen and touched. */
@@ -63,6 +64,7 @@ export class LibvirtDriver implements Driver {
   private readonly feed: EventFeed;
   private readonly counter: SessionCounter;
   private readonly health: HealthChecker;
+  private readonly chains = new DiskChainReader();
   /** Whether a domain process was ever seen. If libvirt has its own /proc, as in a container, a missing process proves nothing. */
   private seesProcesses = false;
   /** With and without KVM. */
@@ -186,6 +188,10 @@ export class LibvirtDriver implements Driver {
 
   detachedDisks(domain: DomainRef, { probe } = { probe: false }): Promise<DetachedDisk[]> {
     return new LibvirtSession(this.context, () => {}).detachedDisks(domain, probe);
+  }
+
+  diskChains(domain: DomainRef): Promise<DiskChain[] | null> {
+    return this.chains.read(domain);
   }
 
   async close(): Promise<void> {

@@ -29,6 +29,7 @@ import { emulationFindings } from "./guest-performance.ts";
 import { holdFindings } from "./retention.ts";
 import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { listOpenTasks } from "../task/conflicts.ts";
+import { type ListedFile, volumeFileFindings } from "./volume-files.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -42,7 +43,7 @@ export interface Inspection {
   /** Only in these pools does a file that is not among `volumes` count as absent. */
   listedPoolIds?: string[];
   /** The files in the pools that could be listed. */
-  volumes: { poolId: string; name: string; allocatedBytes: number; sizeBytes?: number }[];
+  volumes: ListedFile[];
   missingPools: PoolStatus[];
   detachedDisks?: (DetachedDisk & { vmId: string })[];
   leftovers?: Leftover[];
@@ -83,6 +84,7 @@ export function* diagnose(view: View, inspections: readonly Inspection[]): Steps
     networkFindings,
     macFindings,
     () => volumeFindings(view, inspections),
+    () => volumeFileFindings(view, inspections),
     heldTrashFindings,
     awaitedSurveyFindings,
     unsearchedPoolFindings,

@@ -77,6 +77,8 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "lost-detached-volume": "The volume belongs to no VM.",
   "lost-domain": NOT_DATA,
   "lost-volume": disks("missing"),
+  "damaged-volume": disks("damaged"),
+  "external-snapshot": disks("external snapshot"),
   network: NOT_DATA,
   "newer-data": disks("may be outdated"),
   "no-backup": backups("none"),

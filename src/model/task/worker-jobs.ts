@@ -68,7 +68,7 @@ const volumeMetadataSchema = objectSchema<VolumeMetadata>({
 export const VM_JOBS = {
   "check-disks": {
     ...BACKGROUND,
-    description: "Report each disk's size and allocated space, and whether its volume is missing or was replaced while in use",
+    description: "Report each disk's size and allocated space, and whether its volume is missing, damaged, or was replaced while in use",
     limit: "vm.operationTimeoutMs",
     params: object({ disk: optional(text) }),
     result: object({
@@ -76,7 +76,7 @@ export const VM_JOBS = {
         object({
           target: text,
           volume: text,
-          status: oneOf("ok", "not-created", "missing", "replaced"),
+          status: oneOf("ok", "not-created", "missing", "damaged", "replaced"),
           sizeBytes: wholeNumber,
           allocatedBytes: wholeNumber,
         }),

@@ -5,6 +5,8 @@ import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import type { Actions } from "../action.ts";
 import { IMAGE_PREFIX } from "../image/catalog.ts";
 
+const ACCEPTED_LOSS = "What is missing at its end will read as zeros, and an external snapshot that you have not merged will be lost.";
+
 export const VOLUME_ACTIONS = {
   SetVolume: {
     verb: "set",
@@ -109,6 +111,21 @@ export const VOLUME_ACTIONS = {
       verb: "Detach volume",
     }),
   },
+
+  AcceptVolumeFile: {
+    verb: "accept-file",
+    summary: "Accept a volume's file as it is now",
+    description:
+      "Accept a volume's file as it is now, after roost has refused it as shorter than recorded, of another format, or under an external snapshot. Its VM must be stopped.",
+    permission: "operator",
+    risk: "destroys",
+    command: ({ id }) => ({ type: "volume.accept-file", volumeId: id }),
+    ownCommand: "volume.accept-file",
+    confirm: ({ name }) => `Volume ${name} will be used as it is. ${ACCEPTED_LOSS}`,
+    report: () => "accepted as it is",
+    form: ({ name }) => ({ title: `Accept the file of ${name}`, about: ACCEPTED_LOSS, verb: "Accept file" }),
+  },
+
   DeleteVolume: {
     verb: "delete",
     summary: "Delete unused volumes",

@@ -1,5 +1,6 @@
 /** From release 0.1.0. Until level 8 is released, every change to stored rows adds a step here. */
 import { followRenamesInBackups } from "./backup-names.ts";
+import { recordKnownLengths } from "./from-4-to-8-lengths.ts";
 import { chainSteps, type Migration } from "./migration.ts";
 import { assignIds } from "./from-4-identity.ts";
 
@@ -72,5 +73,5 @@ export const FROM_4_TO_8: Migration = {
   from: 4,
   to: 8,
   prefixes: PREFIXES,
-  migrateTables: chainSteps(followRenamesInBackups, assignIds),
+  migrateTables: chainSteps(followRenamesInBackups, assignIds, recordKnownLengths),
 };

@@ -33,6 +33,27 @@ export const VOLUME_COMMANDS = {
   "volume.resize": command({ volumeId: text, sizeBytes: wholeNumber }),
   /** With `insteadOf`, the volume exchanges its file with that disk, and stays unattached. */
   "volume.attach": command({ volumeId: text, vmId: text, bus: oneOf("virtio", "scsi", "sata"), readonly: flag, insteadOf: optional(text) }),
+  /** From a node that has the files. A file that is about to be created again has `found` null. */
+  "volume.measure": command({
+    files: list(
+      object({
+        volumeId: text,
+        reference: text,
+        ifRevision: optional(wholeNumber),
+        found: nullable(object({ format: oneOf("qcow2", "raw"), lengthBytes: wholeNumber })),
+      }),
+    ),
+  }),
+  /** From the VM's node: the files of other tools that are above the disk's volume, as in `MeasuredFile`. */
+  "volume.overlay": command({
+    vmId: text,
+    generation: wholeNumber,
+    target: text,
+    reference: text,
+    paths: list(text),
+    staleOverlays: optional(list(text)),
+  }),
+  "volume.accept-file": command({ volumeId: text }),
   "volume.detach": command({ volumeId: text }),
   "volume.trash": command({ volumeId: text }),
   "volume.undelete": command({ volumeId: text, name: optional(text) }),

@@ -144,7 +144,12 @@ function recordFile(tx: Transaction, task: Task, job: Job, vm: Vm, { format, siz
     role: { kind: "standalone" } as const,
     createdAtMs: tx.atMs,
   };
-  const { copy: _copy, checksum: _checksum, ...base }: Partial<Volume> & Pick<Volume, keyof typeof created> = here ?? rows[0] ?? created;
+  const {
+    copy: _copy,
+    checksum: _checksum,
+    measured: _measured,
+    ...base
+  }: Partial<Volume> & Pick<Volume, keyof typeof created> = here ?? rows[0] ?? created;
   const id = here?.id ?? newVolumeId(tx, `${task.id}/${target}`);
   const source = msg("saved-disk", { reference: to, target, vm: vm.definition.name });
   const facts = { format, sizeBytes: Math.max(0, sizeBytes ?? 0), ...(checksum !== undefined && { checksum }) };

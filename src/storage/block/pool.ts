@@ -419,7 +419,10 @@ class BlockPool implements StoragePool {
 }
 
 /** Null if its device is gone. */
-function toVolumeInfo(name: string, { device, format, sizeBytes }: BlockVolume, sizes: Map<string, DeviceSize>): VolumeInfo | null {
+function toVolumeInfo(name: string, volume: BlockVolume, sizes: Map<string, DeviceSize>): VolumeInfo | null {
+  const { device, format, sizeBytes } = volume;
   const found = sizes.get(device);
-  return found === undefined ? null : { name, format, sizeBytes, allocatedBytes: found.allocatedBytes };
+  if (found === undefined) return null;
+  const isTruncated = found.sizeBytes < computeDeviceBytes(volume);
+  return { name, format, sizeBytes, allocatedBytes: found.allocatedBytes, ...(isTruncated && { isTruncated }) };
 }

@@ -6,13 +6,16 @@ import type { DiskReader, OpenDisk } from "./disk-reader.ts";
 import { exportUnlocked } from "./export.ts";
 import { NbdClient } from "./nbd-client.ts";
 import { ALLOCATION_CONTEXT } from "./nbd-protocol.ts";
+import type { ExpectedFile } from "../../model/volume/expected-file.ts";
+import { openFile, openVolume } from "../open-volume.ts";
 
 const PART_BYTES = 2 ** 20;
 
 /** Yields the bytes of its file from an offset, or those of its raw disk if the pool has no files. */
-export async function* readVolume(pool: StoragePool, name: string, from: number, signal: AbortSignal): AsyncGenerator<FilePart> {
-  if (pool.staging === undefined) return yield* readParts(await pool.file(name), from, signal);
-  const served = await exportUnlocked(await pool.attach(name, { format: "raw", exclusive: false }, { signal }), undefined);
+export async function* readVolume(pool: StoragePool, expected: ExpectedFile, from: number, signal: AbortSignal): AsyncGenerator<FilePart> {
+  if (pool.staging === undefined) return yield* readParts(await openFile(pool, expected), from, signal);
+  const { location } = await openVolume(pool, expected, { exclusive: false }, { signal });
+  const served = await exportUnlocked(location, undefined);
   await using _ = deferAsync(() => served.close());
   using client = await NbdClient.connect(served.address, ALLOCATION_CONTEXT, signal);
   const totalBytes = client.sizeBytes;

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { copyFile, lstatExact, readFile, syncFile, truncate, writeFile } from "../../base/files/no-follow.ts";
 import { nullIfMissing } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
-import type { FileVersion, PoolFiles, ScratchFile, ScratchUsage } from "../pool.ts";
+import type { FileVersion, OverlayFile, PoolFiles, ScratchFile, ScratchUsage } from "../pool.ts";
 import { listTemps, sweepTemps, TempFile } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
 import { errorCode, toPoolError } from "./errors.ts";
@@ -13,23 +13,29 @@ import { createFileMarks } from "./mark-files.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import { readMount } from "./mount.ts";
 import { isNetworkMount } from "../../model/pool/mount.ts";
+import { isTruncated } from "../images/truncation.ts";
+import { findOverlays } from "./overlays.ts";
 
 /** What file systems without reflinks answer. */
 const NO_REFLINK = ["ENOTSUP", "EOPNOTSUPP", "ENOTTY", "EINVAL", "EXDEV", "ENOSYS", "EPERM"];
 
 const FLUSH_TIMEOUT_MS = 120_000;
+/** After a crash, all tables of a large image may have to be read. */
+const SCAN_TIMEOUT_MS = 600_000;
 const MAX_COMPARED_BYTES = 2 ** 26;
 
 export class DirFiles implements PoolFiles {
   readonly #dir: PoolDir;
   readonly #guard: FileGuard;
   readonly #pool: PoolWithPath;
+  readonly #rawPaths: () => Promise<ReadonlySet<string>>;
   #hasReflink: boolean | null = null;
 
-  constructor(dir: PoolDir, guard: FileGuard, pool: PoolWithPath) {
+  constructor(dir: PoolDir, guard: FileGuard, pool: PoolWithPath, rawPaths: () => Promise<ReadonlySet<string>>) {
     this.#dir = dir;
     this.#guard = guard;
     this.#pool = pool;
+    this.#rawPaths = rawPaths;
   }
 
   /** Tries it, because XFS, ZFS and NFS have reflinks only in some versions and configurations. */
@@ -58,6 +64,26 @@ export class DirFiles implements PoolFiles {
   async version(name: string): Promise<FileVersion | null> {
     const found = await this.#dir.withPool(`inspecting ${name}`, async () => await nullIfMissing(lstatExact(await this.#dir.locate(name))));
     return found === null ? null : { inode: String(found.ino), modified: `${found.mtimeNs} ${found.size}` };
+  }
+
+  async listTruncated(names: readonly string[]): Promise<string[]> {
+    const scan = async (): Promise<string[]> => {
+      const truncated: string[] = [];
+      for (const name of names) {
+        const path = await this.#dir.locate(name);
+        if (await nullIfMissing(isTruncated(path, path.endsWith(".raw") ? "tpm" : "qcow2"))) truncated.push(name);
+      }
+      return truncated;
+    };
+    return await this.#run("checking the length of images", scan, SCAN_TIMEOUT_MS);
+  }
+
+  listOverlays(names: readonly string[]): Promise<OverlayFile[]> {
+    return this.#dir.withPool("searching for external snapshots", async () => {
+      const bases = new Map<string, string>();
+      for (const name of names) bases.set(await this.#dir.locate(name), name);
+      return await findOverlays(bases, await this.#rawPaths());
+    });
   }
 
   async flush(name: string): Promise<void> {

@@ -30,8 +30,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
     // Deleting checks the file's lock, which takes a process.
     if ((await pool.files?.version(incrementName(name, number))) !== null) await pool.delete(incrementName(name, number));
   };
-  // Its increments are overlays.
-  const openReplica = (name: string) => pool.attach(name, { format: null, exclusive: false, mayBeBase: true });
+  const openReplica = (name: string) => pool.attach(name, { format: null, exclusive: false });
   return {
     discard,
 

@@ -21,7 +21,6 @@ import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
 import { formatDiskAddress, type FileAddress } from "../../model/volume/disk.ts";
-import type { RawFile } from "../../model/pool/raw-files.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/pool/pool.ts";
 import { measureVolume } from "../copy/copy-volume.ts";
 import { runTool, type ToolCommand, type ToolFiles } from "../confine.ts";
@@ -45,7 +44,6 @@ import { createFileMarks, isMarkName } from "./mark-files.ts";
 import { checkMounted, isWithin, protectMount, readMount, unprotectMount } from "./mount.ts";
 import { ensureNfsMount, unmountNfs } from "./nfs.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
-import { requireNoOverlay } from "./overlays.ts";
 import {
   type AttachRequest,
   type CallOptions,
@@ -93,7 +91,7 @@ export class DirPool implements StoragePool {
   readonly #limits: PoolLimits;
   readonly #guard: FileGuard;
   readonly #allowedDirs: HostDirs | undefined;
-  readonly #rawFiles: () => readonly RawFile[];
+  readonly #rawFiles: () => readonly string[];
   readonly #dir: PoolDir & { path: string };
   ownerProblem: OwnerProblem | null = null;
   #swept = false;
@@ -123,7 +121,7 @@ export class DirPool implements StoragePool {
     this.marks = createFileMarks(dir, options.nodeId, pool.name);
     this.downloads = new DirDownloads(dir);
     this.uploads = new DirUploads(dir);
-    this.files = new DirFiles(dir, this.#guard, pool);
+    this.files = new DirFiles(dir, this.#guard, pool, () => this.#rawPaths());
     this.overlays = createOverlays(this, dir, (...args) => this.#createAtomically(...args), options.limits);
     this.increments = createIncrements(this, dir, (...args) => this.#createAtomically(...args), options.limits);
   }
@@ -517,8 +515,6 @@ export class DirPool implements StoragePool {
     const { format, hasBitmaps } = requireUsableImage(name, found.header, want.format, want.hasBacking);
     const location = { kind: "file" as const, path: found.path, format };
     if (want.exclusive) await this.#requireUnused(found.path, "anyone", work, options);
-    if (want.exclusive || want.mayBeBase !== true)
-      await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.#dir.path, this.#rawFiles()), work));
     // A broken bitmap prevents resizing, but must not prevent a start.
     if (want.exclusive && hasBitmaps === true) await removeBitmaps(found.path, "broken").catch(ignore(ANY_OPERATIONAL));
     return location;
@@ -562,8 +558,7 @@ export class DirPool implements StoragePool {
   }
 
   #rawPaths(): Promise<Set<string>> {
-    const confirmed = this.#rawFiles().filter(({ isConfirmed }) => isConfirmed);
-    return resolveFiles(this.#dir.path, confirmed);
+    return resolveFiles(this.#dir.path, this.#rawFiles());
   }
 
   async #requireUnused(path: string, users: LockScope, work: string, options: CallOptions | undefined): Promise<void> {

@@ -4,9 +4,9 @@
  */
 import { join } from "node:path";
 import { open, resolveLinks } from "../../base/files/no-follow.ts";
-import { invalid, notFound, nullIfMissing } from "../../base/errors.ts";
+import { notFound, nullIfMissing } from "../../base/errors.ts";
 import { errorCode } from "./errors.ts";
-import { type ImageHeader, rawHeader, readImageHeader } from "../images/header.ts";
+import { foreignFormatError, type ImageHeader, rawHeader, readImageHeader } from "../images/header.ts";
 import type { VolumeInfo } from "../pool.ts";
 
 /** A regular file inside the pool, links resolved. */
@@ -17,9 +17,9 @@ export interface VolumeFile {
 }
 
 /** Returns the real paths of those files, so that a symbolic link cannot give a raw disk a second, unrecorded name. */
-export async function resolveFiles(directory: string, files: readonly { name: string }[]): Promise<Set<string>> {
+export async function resolveFiles(directory: string, names: readonly string[]): Promise<Set<string>> {
   const paths = new Set<string>();
-  for (const { name } of files) {
+  for (const name of names) {
     try {
       paths.add(await resolveLinks(join(directory, name)));
     } catch (error) {
@@ -40,7 +40,7 @@ export async function inspectVolumeFile(path: string, name: string, isRaw: boole
 
 export function toVolumeInfo(name: string, found: VolumeFile): VolumeInfo {
   const { header, allocatedBytes } = found;
-  if (header.format === "foreign") throw invalid("name", `${name} is in ${header.name} format, which is not supported for volumes`);
+  if (header.format === "foreign") throw foreignFormatError(name, header.name);
   return {
     name,
     format: header.format,

@@ -4,7 +4,7 @@
  */
 import type { FileHandle } from "node:fs/promises";
 import { lstat, open } from "../../base/files/no-follow.ts";
-import { invalid, notFound } from "../../base/errors.ts";
+import { invalid, notFound, type RoostError } from "../../base/errors.ts";
 import { lastOutputLine, type RunOptions } from "../../base/process/run.ts";
 import { MAX_DISK_BYTES } from "../../model/vm/validate-disks.ts";
 import { errorCode } from "../dir/errors.ts";
@@ -177,14 +177,7 @@ export function requireUsableImage(
   mayHaveBacking = false,
 ): { format: VolumeFormat; sizeBytes: number; hasBitmaps?: true } {
   const actual = header.format === "foreign" ? header.name : header.format;
-  // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
-  const convert = `if you trust its source, convert it with \`qemu-img convert -f ${actual} -O qcow2 FILE NEW_FILE\``;
-  if (header.format === "foreign")
-    throw invalid(
-      "format",
-      `${name} is in ${actual} format, which cannot be used as a disk`,
-      actual === "qed" ? convert : "convert it with `roost volume import`",
-    );
+  if (header.format === "foreign") throw foreignFormatError(name, actual);
   if (format !== null && format !== header.format)
     throw invalid(
       "format",
@@ -194,8 +187,18 @@ export function requireUsableImage(
         : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw",
     );
   if (header.trouble !== null && !(mayHaveBacking && header.hasBacking === true))
-    throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
+    throw invalid("name", `${name} cannot be used: ${header.trouble}`, describeConversion(actual));
   return { format: header.format, sizeBytes: header.sizeBytes, ...(header.hasBitmaps === true && { hasBitmaps: true }) };
+}
+
+export function foreignFormatError(name: string, format: string): RoostError {
+  const hint = format === "qed" ? describeConversion(format) : "convert it with `roost volume import`";
+  return invalid("format", `${name} is in ${format} format, which cannot be used as a disk`, hint);
+}
+
+/** Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition. */
+function describeConversion(format: string): string {
+  return `if you trust its source, convert it with \`qemu-img convert -f ${format} -O qcow2 FILE NEW_FILE\``;
 }
 
 /** Identifies an image file. Throws `invalid`, using `name` in the message, if it is clearly not a disk or is one that roost cannot use. */

@@ -10,6 +10,8 @@ import { readVolume } from "../copy/read-volume.ts";
 import { readParts } from "../dir/atomic-files.ts";
 import type { CreateVolumeOptions, FilePart, StoragePool, VolumeLocation } from "../pool.ts";
 import { Workspace } from "./workspace.ts";
+import type { ExpectedFile } from "../../model/volume/expected-file.ts";
+import { openVolume } from "../open-volume.ts";
 
 /** vSphere and OVF importers accept only stream-optimized vmdk files. */
 const FORMAT_OPTIONS: Partial<Record<ExportFormat, string>> = {
@@ -70,14 +72,14 @@ export async function* runExport<T>(
 /** Converts a volume into a scratch file and streams that. Until then, it yields only the progress. */
 export async function* readConverted(
   pool: StoragePool,
-  name: string,
+  expected: ExpectedFile,
   format: ExportFormat,
   signal: AbortSignal,
   from = 0,
 ): AsyncGenerator<ExportPart> {
-  const volume = await pool.attach(name, { format: null, exclusive: false, mayBeBase: true }, { signal });
+  const { location: volume } = await openVolume(pool, expected, { exclusive: false, mayBeBase: true }, { signal });
   // The unused part of a qcow2 device may hold the data of deleted volumes.
-  if (volume.format === format && (format === "raw" || volume.kind === "file")) return yield* readVolume(pool, name, from, signal);
+  if (volume.format === format && (format === "raw" || volume.kind === "file")) return yield* readVolume(pool, expected, from, signal);
   await using space = new Workspace(pool, signal);
   const { path } = await space.createScratch();
   yield* runExport(pool, signal, (progress) => exportDisk(volume, { path, format }, { signal: space.signal, progress }));

@@ -56,6 +56,7 @@ function VolumeActions({ volume }: { volume: Volume__Output }): JSX.Element | nu
           {item("Clone", unlessReady, (forms) => forms.cloneVolume(volume))}
           {item("Rename", null, (forms) => forms.actionForm("volume", "SetVolume", volume))}
           <hr />
+          {item("Accept file", unlessReady, (forms) => forms.actionForm("volume", "AcceptVolumeFile", volume))}
           {item("Delete", unlessUnused, (forms) => forms.actionForm("volume", "DeleteVolume", volume))}
         </>
       )}

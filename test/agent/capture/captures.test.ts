@@ -21,6 +21,8 @@ import { BackupSeries, INTERRUPTED, capturingNode, DISK_BYTES, MIB, readDisk, ty
 import type { FailedCheck } from "../../../src/model/health/doctor.ts";
 import { errorWith } from "../../support/messages.ts";
 import { runUnconfined } from "../../support/real/programs.ts";
+import { expectNewFile } from "../../../src/model/volume/expected-file.ts";
+import { openVolume } from "../../../src/storage/open-volume.ts";
 
 const CLUSTER_BYTES = 65_536;
 const checkpoint = { series: "store", name: "new", since: null };
@@ -273,5 +275,9 @@ t.test("a stopped VM whose latest data is in an external snapshot", async (t) =>
   execFileSync("qemu-img", ["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b", path, `${path}.external`]);
   await vm.act("force-shutdown");
   for (const request of [{}, { checkpoint }]) await t.rejects(vm.capture(request, readNothing), /outside of roost/);
-  await t.rejects(node.pool.attach(basename(path), { format: null, exclusive: true }), /outside of roost/, "a start still notices it");
+  await t.rejects(
+    openVolume(node.pool, expectNewFile(basename(path), null), { exclusive: true }),
+    /outside of roost/,
+    "a start still notices it",
+  );
 });

@@ -19,7 +19,7 @@ t.test("increments", async (t) => {
   await node.untilWritten(vm);
   const nameCopy = ({ disk }: CapturedDisk): string => `copy-${disk.target}.${disk.format}`;
   const readCopy = async (one: CapturedDisk): Promise<Buffer> => {
-    const location = await pool.attach(nameCopy(one), { format: null, exclusive: false, mayBeBase: true });
+    const location = await pool.attach(nameCopy(one), { format: null, exclusive: false });
     return await readDisk({ ...one, location, sizeBytes: (await pool.stat(nameCopy(one)))!.sizeBytes });
   };
   let copies: Buffer[] = [];

@@ -181,7 +181,16 @@ tap.test("a tenant manages the volumes of their own vdc, and no others", async (
   store.state.volumes.write(row.id, row);
   for (const [id, volume] of store.state.volumes) store.state.volumes.write(id, { ...volume, state: "ready" });
   await stopped(olga, vm("web1", "web"));
-  const methods = ["AttachVolume", "ResizeVolume", "SetVolume", "DetachVolume", "CloneVolume", "DeleteVolume", "UndeleteVolume"] as const;
+  const methods = [
+    "AttachVolume",
+    "ResizeVolume",
+    "SetVolume",
+    "DetachVolume",
+    "AcceptVolumeFile",
+    "CloneVolume",
+    "DeleteVolume",
+    "UndeleteVolume",
+  ] as const;
   for (const method of methods) {
     const name = method.toLowerCase();
     const fields = { vm: "web1", name, sizeBytes: 1_024 };

@@ -28,6 +28,7 @@ import { findFile, streamRange } from "../../../src/storage/import/source.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { serveImage } from "../../support/fakes/image-server.ts";
 import { poolRow } from "../support.ts";
+import { expectNewFile } from "../../../src/model/volume/expected-file.ts";
 
 const SEED = process.env["ROOST_SEED"] ?? String(Date.now());
 const SAMPLED_STEPS = 3;
@@ -75,7 +76,7 @@ const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget" | "o
     importDisk(pool, "new.raw", { name: "disk", file: (await findFile(await pool.file("disk.qcow2")))! }, { confirm: null }),
   resize: (pool) => pool.resize("disk.qcow2", 2 * SIZE),
   delete: (pool) => pool.delete("disk.raw"),
-  file: (pool) => drain(readVolume(pool, "disk.raw", 0, signal)),
+  file: (pool) => drain(readVolume(pool, expectNewFile("disk.raw", null), 0, signal)),
   async attach(pool) {
     const disk = { source: await pool.attach("disk.raw", { format: "raw", exclusive: true }), device: "disk" } as DiskAttachment;
     await chownForQemu({ uid: 1, gid: 1 }, { disks: [disk] });
@@ -117,7 +118,7 @@ const JOBS: Record<string, Job> = {
   overwrite: async (pool) => copyVolume(await locate(pool, "disk.qcow2"), await locate(pool, "disk.raw"), { what: "x", timeoutMs: 60_000 }),
   checksum: async (pool) => computeChecksum(await pool.file("disk.raw"), "sha256", "x", {}),
   bitmaps: async (pool) => changeBitmaps(await pool.file("disk.qcow2"), { remove: [], add: ["one"] }),
-  export: (pool) => drain(readConverted(pool, "disk.qcow2", "vmdk", signal)),
+  export: (pool) => drain(readConverted(pool, expectNewFile("disk.qcow2", null), "vmdk", signal)),
   "import a host file": () => openHostImage(join(dir, "disk.qcow2"), hostDirs),
   async "import a stream"(pool) {
     await importDisk(

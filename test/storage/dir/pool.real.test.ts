@@ -241,7 +241,7 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
 await t.test("a header that a guest forged in a raw disk is only data", async (t) => {
   const root = t.testdir({ pool: { "one.img": Buffer.alloc(MIB), "two.img": Buffer.alloc(MIB) }, secret: "HOST-SECRET".padEnd(MIB) });
   const directory = join(root, "pool");
-  const rawFiles = () => ["one.img", "two.img"].map((name) => ({ name, isConfirmed: true }));
+  const rawFiles = () => ["one.img", "two.img"];
   const pool = await openPool(poolRow(directory), { nodeId: "a", mayInitialise: true, rawFiles });
   await symlink("one.img", join(directory, "alias.img"));
   const forgeries = [

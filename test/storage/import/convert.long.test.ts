@@ -14,6 +14,7 @@ import { importDisk } from "../../../src/storage/import/convert.ts";
 import { readConverted } from "../../../src/storage/import/export.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { describeExtent, DISK, MIB, setUp } from "./support.ts";
+import { expectNewFile } from "../../../src/model/volume/expected-file.ts";
 
 t.setTimeout(900_000);
 
@@ -149,7 +150,7 @@ await t.test("every export can be imported again", async (t) => {
   await importDisk(pool, "image", await open("disk.raw"), { format: "qcow2", confirm: null });
   for (const format of EXPORT_FORMATS) {
     const parts: Uint8Array[] = [];
-    for await (const { data } of readConverted(pool, "image", format, new AbortController().signal)) parts.push(data);
+    for await (const { data } of readConverted(pool, expectNewFile("image", null), format, new AbortController().signal)) parts.push(data);
     writeFileSync(join(dir, `out.${format}`), Buffer.concat(parts));
   }
   t.same(listPool(), ["image"]);

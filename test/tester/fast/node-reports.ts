@@ -72,7 +72,14 @@ function describeNode({ pools, networks, backupStores }: View, { machine }: Host
 
 export function inspectHost(view: View, host: Host, storage: Storage): InspectNodeResponse__Output & { missingPools: [] } {
   const volumes = [...view.pools.values()].flatMap(({ id: poolId, name: pool }) =>
-    [...storage.list(host.name, pool)].map(([name, { sizeBytes }]) => ({ poolId, name, sizeBytes, allocatedBytes: 0, vmId: "" })),
+    [...storage.list(host.name, pool)].map(([name, { sizeBytes }]) => ({
+      poolId,
+      name,
+      sizeBytes,
+      allocatedBytes: 0,
+      format: "",
+      isTruncated: false,
+    })),
   );
   return {
     nodeId: host.nodeId,

@@ -1,5 +1,5 @@
 /** Carries out the plans of the product's VM reconciler on a host in memory. It stands in for the agent's loop, its executor and the hypervisor. */
-import { DiskLostError } from "../../../src/agent/vm/disks/disks.ts";
+import { DiskLostError } from "../../../src/agent/vm/disks/errors.ts";
 import { waitForImages } from "../../../src/agent/vm/disks/wait-for-images.ts";
 import { type DeviceChanges, diffDevices } from "../../../src/agent/vm/hotplug.ts";
 import { ClaimLostError } from "../../../src/agent/vm/operations.ts";

@@ -1,5 +1,5 @@
 /** The pools of all nodes. A file is a name, a size and one word. */
-import { diskLostError } from "../../../src/agent/vm/disks/disks.ts";
+import { diskLostError } from "../../../src/agent/vm/disks/errors.ts";
 import { exhausted, notFound, unavailable } from "../../../src/base/errors.ts";
 import type { Random } from "../../../src/base/random.ts";
 import { findPoolByName } from "../../../src/model/pool/pool.ts";

@@ -134,9 +134,13 @@ export class Image implements ReadableDisk {
     header.writeBigUInt64BE(BigInt(metadata.sizeBytes), 24);
     header.writeBigUInt64BE(BigInt(Object.keys(metadata.bitmaps).length > 0), 88);
     const data = Buffer.concat([header, Buffer.from(metadata.backing + JSON.stringify(metadata), "latin1")]);
+    // An empty L1 table at the end tells the product how long the file must be. Like a real one, it never shrinks.
+    data.writeUInt32BE(9, 20);
+    data.writeBigUInt64BE(BigInt(data.length), 40);
+    const size = Math.max(this.inode.size, data.length);
     this.inode.requireWorking();
     this.inode.setPage(0, data);
-    if (this.inode.kind === "file") this.inode.size = data.length;
+    if (this.inode.kind === "file") this.inode.size = size;
   }
 }
 

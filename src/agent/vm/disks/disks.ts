@@ -14,10 +14,10 @@ import {
   type Violation,
 } from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/units.ts";
-import type { Attachments, DirectBoot, DiskAttachment, DomainRef } from "../../../hypervisor/driver.ts";
+import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
-import { formatDiskAddress, type NbdAddress } from "../../../model/volume/disk.ts";
+import type { NbdAddress } from "../../../model/volume/disk.ts";
 import {
   NETWORK_TPM_BYTES,
   listPossibleNvramDisks,
@@ -27,8 +27,8 @@ import {
   listNvramDisks,
 } from "../../../model/volume/nvram.ts";
 import { getPoolDriver } from "../../../model/pool/drivers.ts";
-import { getCacheMode, getSpaceLevel, formatVolumeLocation, hasFiles } from "../../../model/pool/pool.ts";
-import { diskFileName, findAttachedVolume, mayHoldData, type Volume, mustExist } from "../../../model/volume/volume.ts";
+import { getCacheMode, getSpaceLevel, hasFiles } from "../../../model/pool/pool.ts";
+import { diskFileName, findAttachedVolume, mayHoldData, type Volume, mustExist, volumeReference } from "../../../model/volume/volume.ts";
 import { isGeneratedFileName } from "../../../model/volume/names.ts";
 import { isWritten } from "../../../model/volume/written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "../../../model/volume/own-disk.ts";
@@ -38,7 +38,15 @@ import type { RefusedDisk } from "../../../model/vm/records.ts";
 import { STEPS } from "../../../model/task/definitions.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { Mark } from "../../../storage/generation-marks.ts";
-import type { AttachRequest, CallOptions, DeleteOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
+import type {
+  AttachRequest,
+  CallOptions,
+  DeleteOptions,
+  StoragePool,
+  VolumeHolder,
+  VolumeInfo,
+  VolumeLocation,
+} from "../../../storage/pool.ts";
 import { DiskLockedError, fenceEarlierGenerations, rethrowAsWait } from "./pool-access.ts";
 import { findTemplateNvram, groupImageCopies } from "../../../model/image/image.ts";
 import { getKernelCmdline } from "../../../model/vm/root-device.ts";
@@ -46,19 +54,26 @@ import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
 import { toViolation } from "./violations.ts";
 import { withNewSwap } from "./swap.ts";
-import { describeDisk } from "../../../model/volume/data-loss.ts";
 import { checkNewerFiles } from "./newer-files.ts";
-import { RESCUE_FIRST } from "../../../model/volume/detached-disks.ts";
-import { copyIntoFile, createBlankFile, rejectEmptyFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
+import { copyIntoFile, createBlankFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
 import { pick } from "../../../base/pick.ts";
+import { expectDisk, type ExpectedFile, expectRecreated, expectSource, getNodeId } from "../../../model/volume/expected-file.ts";
+import type { ReadableDisk } from "../../../storage/copy/disk-reader.ts";
+import { growVolume, openFile, openVolume } from "../../../storage/open-volume.ts";
+import { type Measurement, type RecordMeasurements, toMeasurements } from "../../volume/measure.ts";
+import { diskLostError, DiskOutdatedError, toDiskError } from "./errors.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
 
 type Rows = Pick<View, "volumes">;
 
-/** Returns the file name of a disk that the VM owns. */
-type NameFile = (disk: DiskDefinition) => string;
+/** What the cluster has recorded about the files that a definition names. */
+export interface ExpectedFiles {
+  disk(disk: DiskDefinition): ExpectedFile;
+  /** A kernel, an initrd, or a file that is copied. */
+  source(reference: string): ExpectedFile;
+}
 
 export type PrepareOptions = VolumeCall & {
   /** The VM is arriving by live migration. */
@@ -70,6 +85,8 @@ export type PrepareOptions = VolumeCall & {
   /** The exports that supply the missing blocks of disks that are being restored, by target. */
   backings?: ReadonlyMap<string, NbdAddress>;
   hostDisks?: HostDiskOptions;
+  /** Gets the format and length of the writable disks, before a guest can change them. */
+  record?: RecordMeasurements;
   /** Times the pools' fences. Absent: the system clock. */
   clock?: Clock;
 };
@@ -80,12 +97,6 @@ type PlanOptions = CallOptions &
     isIrreplaceable?: (disk: DiskDefinition) => boolean;
   };
 
-/** The volume is missing, or lacks the guest's latest writes. It is never recreated, and older data is never used instead. */
-export class DiskLostError extends RoostError {}
-
-/** The volume is intact, but another file may have replaced it after the time of a restored state. Only an operator can choose between them. */
-export class DiskOutdatedError extends RoostError {}
-
 /** A disk, with everything that its definition refers to. */
 interface DiskPlan {
   disk: DiskDefinition;
@@ -93,6 +104,7 @@ interface DiskPlan {
   pool: StoragePool;
   /** The volume's name in `pool`. */
   name: string;
+  expected: ExpectedFile;
   /** True if roost creates the volume, empty or from `source`. False if the source is used in place. */
   own: boolean;
   source: VolumeLocation | null;
@@ -126,12 +138,15 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
   const newer = only === undefined ? await checkNewerFiles(view, vm, pools.values()) : null;
   if (newer !== null) throw new DiskOutdatedError({ kind: "precondition", code: "newer-generation", reason: newer.reason }, newer.hint);
-  const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
+  const files: ExpectedFiles = {
+    disk: (disk) => expectDisk(view, vm, disk),
+    source: (reference) => expectSource(view, reference, getNodeId(vm)),
+  };
   const volumes = findVolumes(view, vm.id, requested.disks, pools);
   const nvramSource =
     requested === definition && definition.firmware !== undefined ? findTemplateNvram(view, groupImageCopies(view), vm) : null;
   const isIrreplaceable = (disk: DiskDefinition): boolean => mustExist(view, vm, disk);
-  const { boot, plans } = await planVolumes(requested, nameFile, pools, { ...options, nvramSource, isIrreplaceable });
+  const { boot, plans } = await planVolumes(requested, files, pools, { ...options, nvramSource, isIrreplaceable });
 
   const disks: DiskAttachment[] = [];
   for (const disk of requested.disks.filter(isHostDisk))
@@ -151,9 +166,8 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
     if (!step.own) continue;
     const there = await step.pool.stat(step.name);
     if (there !== null) {
-      requireNotEmptied(view, vm, step, there.sizeBytes);
       // The plan has no source for a file that exists.
-      if (!arriving && isReplaceableEmptyFile(vm, step, there) && (await removeVolume(step.pool, step.name, options)))
+      if (!arriving && isReplaceable(vm, step, there) && (await removeVolume(step.pool, step.name, options)))
         return await prepareVolumes(view, vm, pools, options);
       if (!arriving && (step.disk.sizeBytes ?? 0) > there.sizeBytes) small.add(step);
       continue;
@@ -167,13 +181,20 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
     missing.add(step);
   }
 
+  await options?.record?.([...missing].flatMap(forgetMeasurement));
+  const measurements: Measurement[] = [];
   const nvrams: Pick<Attachments, "firmware" | "tpm"> = {};
   for (const step of plans) {
-    if (missing.has(step)) await createVolume(withVolumeSize(view, vm, step), holder, options);
-    const source = await attachVolume(step, holder, marks.get(step.pool), options);
+    if (missing.has(step)) {
+      await createVolume(withVolumeSize(view, vm, step), holder, options);
+      step.expected = expectRecreated(step.expected);
+    }
+    const opened = await attachVolume(vm, step, holder, marks.get(step.pool), options);
+    const { location: source } = opened;
     const backing = options?.backings?.get(step.disk.target);
     // Only now is it certain that nothing has it open. A disk that is being restored grows at a later start.
-    if (small.has(step) && backing === undefined) await growVolume(step, options);
+    const sizeBytes = (small.has(step) && backing === undefined ? await growDisk(step, options) : null) ?? opened.sizeBytes;
+    if (!arriving) measurements.push(...(await measureDisk(step, { format: source.format, sizeBytes })));
     if (isNvram(step.disk)) {
       Object.assign(nvrams, nvramAttachment(definition, step.disk, source));
       continue;
@@ -185,8 +206,11 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
       ...(step.disk.policy?.thick === true && step.pool.pool.managed === true && { thick: true }),
     });
   }
+  await options?.record?.(measurements);
   // Disks that were removed from the VM do not count as lost.
-  const own = new Set([...definition.disks, ...listNvramDisks(definition)].filter(isOwnDisk).map(nameFile));
+  const own = new Set(
+    [...definition.disks, ...listNvramDisks(definition)].filter(isOwnDisk).map((disk) => diskFileName(view, vm.id, disk)),
+  );
   for (const [pool, mark] of marks) {
     const kept = mark.volumes.filter((name) => own.has(name));
     const made = plans.filter((step) => step.own && step.pool === pool).map((step) => step.name);
@@ -195,6 +219,20 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
   }
   const position = (disk: DiskAttachment): number => requested.disks.findIndex(({ target }) => target === disk.target);
   return { boot, disks: disks.toSorted((a, b) => position(a) - position(b)), ...nvrams };
+}
+
+/** A crash after the file has been created again must not leave it with the length of the lost one. */
+function forgetMeasurement({ expected: { volume, measured } }: DiskPlan): Measurement[] {
+  return volume === undefined || measured === undefined ? [] : [{ volumeId: volume.id, reference: volumeReference(volume), found: null }];
+}
+
+async function measureDisk(
+  { own, disk, pool, expected }: DiskPlan,
+  found: Pick<VolumeInfo, "format" | "sizeBytes">,
+): Promise<Measurement[]> {
+  if (expected.volume === undefined || (!own && disk.readonly)) return [];
+  const { measured: _, ...unmeasured } = expected.volume;
+  return await toMeasurements(pool, expected.measured === undefined ? unmeasured : expected.volume, found);
 }
 
 function toAttachment(disk: DiskDefinition, source: DiskAttachment["source"], cache: DiskDefinition["cache"]): DiskAttachment {
@@ -309,7 +347,7 @@ export async function poolsHealthy(vm: Pick<Vm, "definition">, pools: Pools): Pr
 /** Resolves everything that the VM's disks refer to, without creating anything. Throws the same errors as `prepareDisks`. */
 export async function planVolumes(
   definition: Vm["definition"],
-  nameFile: NameFile,
+  files: ExpectedFiles,
   pools: Pools,
   options: (PlanOptions & { nvramSource?: string | null }) | undefined,
 ): Promise<{ boot: DirectBoot | null; plans: DiskPlan[] }> {
@@ -328,10 +366,8 @@ export async function planVolumes(
   };
 
   const { boot, disks } = definition;
-  const file = async (reference: string): Promise<string> => {
-    const { pool, file: name } = parseVolumeReference(reference);
-    return await requirePool(pools, pool, reference).file(name);
-  };
+  const file = (reference: string): Promise<string> =>
+    openFile(requirePool(pools, parseVolumeReference(reference).pool, reference), files.source(reference));
   const kernelPath = boot === null ? null : await attempt("boot.kernel", () => file(boot.kernel));
   const initrd = boot?.initrd ?? null;
   const initrdPath = initrd === null ? null : await attempt("boot.initrd", () => file(initrd));
@@ -339,12 +375,12 @@ export async function planVolumes(
   for (const [i, disk] of disks.entries()) {
     if (isHostDisk(disk)) continue;
     const field = `disks[${i}]`;
-    const planned = await attempt(disk.source === null ? field : `${field}.source`, () => planDisk(nameFile, disk, field, pools, options));
+    const planned = await attempt(disk.source === null ? field : `${field}.source`, () => planDisk(files, disk, field, pools, options));
     if (planned !== null) plans.push(planned);
   }
   for (const disk of listNvramDisks(definition)) {
     const field = isTpmState(disk) ? "tpm" : "firmware";
-    const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools, options?.nvramSource ?? null));
+    const planned = await attempt(field, () => planNvram(definition, files, disk, field, pools, options?.nvramSource ?? null));
     if (planned !== null) plans.push(planned);
   }
   throwIfInvalid(violations, hints.size === 0 ? undefined : [...hints].join("; "));
@@ -352,66 +388,58 @@ export async function planVolumes(
 }
 
 async function planDisk(
-  nameFile: NameFile,
+  files: ExpectedFiles,
   disk: DiskDefinition,
   field: string,
   pools: Pools,
   options: PlanOptions | undefined,
 ): Promise<DiskPlan> {
+  const expected = files.disk(disk);
+  const plan = { disk, field, name: expected.file, expected, own: true, source: null };
   if (disk.source === null) {
     if (disk.sizeBytes === null && disk.volumeId === undefined)
       throw invalid("sizeBytes", "is required for an empty disk", "specify a size, or a source to copy");
-    return { disk, field, pool: requirePool(pools, disk.pool, "the disk's pool"), name: nameFile(disk), own: true, source: null };
+    return { ...plan, pool: requirePool(pools, disk.pool, "the disk's pool") };
   }
   const reference = parseVolumeReference(disk.source);
   const sourcePool = requirePool(pools, reference.pool, disk.source);
   if (!disk.clone) {
-    const info = await sourcePool.stat(reference.file);
-    await sourcePool.attach(reference.file, { format: disk.format, exclusive: false, isLookup: true, mayBeBase: true }, options);
-    if (disk.sizeBytes !== null && disk.sizeBytes !== info?.sizeBytes) {
+    const { sizeBytes } = await openVolume(sourcePool, expected, { exclusive: false, isLookup: true, mayBeBase: true }, options);
+    if (disk.sizeBytes !== null && disk.sizeBytes !== sizeBytes) {
       throw invalid(
         "sizeBytes",
-        `a disk with \`clone: false\` keeps the size of its source (${info ? formatBytesExact(info.sizeBytes) : "unknown"})`,
+        `a disk with \`clone: false\` keeps the size of its source (${formatBytesExact(sizeBytes)})`,
         "omit the size, or clone the source",
       );
     }
-    return { disk, field, pool: sourcePool, name: reference.file, own: false, source: null };
+    return { ...plan, pool: sourcePool, own: false };
   }
   const pool = requirePool(pools, disk.pool, "the disk's pool");
-  const name = nameFile(disk);
-  const want = { format: null, exclusive: false, isLookup: options?.isLookup === true, mayBeBase: !isGeneratedFileName(reference.file) };
   // When the copy exists, its source is no longer needed, and may have been deleted.
-  const source =
-    (await pool.stat(name)) === null && options?.isIrreplaceable?.(disk) !== true
-      ? await sourcePool.attach(reference.file, want, options)
-      : null;
-  if (source?.kind === "file" && source.format === "raw") rejectEmptyFile(disk.source, await sourcePool.stat(reference.file));
-  return { disk, field, pool, name, own: true, source };
+  if ((await pool.stat(plan.name)) !== null || options?.isIrreplaceable?.(disk) === true) return { ...plan, pool };
+  const source = files.source(disk.source);
+  // Disks that roost does not manage may be based on an image.
+  const mayBeBase = !isGeneratedFileName(reference.file) && source.measured?.overlay === undefined;
+  const { location } = await openVolume(sourcePool, source, { exclusive: false, isLookup: options?.isLookup === true, mayBeBase }, options);
+  return { ...plan, pool, source: location };
 }
 
 /** NVRAM starts as a copy of `from` (`POOL/FILE`), or else of the firmware's defaults. TPM state is generated. */
 async function planNvram(
   { firmware }: Vm["definition"],
-  name: string,
+  files: ExpectedFiles,
   disk: DiskDefinition,
   field: string,
   pools: Pools,
   from: string | null,
 ): Promise<DiskPlan> {
   const pool = requirePool(pools, disk.pool, `the VM's ${field}`);
-  if (isTpmState(disk))
-    return {
-      disk: { ...disk, sizeBytes: hasFiles(pool.pool) ? null : NETWORK_TPM_BYTES },
-      field,
-      pool,
-      name,
-      own: true,
-      source: null,
-    };
-  const isCopied = firmware !== undefined && (await pool.stat(name)) === null;
-  if (isCopied && from !== null) return await planDisk(() => name, { ...disk, source: from }, field, pools, undefined);
-  const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
-  return { disk, field, pool, name, own: true, source };
+  const expected = files.disk(disk);
+  const plan = { disk, field, pool, name: expected.file, expected, own: true, source: null };
+  if (isTpmState(disk)) return { ...plan, disk: { ...disk, sizeBytes: hasFiles(pool.pool) ? null : NETWORK_TPM_BYTES } };
+  if (firmware === undefined || (await pool.stat(plan.name)) !== null) return plan;
+  if (from !== null) return await planDisk(files, { ...disk, source: from }, field, pools, undefined);
+  return { ...plan, source: { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } };
 }
 
 function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
@@ -420,30 +448,11 @@ function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, a
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvram: address } };
 }
 
-type DiskFile = Pick<DiskPlan, "disk" | "pool" | "name">;
-
-/** A file system repair or a failed copy can leave an empty file. As a raw disk it is valid, and would grow into zeros that overwrite the replica. */
-export function requireNotEmptied(view: Rows, vm: Vm, file: DiskFile, sizeBytes: number): void {
-  const { disk } = file;
-  if (sizeBytes > 0 || disk.format !== "raw" || disk.type === "swap") return;
-  if (mustExist(view, vm, disk)) throw diskLostError(vm, file, "is an empty file");
-}
-
-function isReplaceableEmptyFile({ givenUp = [] }: Vm, { disk, pool }: DiskFile, { sizeBytes }: { sizeBytes: number }): boolean {
-  return sizeBytes === 0 && disk.format === "raw" && hasFiles(pool.pool) && (isUefiVariables(disk) || givenUp.includes(disk.target));
-}
-
-export function diskLostError(vm: Vm, { disk, pool, name }: DiskFile, problem = "no longer exists"): DiskLostError {
-  const vmName = vm.definition.name;
-  const reason = `${describeDisk(vm, disk.target)} is missing: volume ${formatVolumeLocation(pool.pool, name)} ${problem}`;
-  if (vm.state === "running" || vm.state === "paused")
-    return new DiskLostError({ kind: "precondition", code: "disk-lost", reason }, RESCUE_FIRST);
-  const replica = vm.definition.ha.maxLoss === undefined ? "" : `start the VM from its replica with \`roost vm failover ${vmName}\`, or `;
-  const cost = isTpmState(disk) ? " (the guest will ask for its recovery keys)" : "";
-  return new DiskLostError(
-    { kind: "precondition", code: "disk-lost", reason },
-    `${replica}restore the file, then run \`roost vm start ${vmName}\`; if the data is permanently lost, run \`roost vm replace-disk ${vmName} ${disk.target}\`${cost}`,
-  );
+/** True for a damaged file without data that anyone needs. It is deleted, and created again. */
+function isReplaceable({ givenUp = [], memoryImage }: Vm, { disk, pool, expected }: DiskPlan, { sizeBytes }: VolumeInfo): boolean {
+  if (!hasFiles(pool.pool)) return false;
+  if (disk.type === "swap" && memoryImage === undefined) return sizeBytes < (expected.measured?.lengthBytes ?? 1);
+  return sizeBytes === 0 && disk.format === "raw" && (isUefiVariables(disk) || givenUp.includes(disk.target));
 }
 
 /** A disk that was attached or copied may have neither a size nor a source. If it has been given up, it gets the size that its volume had. */
@@ -482,44 +491,37 @@ async function createVolume(step: DiskPlan, holder: VolumeHolder, options: Volum
   }
 }
 
-async function growVolume({ disk, pool, name }: DiskPlan, options: PrepareOptions | undefined): Promise<void> {
+/** Returns its new size, or null if it was refused. */
+async function growDisk({ disk, pool, name, expected }: DiskPlan, options: PrepareOptions | undefined): Promise<number | null> {
   try {
-    const { sizeBytes } = await pool.resize(name, disk.sizeBytes ?? 0, options);
+    const { sizeBytes } = await growVolume(pool, expected, disk.sizeBytes ?? 0, options);
     options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
+    return sizeBytes;
   } catch (error) {
     if (!(error instanceof RoostError) || isRetryable(error.fault) || options?.onRefused === undefined) throw error;
     const kept = await pool.stat(name);
     if (kept === null) throw error;
     options.onRefused({ target: disk.target, sizeBytes: kept.sizeBytes, reason: error.message });
+    return null;
   }
 }
 
-/** Enlarges a running VM's volume if its hypervisor cannot. */
-export async function growDiskInUse(
-  view: Rows,
-  vm: Vm,
-  pools: Pools,
-  { target, sizeBytes }: { target: string; sizeBytes: number },
-): Promise<void> {
-  const disk = vm.definition.disks.find((one) => one.target === target);
-  if (disk !== undefined) await pools.get(disk.pool)?.growInUse?.(diskFileName(view, vm.id, disk), sizeBytes);
-}
-
 async function attachVolume(
+  vm: Vm,
   step: DiskPlan,
   holder: VolumeHolder,
   mark: Mark | undefined,
   options: PrepareOptions | undefined,
-): Promise<VolumeLocation> {
-  const { disk, pool, name } = step;
+): Promise<ReadableDisk> {
+  const { disk, pool, expected } = step;
   try {
     const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
-    return await pool.attach(
-      name,
+    return await openVolume(
+      pool,
+      expected,
       {
-        format: disk.format,
         exclusive,
-        mayBeBase: disk.readonly || options?.arriving === true,
+        mayBeBase: (disk.readonly && expected.measured?.overlay === undefined) || options?.arriving === true,
         holder,
         readonly: disk.readonly,
         shareable: disk.shareable === true,
@@ -528,27 +530,13 @@ async function attachVolume(
       options,
     );
   } catch (error) {
-    if (error instanceof RoostError && error.fault.kind === "precondition")
-      throw new DiskLostError(error.fault, error.hint, { cause: error });
+    if (error instanceof RoostError && error.fault.kind === "precondition") throw toDiskError(vm, step, error);
     if (!(error instanceof RoostError) || error.fault.kind !== "conflict") throw error;
     // Name the previous generation's node, which probably has the disk open.
     const before = mark?.previous ?? null;
     const who = before === null ? "" : `; previously used by node ${before.nodeId} (generation ${formatGeneration(before.generation)})`;
     throw new DiskLockedError({ kind: "conflict", code: "disk-held", reason: `${error.message}${who}` }, error.hint, { cause: error });
   }
-}
-
-/** Attaches a file that QEMU fills during a live disk move or a live migration. */
-export function attachCopy(pool: StoragePool, { file, format }: Volume, ref: DomainRef, options?: CallOptions): Promise<VolumeLocation> {
-  return pool.attach(file, { format, exclusive: false, holder: { owner: vmOwner(ref.vmId), generation: ref.generation } }, options);
-}
-
-/** Implements `LocateCopy`. The guest is paused meanwhile, so it waits neither for a lock nor for a file system that may have failed. */
-export async function locateCopy(pool: StoragePool, copy: Volume, ref: DomainRef): Promise<string | null> {
-  if (hasFiles(pool.pool)) return null;
-  const found = await pool.attach(copy.file, { format: copy.format, exclusive: false, isLookup: true });
-  // The address of a LUN depends on its holder.
-  return formatDiskAddress(found.kind === "block" ? found : await attachCopy(pool, copy, ref));
 }
 
 /** Pools with writable volumes of the VM. Only there can a node with an old generation do harm. */

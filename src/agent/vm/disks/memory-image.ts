@@ -2,7 +2,7 @@
  * The file that holds the memory of a suspended VM. A hypervisor can only save to a file and restore from one, so the image of a network pool
  * passes through the node's staging directory. So does one that is restored from a pool that other machines can write to.
  */
-import { conflict, exhausted } from "../../../base/errors.ts";
+import { conflict, exhausted, precondition } from "../../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../../base/failures.ts";
 import { formatBytes } from "../../../base/units.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../../model/pool/pool.ts";
@@ -12,6 +12,10 @@ import type { Vm } from "../../../model/vm/vm.ts";
 import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
 import { type Pools, requirePool } from "./disks.ts";
 import { copyIntoFile } from "../../volume/new-file.ts";
+import { formatDiscardHint } from "../../../model/vm/memory-image.ts";
+import { expectNewFile, expectVolume } from "../../../model/volume/expected-file.ts";
+import { openFile, openVolume, verifyVolume, VolumeDamagedError } from "../../../storage/open-volume.ts";
+import { type RecordMeasurements, toMeasurements } from "../../volume/measure.ts";
 
 type Rows = Pick<View, "volumes">;
 
@@ -30,7 +34,7 @@ export async function createMemoryImage(view: Rows, vm: Vm, pools: Pools, option
     await requireSpace(one, sizeBytes ?? 0);
   }
   await local.create(file, PLACEHOLDER, { ...options, confirm: null });
-  return await local.file(file);
+  return await openFile(local, expectNewFile(file, "raw"));
 }
 
 async function requireSpace(pool: StoragePool, neededBytes: number): Promise<void> {
@@ -50,16 +54,24 @@ async function chooseRestorePool(pool: StoragePool): Promise<StoragePool> {
 
 /** Returns the path of the VM's image, or null if it does not exist. */
 export async function findMemoryImage(view: Rows, vm: Vm, pools: Pools, purpose: "inspect" | "restore"): Promise<string | null> {
-  const [{ id, file }, pool] = requireImageVolume(view, vm, pools);
+  const [volume, pool] = requireImageVolume(view, vm, pools);
   const local = purpose === "restore" ? await chooseRestorePool(pool) : (pool.staging ?? pool);
-  if (local !== pool) await copyImage(view, pool, local, { id, file });
-  return (await local.stat(file)) === null ? null : await local.file(file);
+  if (purpose === "restore") await verifyVolume(pool, expectVolume(volume)).catch((error: unknown) => rethrowAsLost(error, vm));
+  if (local !== pool) await copyImage(view, pool, local, volume);
+  // The hypervisor judges an image that it may not have finished.
+  return (await local.stat(volume.file)) === null ? null : await openFile(local, expectNewFile(volume.file, null));
+}
+
+function rethrowAsLost(error: unknown, { definition: { name } }: Vm): never {
+  if (!(error instanceof VolumeDamagedError)) throw error;
+  throw precondition("memory-image-lost", `the saved memory of VM ${name} is damaged: ${error.message}`, formatDiscardHint(name));
 }
 
 /** Resolves once the complete image is in the VM's pool, where other nodes find it. */
-export async function storeMemoryImage(view: Rows, vm: Vm, pools: Pools): Promise<void> {
+export async function storeMemoryImage(view: Rows, vm: Vm, pools: Pools, record: RecordMeasurements): Promise<void> {
   const [volume, pool] = requireImageVolume(view, vm, pools);
   if (pool.staging !== undefined) await copyImage(view, pool.staging, pool, volume);
+  await record(await toMeasurements(pool, volume, await pool.stat(volume.file)));
 }
 
 /** Deletes this node's copy of the VM's image, and any whose volume is gone. Never rejects, because the next call tries again. */
@@ -79,7 +91,7 @@ async function copyImage(view: Rows, from: StoragePool, to: StoragePool, { id, f
   };
   const copy = async (): Promise<void> => {
     if ((await to.stat(file)) !== null || (await from.stat(file)) === null) return;
-    const source = await from.attach(file, { format: "raw", exclusive: false });
+    const { location: source } = await openVolume(from, expectNewFile(file, "raw"), { exclusive: false });
     await copyIntoFile({ confirmAttempt }, to, { file, format: "raw" }, source);
   };
   const key = `${to.pool.path ?? to.pool.id}/${file}`;

@@ -2,35 +2,45 @@
 import { RoostError, type Violation } from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact } from "../../../base/units.ts";
 import { vmFileName } from "../../../model/volume/names.ts";
-import type { Vm } from "../../../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
-import { type Pools, planVolumes } from "./disks.ts";
+import { type ExpectedFiles, type Pools, planVolumes } from "./disks.ts";
+import type { View } from "../../../model/view.ts";
+import { type ExpectedFile, expectNewFile, expectSource } from "../../../model/volume/expected-file.ts";
+import { findInPlaceFile } from "../../../model/volume/own-disk.ts";
 
 /**
  * Returns the validation errors of each VM, in order. The VMs are checked together, so space that one copy uses is unavailable to the next.
  * @throws RoostError for pool errors and transient ones
  */
 export async function checkDisks(
+  view: Pick<View, "volumes">,
+  nodeId: string,
   vms: readonly Pick<Vm, "id" | "definition">[],
   pools: Pools,
   options?: CallOptions,
 ): Promise<Violation[][]> {
   const free = new Map<StoragePool, number>();
   const violations: Violation[][] = [];
-  for (const vm of vms) violations.push(await validateVmDisks(vm, pools, free, options));
+  for (const { id, definition } of vms) {
+    const source = (reference: string): ExpectedFile => expectSource(view, reference, nodeId);
+    // The volumes have no rows yet, so any unused name will do.
+    const disk = (one: DiskDefinition): ExpectedFile => expectNewFile(findInPlaceFile(one)?.file ?? vmFileName(id, one), one.format);
+    violations.push(await validateVmDisks(definition, { disk, source }, pools, free, options));
+  }
   return violations;
 }
 
 async function validateVmDisks(
-  vm: Pick<Vm, "id" | "definition">,
+  definition: Vm["definition"],
+  files: ExpectedFiles,
   pools: Pools,
   free: Map<StoragePool, number>,
   options: CallOptions | undefined,
 ): Promise<Violation[]> {
   const violations: Violation[] = [];
-  // The volumes have no rows yet, so any unused name will do.
-  const plans = await planVolumes(vm.definition, (disk) => vmFileName(vm.id, disk), pools, { ...options, isLookup: true }).then(
+  const plans = await planVolumes(definition, files, pools, { ...options, isLookup: true }).then(
     ({ plans }) => plans,
     (error: unknown) => {
       if (!(error instanceof RoostError) || error.fault.kind !== "invalid") throw error;

@@ -10,6 +10,8 @@ export function toViolation(field: string, error: unknown): Violation | null {
         field: error.fault.violations[0]?.field === "sizeBytes" ? `${field.replace(/\.source$/, "")}.size` : field,
         message: error.fault.violations.map((v) => v.message).join("; "),
       };
+    case "precondition":
+      return error.fault.code === "volume-damaged" ? { field, message: error.message } : null;
     case "not-found":
     case "denied":
       return { field, message: error.message };

@@ -276,6 +276,10 @@ export interface FoundVolume__Output {
   name: string;
   allocatedBytes: number;
   sizeBytes: number;
+  /** raw or qcow2. */
+  format: string;
+  /** Its own tables refer to data beyond its end. */
+  isTruncated: boolean;
 }
 export type FoundVolume = Sent<FoundVolume__Output>;
 

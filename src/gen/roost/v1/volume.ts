@@ -20,6 +20,8 @@ export interface VolumeService {
   AttachVolume: Rpc<AttachVolumeRequest__Output, AttachVolumeResponse__Output>;
   /** Removes a volume from its VM, and keeps it. */
   DetachVolume: Rpc<DetachVolumeRequest__Output, DetachVolumeResponse__Output>;
+  /** Accepts a volume's file as it is now, although it is shorter than recorded, of another format, or had an external snapshot. */
+  AcceptVolumeFile: Rpc<AcceptVolumeFileRequest__Output, AcceptVolumeFileResponse__Output>;
   /** Moves a volume to the trash, or deletes it permanently. Fails while a VM uses it. */
   DeleteVolume: Rpc<DeleteVolumeRequest__Output, DeleteVolumeResponse__Output>;
   /** Restores a volume from the trash. */
@@ -217,6 +219,19 @@ export interface DetachVolumeResponse__Output {
   taskId: string;
 }
 export type DetachVolumeResponse = Sent<DetachVolumeResponse__Output>;
+
+export interface AcceptVolumeFileRequest__Output {
+  volume: string;
+  requestId: string;
+}
+export type AcceptVolumeFileRequest = Sent<AcceptVolumeFileRequest__Output>;
+
+export interface AcceptVolumeFileResponse__Output {
+  volume: Volume__Output | null;
+  /** Always empty. */
+  taskId: string;
+}
+export type AcceptVolumeFileResponse = Sent<AcceptVolumeFileResponse__Output>;
 
 export interface UndeleteVolumeRequest__Output {
   volume: string;

@@ -2,7 +2,7 @@
 import { rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { cleanDisks, DiskLostError, type Pools, prepareDisks, rollbackPrepare } from "../../../../src/agent/vm/disks/disks.ts";
+import { cleanDisks, type Pools, prepareDisks, rollbackPrepare } from "../../../../src/agent/vm/disks/disks.ts";
 import { PoolStalledError } from "../../../../src/storage/errors.ts";
 import { unavailable } from "../../../../src/base/errors.ts";
 import { type Volume, buildVmVolumes } from "../../../../src/model/volume/volume.ts";
@@ -11,6 +11,7 @@ import { openPool } from "../../../../src/storage/drivers.ts";
 import { diskIn } from "../../../state/log.ts";
 import { errorOf, faultOf, poolRow } from "../../../storage/support.ts";
 import { testVm } from "../../../support/cluster/builders.ts";
+import { DiskLostError } from "../../../../src/agent/vm/disks/errors.ts";
 
 function vm(id: string, generation: number): Vm {
   const row = testVm(id, { disks: [{ ...diskIn("p"), volumeId: "data", sizeBytes: 4_096 }] }, {});

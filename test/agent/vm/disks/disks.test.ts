@@ -1,9 +1,9 @@
 /** Preparing and cleaning a VM's volumes, on real folders with raw volumes (which need no image tools). */
 // @slow
-import { mkdir, readdir, readFile, rm, stat, utimes, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
-import { cleanDisks, DiskLostError, type Pools, prepareDisks, rollbackPrepare } from "../../../../src/agent/vm/disks/disks.ts";
+import { cleanDisks, type Pools, prepareDisks, rollbackPrepare } from "../../../../src/agent/vm/disks/disks.ts";
 import { vmFileName } from "../../../../src/model/volume/names.ts";
 import { DiskLockedError } from "../../../../src/agent/vm/disks/pool-access.ts";
 import { conflict, unavailable } from "../../../../src/base/errors.ts";
@@ -15,6 +15,7 @@ import { errorWith } from "../../../support/messages.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
 import type { StoragePool } from "../../../../src/storage/pool.ts";
 import { errorOf, faultOf, poolRow } from "../../../storage/support.ts";
+import { DiskLostError } from "../../../../src/agent/vm/disks/errors.ts";
 
 const ID = "0b5c1f0e-0000-4000-8000-000000000001";
 const KIB = 1024;
@@ -338,36 +339,6 @@ await t.test("a disk counts as lost even if its mark is gone too, and only an op
   t.notOk((await ours(folder)).includes(`vm-${ID}-vda.raw`));
   await prepareDisks(NO_ROWS, { ...vm(5, [disk()]), written: {} }, a);
 });
-
-await t.test("a volume is not opened while its newest data is in an external snapshot", async (t) => {
-  const { folder, a, b } = await twoNodes(t);
-  await prepareDisks(NO_ROWS, vm(1, [disk()]), a);
-  const raw = join(folder, `vm-${ID}-vda.raw`);
-  const snapshot = join(folder, `vm-${ID}-vda.1797991629`);
-  for (const backing of [raw, `vm-${ID}-vda.raw`]) {
-    await writeFile(snapshot, qcow2On(backing));
-    await utimes(raw, 1000, 1000);
-    const error = await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), b));
-    t.ok(error instanceof DiskLostError, "no other node and no other try would do better");
-    t.match(error.message, `the latest data is not in ${raw} but in ${snapshot}`);
-    t.match(error.hint, `qemu-img convert -f qcow2 -O raw ${snapshot} NEW_FILE`);
-    t.notMatch(error.hint, /commit|\brm\b/, "the header may be forged, so the advice destroys nothing");
-  }
-  const reading = a.get(disk().pool)!.attach(`vm-${ID}-vda.raw`, { format: "raw", exclusive: false });
-  await t.rejects(reading, /the latest data is not in/, "a reader does not have to ask for the check");
-  await utimes(snapshot, 999, 999);
-  await t.resolves(prepareDisks(NO_ROWS, vm(3, [disk()]), b), "one that was merged and left behind is ignored");
-});
-
-/** What a qcow2 image on top of another file begins with. */
-function qcow2On(backing: string): Buffer {
-  const header = Buffer.alloc(72);
-  header.write("QFI\xfb", "latin1");
-  header.writeUInt32BE(3, 4);
-  header.writeBigUInt64BE(BigInt(header.length), 8);
-  header.writeUInt32BE(Buffer.byteLength(backing), 16);
-  return Buffer.concat([header, Buffer.from(backing)]);
-}
 
 await t.test("a rollback keeps a disk that was written to or replaced after the start created it", async (t) => {
   const { folder, a } = await twoNodes(t);

@@ -28,6 +28,8 @@ t.test("the preflight reports what would fail when the disks are prepared, and c
   const copy = { pool: "p", source: "p/base.raw", format: "raw" };
   const check = (...all: VmDefinition[]): ReturnType<typeof checkDisks> =>
     checkDisks(
+      { volumes: new Map() },
+      "a",
       all.map((one, i) => ({ id: `v${i}`, definition: one })),
       pools,
     );

@@ -1,4 +1,4 @@
-/** A file that was emptied never turns into a blank disk. */
+/** A file that was emptied or cut short never turns into a disk with zeros. */
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
@@ -13,35 +13,46 @@ import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import { diskIn } from "../../state/log.ts";
 import { poolRow } from "../../storage/support.ts";
-import { testVm } from "../../support/cluster/builders.ts";
+import { testView, testVm } from "../../support/cluster/builders.ts";
+import { VolumeTransfers } from "../../../src/agent/transfer/volumes.ts";
 
 const REFUSAL = /is an empty file/;
 const directory = t.testdir();
 const pools = new Map([["p", await openPool(poolRow(directory), { nodeId: "a", mayInitialise: true })]]);
 const path = join(directory, "old.raw");
-t.beforeEach(() => writeFile(path, ""));
 
 for (const name of ["copy-volumes", "copy-image", "resize-volume"])
-  t.test(name, async (t) => {
-    const toRow = (id: string) => ({ id, pool: "p", file: `${id}.raw`, nodeId: null, sizeBytes: 4_096, source: "volume:p/old.raw old" });
-    const copy = { origin: { kind: "volumes" }, destination: { kind: "volume" }, disks: [{ volumeId: name, from: "old" }] };
-    const context = {
-      task: { number: 1, object: { id: name === "resize-volume" ? "old" : name }, copy },
-      job: { name, state: "sent", nodeId: "a" },
-      view: () => ({ volumes: new Map(["old", name].map((id) => [id, toRow(id)])) }),
-      pools,
-      openVolume: async () => ({ location: { kind: "file", path, format: "raw" }, sizeBytes: 0, close: async () => {} }),
-      confirmAttempt: async () => {},
-      step() {},
-    } as unknown as JobContext;
-    await t.rejects(runHandler(context), REFUSAL);
-  });
+  for (const [length, refusal] of [
+    [0, REFUSAL],
+    [512, /it has 512 of its 1024 bytes/],
+  ] as const)
+    t.test(`${name} of ${length} bytes`, async (t) => {
+      await writeFile(path, "x".repeat(length));
+      const measured = { reference: "p/old.raw", format: "raw", lengthBytes: 1_024 };
+      const facts = { pool: "p", role: { kind: "standalone" }, state: "ready", nodeId: null, sizeBytes: 4_096, measured };
+      const toRow = (id: string) => ({ ...facts, id, file: `${id}.raw`, source: "volume:p/old.raw old" });
+      const copy = { origin: { kind: "volumes" }, destination: { kind: "volume" }, disks: [{ volumeId: name, from: "old" }] };
+      const view = () => ({ ...testView([], []), volumes: new Map(["old", name].map((id) => [id, toRow(id)])) });
+      const transfers = new VolumeTransfers({ nodeId: "a", store: { view }, pools: async () => pools } as never);
+      const context = {
+        task: { number: 1, object: { id: name === "resize-volume" ? "old" : name }, copy },
+        job: { name, state: "sent", nodeId: "a" },
+        view,
+        pools,
+        openVolume: transfers.open.bind(transfers),
+        confirmAttempt: async () => {},
+        step() {},
+      } as unknown as JobContext;
+      await t.rejects(runHandler(context), refusal);
+      t.equal((await readFile(path)).length, length, "it was not padded");
+    });
 
 t.test("the image or the TPM state of a VM", async (t) => {
   const toVm = (id: string, definition: Partial<VmDefinition>): Vm => {
     const claim = { nodeId: "a", generation: 2, deadline: true, sinceMs: 0 };
     return { ...testVm(id, definition, {}), generation: 2, claim, written: { tpm: 1 } };
   };
+  await writeFile(path, "");
   const rows = { volumes: new Map() };
   const disk = { ...diskIn("p"), sizeBytes: 4_096 };
   await t.rejects(prepareDisks(rows, toVm("web", { disks: [{ ...disk, source: "p/old.raw", clone: true }] }), pools), REFUSAL);
