@@ -13,6 +13,9 @@ import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import type { Cluster } from "../model/cluster/cluster.ts";
+import { indexSourceUses, type VolumeView } from "../model/volume/users.ts";
+import { getSourceId, isSeenFrom } from "../model/volume/sources.ts";
+import { pick } from "../base/pick.ts";
 
 /** Why a row is looked up. Destructive operations do not accept a short ID prefix. */
 export type Purpose = "use" | "destroy";
@@ -49,7 +52,7 @@ export function findPolicy(view: View, text: string): Policy {
  * Finds a volume by its name, `POOL/FILE`, ID or ID prefix. The volumes of snapshots are never found.
  * @param vdc decides between volumes of several vdcs that have the same name
  */
-export function findVolume(view: Pick<View, "volumes" | "nodes">, text: string, purpose: Purpose = "use", vdc?: string): Volume {
+export function findVolume(view: VolumeView & Pick<View, "nodes">, text: string, purpose: Purpose = "use", vdc?: string): Volume {
   const all = listVolumes(view);
   const named = all.filter((volume) => volumeReference(volume) === text || volume.name === text);
   const inVdc = preferRows(named, (volume) => volume.vdc === vdc);
@@ -71,8 +74,13 @@ export function findVolume(view: Pick<View, "volumes" | "nodes">, text: string, 
 }
 
 /** The volumes that users can see. */
-export function listVolumes(view: Pick<View, "volumes">): Volume[] {
-  return [...view.volumes.values()].filter((volume) => !isInternalVolume(volume));
+export function listVolumes(view: VolumeView): Volume[] {
+  let uses: ReturnType<typeof indexSourceUses> | undefined;
+  // A file that roost does not manage may be gone once no VM needs it.
+  const isNeeded = (volume: Volume): boolean =>
+    (uses ??= indexSourceUses(view)).get(getSourceId(volume))?.some(({ nodeId }) => isSeenFrom(volume, nodeId)) === true;
+  const isListed = (volume: Volume): boolean => volume.role.kind !== "in-place" || (volume.state === "ready" && isNeeded(volume));
+  return [...view.volumes.values()].filter((volume) => !isInternalVolume(volume) && isListed(volume));
 }
 
 /** Returns the preferred rows, or all rows if none is preferred. */
@@ -109,7 +117,7 @@ function createVolumeFinder(view: View): VolumeFinder {
     if (byId !== undefined && !isInternalVolume(byId)) return byId;
     const candidates = text.includes("/") ? byReference(text) : [...byName(text), ...listPrefixed(text)];
     if (candidates.length === 0) return undefined;
-    return findVolume({ volumes: new Map(candidates.map((row) => [row.id, row])), nodes: view.nodes }, text);
+    return findVolume({ ...pick(view, ["vms", "trash", "nodes"]), volumes: new Map(candidates.map((row) => [row.id, row])) }, text);
   };
 }
 

@@ -92,7 +92,7 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     conclude(tx, type, FINAL_REACTIONS);
     const [failure] = tx.failures;
     if (isRefusable(type)) {
-      requireWithinLimits(tx, command);
+      requireWithinLimits(tx);
       onDestruction(tx, findDestruction(tx, command, result));
     }
     const changes = tx.changes();

@@ -41,6 +41,7 @@ import { resolveSettings } from "../model/settings.ts";
 import { recordConsent } from "./retention/hold.ts";
 import { getGuest, updateGuest } from "../model/vm/guest.ts";
 import { nodeName } from "../model/node/name.ts";
+import { savesOverSource } from "../model/volume/sources.ts";
 import { isOwnDisk } from "../model/volume/own-disk.ts";
 
 export interface Destruction {
@@ -238,7 +239,7 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
   const isKept = after?.desired.keepDisks === true || tx.get("trash", vm.id) !== undefined;
   // A guest may have sealed the keys of these volumes in its TPM.
   const isTpmNeeded = command.type === "vm.desire" && command.keepVolumes === true;
-  const overwritten = getWanted(vm).disks.filter((disk) => disk.save === disk.source && mayHoldData(tx.state, vm, disk));
+  const overwritten = getWanted(vm).disks.filter((disk) => savesOverSource(disk) && mayHoldData(tx.state, vm, disk));
   return [
     ...overwritten.map(({ target, save = "" }): Loss => ({
       id: save,
@@ -305,10 +306,22 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
   const replaced = disks.flatMap(({ replaces = "" }) => {
     const disk = vm && listDisks(tx, vm).find((one) => diskVolumeId(vm.id, one) === replaces);
     const volume = tx.state.volumes.get(replaces);
-    const what = vm && disk ? describeDisk(vm, disk.target) : vm === undefined && volume ? describeVolume(volume) : undefined;
+    const what = vm && disk ? describeDisk(vm, disk.target) : volume?.vmId === null ? describeVolume(volume) : undefined;
     return what === undefined ? [] : trashed(tx, replaces, `the current content of ${what}`);
   });
   if (vm === undefined || destination.kind !== "vm") return replaced;
+  const omitted = (destination.omitted ?? []).map(({ target, source }): Loss => {
+    return {
+      id: `${vm.id}/${target}/omitted`,
+      kind: "recoverable",
+      action: `leave out disk ${target}, because ${source} is no longer available`,
+    };
+  });
+  const substituted = disks.flatMap(({ volumeId, target = "" }): Loss | [] => {
+    const { name } = tx.get("volumes", volumeId) ?? {};
+    const action = `attach a new volume, ${name ?? ""}, as ${target}, because the original has been deleted or used elsewhere`;
+    return name === undefined ? [] : { id: `${vm.id}/${target}/substituted`, kind: "recoverable", action };
+  });
   const { reservedDefinition = getWanted(vm) } = tx.requireVm(vm.id);
   // Its target stays, but goes to another volume, such as one that is attached again. A copy would have taken over the disk's id.
   const isDisplaced = (next: DiskDefinition): boolean => {
@@ -316,7 +329,11 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
     const volume = present && tx.get("volumes", diskVolumeId(vm.id, present));
     return volume?.role.kind === "disk" && volume.id !== diskVolumeId(vm.id, next);
   };
-  const remaining = listDataDisks({ ...reservedDefinition, disks: destination.disks }).filter((disk) => !isDisplaced(disk));
+  const remaining = [
+    ...listDataDisks({ ...reservedDefinition, disks: destination.disks }).filter((disk) => !isDisplaced(disk)),
+    // It may get another target.
+    ...getWanted(vm).disks.filter((disk) => isOwnDisk(disk) && destination.disks.some(({ volumeId }) => volumeId === disk.volumeId)),
+  ];
   // Without a trash, they are lost as a side effect.
   const removed = listRemovals(tx, vm, remaining).map((loss): Loss => (loss.kind === "requested" ? { ...loss, kind: "only-copy" } : loss));
   const detached = getWanted(vm).disks.flatMap(({ volumeId = "" }): Loss | [] => {
@@ -326,14 +343,23 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
     return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}, which \`${attach}\` attaches again` };
   });
   const released = getWanted(vm).disks.flatMap((disk): Loss | [] => {
-    if (isOwnDisk(disk) || destination.disks.some(({ target, source }) => target === disk.target && source === disk.source)) return [];
+    if (isOwnDisk(disk) || destination.disks.some(({ sourceId, source }) => (sourceId ?? source) === (disk.sourceId ?? disk.source)))
+      return [];
     return {
       id: `${vm.id}/${disk.source}`,
       kind: "recoverable",
       action: `detach ${disk.source}, which is ${describeDisk(vm, disk.target)}`,
     };
   });
-  return [...replaced, ...detached, ...released, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
+  return [
+    ...replaced,
+    ...omitted,
+    ...substituted,
+    ...detached,
+    ...released,
+    ...removed,
+    ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : []),
+  ];
 }
 
 function listVolumeLosses(tx: Transaction, before: Volume, after: Volume | null): Loss[] {

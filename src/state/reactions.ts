@@ -28,7 +28,7 @@ import { endDiskTransfers } from "./volume/disk-transfer.ts";
 import { followFile } from "./volume/measurements.ts";
 import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
-import { recordLastWriter } from "./volume/file-owners.ts";
+import { keepNeededName, recordWriter, releaseSources } from "./volume/foreign-files.ts";
 import { revokeJoinTokens } from "./cluster/join-tokens.ts";
 
 export const REACTIONS: Reactions = {
@@ -39,13 +39,15 @@ export const REACTIONS: Reactions = {
     endTask,
     expireConsent,
     recordScheduledTask,
+    releaseSources: releaseSources("tasks"),
   },
   nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
     endDiskTransfers,
     recordSourceNodes,
-    recordLastWriter,
+    recordWriter,
+    releaseSources: releaseSources("vms"),
     collectDeletedVm,
     checkCaptures,
     moveBackgroundJobs,
@@ -63,6 +65,7 @@ export const REACTIONS: Reactions = {
   trash: {
     updateReplica: (tx, { key }) => updateReplica(tx, key),
     releaseUserData: releaseUserData("trash"),
+    releaseSources: releaseSources("trash"),
   },
   volumes: {
     markCanary: markCanary("volumes"),
@@ -71,12 +74,18 @@ export const REACTIONS: Reactions = {
     followVolumeRename,
     followSnapshotVolume,
     resizePlannedCopies,
+    keepNeededName,
     updateReplica: (tx, { before, after }) => updateReplica(tx, after?.vmId ?? findOwnerId(before, "replica") ?? ""),
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },
-  snapshots: { markCanary: markCanary("snapshots"), expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
+  snapshots: {
+    markCanary: markCanary("snapshots"),
+    expireOldSnapshots,
+    releaseUserData: releaseUserData("snapshots"),
+    releaseSources: releaseSources("snapshots"),
+  },
   vmBackups: { markCanary: markCanary("vmBackups"), recallExpiredBackups },
-  services: { releaseUserData: releaseUserData("services") },
+  services: { releaseUserData: releaseUserData("services"), releaseSources: releaseSources("services") },
   userData: { deleteIfUnused: (tx, { key }) => deleteUnusedUserData(tx, key) },
   diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key) },
   schedules: { forgetRuns },

@@ -30,8 +30,8 @@ import { forgetVdc, revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
 import type { Transaction } from "./transaction.ts";
-import { forgetLastWriter } from "./volume/file-owners.ts";
 import { deriveVolumeId } from "../model/volume/names.ts";
+import { forgetWriter } from "./volume/foreign-files.ts";
 
 /** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
 const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
@@ -45,7 +45,7 @@ const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRow
     forgetVdc(tx, vdc);
     revokeVdcRoles(tx, vdc);
     revokeVdcGrants(tx, vdc);
-    forgetLastWriter(tx, vdc);
+    forgetWriter(tx, vdc);
   },
 };
 

@@ -21,6 +21,7 @@ import type { ScheduleRun } from "../model/schedule/run.ts";
 import type { SelfTest } from "../model/self-test/self-test.ts";
 import type { Service } from "../model/service/service.ts";
 import type { StoredUserData } from "../model/vm/stored-user-data.ts";
+import { getSourceId } from "../model/volume/sources.ts";
 import { type Volume, volumeReference } from "../model/volume/volume.ts";
 import { AuditRows } from "./access/audit-log.ts";
 import { BenchRows } from "./cluster/bench.ts";
@@ -173,7 +174,7 @@ export const TABLES = {
     rows: () =>
       new Table({
         // Several nodes may have a file of the same name, each in its own local pool.
-        indexes: { byFile: (volume: Volume) => [volumeReference(volume)] },
+        indexes: { byFile: (volume: Volume) => [volumeReference(volume)], bySourceId: (volume: Volume) => [getSourceId(volume)] },
         count: (usage, before, after) => usage.replaceVolume(before, after),
       }),
     scheduler: "nothing",

@@ -168,6 +168,11 @@ export class Transaction {
     return [...(this.#writes.get(table)?.values() ?? [])].map(({ row }) => row as Rows[T] | null).filter((row) => row !== null);
   }
 
+  /** The keys of the rows that this command has written or deleted so far. */
+  writtenKeys(table: TableName): string[] {
+    return [...(this.#writes.get(table)?.keys() ?? [])];
+  }
+
   /** The latest write of each row, in order of their first writes. */
   changes(): RowChange[] {
     const firstWrites = this.#journal.filter(({ replaced }) => replaced === undefined);

@@ -20,7 +20,7 @@ import type { NodeInfo } from "../../src/model/node/node.ts";
 import { isDispatched, type JobName, type Task } from "../../src/model/task/task.ts";
 import { listJobCandidates } from "../../src/controllers/task/candidates.ts";
 import { findAttachedVolume, type Volume } from "../../src/model/volume/volume.ts";
-import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm/vm.ts";
+import { listDefinitions, type Vm, type VmDefinition, type DiskDefinition } from "../../src/model/vm/vm.ts";
 import { listProse } from "../support/messages.ts";
 import { nodeRequestId, packResult } from "../../src/state/requests/deduplication.ts";
 import { changedObjects, type Position, type RowChange, State } from "../../src/state/state.ts";
@@ -118,6 +118,23 @@ export class CommandLog {
     const vm = this.state.vms.get(id);
     if (vm === undefined) throw new Error(`no VM ${id}`);
     return vm;
+  }
+
+  /** Gives a VM another VM's disk in place. Release 0.1.0 allowed that, and its data still has such VMs. */
+  lend(ownerId: string, vmId: string, changes: Partial<DiskDefinition> = {}): void {
+    const { id, pool, file, format } = this.volume(ownerId);
+    const vm = this.vm(vmId);
+    const disk = {
+      ...diskIn(pool),
+      target: "vdb",
+      source: `${pool}/${file}`,
+      sourceId: id,
+      format: format!,
+      clone: false,
+      sizeBytes: null,
+    };
+    const definition = { ...vm.definition, disks: [...vm.definition.disks, { ...disk, ...changes }] };
+    this.state.write({ table: "vms", key: vmId, row: { ...vm, definition } });
   }
 
   /** The volume of a disk that the VM has or is about to get. */

@@ -7,7 +7,7 @@ import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { findAttachedVolume, listVmsWithTrashed, volumeNodeId } from "../../model/volume/volume.ts";
+import { findAttachedVolume, volumeNodeId, listVmsWithTrashed } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
@@ -18,6 +18,7 @@ import { compareVolumes } from "../../storage/copy/copy-volume.ts";
 import { toCreateOptions } from "./new-file.ts";
 import { expectDisk, expectNewFile, expectOverwritten } from "../../model/volume/expected-file.ts";
 import { openVolume, resolveFile } from "../../storage/open-volume.ts";
+import { savesOverSource } from "../../model/volume/sources.ts";
 
 const COMPARE_TIMEOUT_MS = 24 * 3_600_000;
 
@@ -33,7 +34,7 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
     await using _ = deferAsync(() => source.close());
     const from = source.location;
     const old = await pool.stat(file);
-    const replace = old !== null && to === disk.source;
+    const replace = old !== null && to === disk.save && savesOverSource(disk);
     const requireAllowed = async (): Promise<void> => {
       await context.confirmAttempt();
       const refusal = checkSave(view(), vm, disk, job.nodeId);

@@ -8,14 +8,15 @@ import { findScheduledService, type ScheduleSpec } from "../../model/schedule/sc
 import type { Service } from "../../model/service/service.ts";
 import { groupImageCopies } from "../../model/image/image.ts";
 import { isOwnDisk, findInPlaceFile } from "../../model/volume/own-disk.ts";
-import { parseCaptureSource } from "../../model/volume/volume.ts";
+import { parseCaptureSource, findVolumes } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command, CommandType } from "../../state/commands.ts";
-import { findVolumes, indexWriters, isPublicImage } from "../../state/volume/file-owners.ts";
 import { findAnyBackup } from "../../model/backup/backup.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { isUnowned, Ownership } from "../../model/volume/owners.ts";
+import { withoutSourceIds } from "../../model/volume/sources.ts";
 
 interface CommandScope<Fields> {
   /** Where the caller must be an operator. Null is the whole cluster, which also stands for an object that does not exist. */
@@ -318,16 +319,14 @@ function listCaptureScopes({ volume: { source, vdc } }: Command<"volume.import">
   const from = parseCaptureSource(source);
   // Any other source may be a file on a host. Images in the `default` vdc are public.
   if (from === null) return [null];
-  return [
-    ...findVolumes(view, from.reference).map((volume) => volume.vdc),
-    ...(indexWriters(view).get(from.reference) ?? []),
-    vdc === DEFAULT_VDC ? null : vdc,
-  ];
+  const ownership = new Ownership(view);
+  const owners = findVolumes(view, from.reference).flatMap((volume) => [volume.vdc, ...ownership.listWriters(volume)]);
+  return [...owners, vdc === DEFAULT_VDC ? null : vdc];
 }
 
 function listDeletionScopes({ volumeId }: { volumeId: string }, view: View): Scope[] {
   const volume = view.volumes.get(volumeId);
-  return [volume === undefined || (volume.image !== undefined && isPublicImage(volume)) ? null : volume.vdc];
+  return [volume === undefined || (volume.image !== undefined && isUnowned(volume)) ? null : volume.vdc];
 }
 
 /** A vdc's own operators can work only in the backup stores that are shared with it. From the others they can only restore. */
@@ -338,7 +337,7 @@ function toStoreScope(view: View, storeId: string, vdc: Scope): Scope {
 /** All tenants may copy a public file, so only a cluster-wide role may change one. */
 function getVolumeScope(view: View, volumeId: string): Scope {
   const volume = view.volumes.get(volumeId);
-  return volume === undefined || isPublicImage(volume) ? null : volume.vdc;
+  return volume === undefined || isUnowned(volume) ? null : volume.vdc;
 }
 
 /** A rollback replaces its volume's file, and keeps the old one in a snapshot. */
@@ -400,9 +399,10 @@ function listGrownRoles(service: Service | undefined, counts: Record<string, num
 }
 
 /** What the change adds to the VM. Its existing parts were authorized when they were added. */
-function addedByChange(view: View, { vmId, definition }: { vmId: string; definition: VmDefinition }): VmDefinition {
-  const vm = view.vms.get(vmId);
-  const present = vm === undefined ? [] : listDefinitions(vm);
+function addedByChange(view: View, change: { vmId: string; definition: VmDefinition }): VmDefinition {
+  const vm = view.vms.get(change.vmId);
+  const present = vm === undefined ? [] : listDefinitions(vm).map(withoutSourceIds);
+  const definition = withoutSourceIds(change.definition);
   const { target, targetImage, ...rest } = definition;
   const { replicaNode, ...ha } = definition.ha;
   const isSameTarget = present.some((has) => has.target === target && has.targetImage === targetImage);

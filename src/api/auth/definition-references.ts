@@ -18,11 +18,11 @@ import type { View } from "../../model/view.ts";
 import { type DiskDefinition, getSystemUuid, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import { listVmsWithTrashed, volumeReference } from "../../model/volume/volume.ts";
+import { volumeReference, findVolumes, listVmsWithTrashed } from "../../model/volume/volume.ts";
 import type { UserIdentity } from "./authenticate.ts";
 import { requireRole } from "./authorize.ts";
-import { findVolumes, indexWriters, isPublicImage, isUsedInVdc, type Writers } from "../../state/volume/file-owners.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { isUnowned, Ownership } from "../../model/volume/owners.ts";
 
 /** What the definitions of one command share. */
 class Caller {
@@ -30,12 +30,13 @@ class Caller {
   /** Unfiltered, because other tenants' rows decide what the caller may use. */
   readonly view: View;
   readonly isTenant: boolean;
-  #writers: Writers | undefined;
+  readonly ownership: Ownership;
   #vmsByUuid: ReadonlyMap<string, Vm[]> | undefined;
 
   constructor(identity: UserIdentity, view: View) {
     this.identity = identity;
     this.view = view;
+    this.ownership = new Ownership(view);
     this.isTenant = !hasRole(identity.grants, "operator", null);
   }
 
@@ -43,10 +44,6 @@ class Caller {
   requireOperator(vdc: Scope, what: string): void {
     const scope = hasRole(this.identity.grants, "viewer", vdc) ? vdc : null;
     requireRole(this.identity, this.view, { right: "operator", scope, what });
-  }
-
-  listWriters(reference: string): readonly string[] {
-    return (this.#writers ??= indexWriters(this.view)).get(reference) ?? [];
   }
 
   listUuidHolders(uuid: string): readonly Vm[] {
@@ -86,6 +83,9 @@ const PLAIN: Rule = () => {};
 /** It only narrows down the nodes or clouds that the vdc may use anyway. */
 const FILTER: Rule = () => {};
 
+/** The applier resolves `POOL/FILE` itself, and ignores what a command says. */
+const RESOLVED: Rule = () => {};
+
 const VDC = forTenants((vdc, { caller }) => caller.requireOperator(vdc, "defining a VM"));
 const POOL = granted<DiskDefinition>((pool, { view, vdc, parent }) =>
   isOwnDisk(parent) && !view.volumes.has(parent.volumeId ?? "") ? checkGrant(view.vdcs.get(vdc), "pools", pool) : null,
@@ -99,11 +99,11 @@ const FILE: Rule<unknown> = (reference, { caller, view, vdc }) => {
   if (!caller.isTenant) return;
   const what = `creating a disk from ${reference}`;
   const volumes = findVolumes(view, reference);
-  const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map((volume) => volume.vdc), ...caller.listWriters(reference)];
+  const owners = volumes.flatMap((volume) => caller.ownership.listOwners(volume));
   for (const owner of owners) caller.requireOperator(owner, what);
   if (volumes.some(({ role }) => role.kind !== "in-place")) return;
   // Nobody knows whose data a file holds that roost does not manage. A deleted VM may have written to it.
-  const isUnknown = owners.length === 0 && !isUsedInVdc(view, reference, vdc);
+  const isUnknown = !volumes.some((volume) => caller.ownership.isUsedIn(volume, vdc));
   // In a local pool, the same name stands for another file on each node.
   if (isUnknown || isLocalPool(view, reference.split("/", 1)[0]!)) caller.requireOperator(null, what);
 };
@@ -116,7 +116,7 @@ const DISK_SOURCE: Rule<DiskDefinition> = (source, use) => {
   const volumes = findVolumes(view, source);
   // An image's format is detected from its first bytes. A guest could write a qcow2 header there that references any file on the host.
   const owners =
-    volumes.length === 0 ? [null] : volumes.map((volume) => (isPublicImage(volume) || volume.image !== undefined ? null : volume.vdc));
+    volumes.length === 0 ? [null] : volumes.map((volume) => (isUnowned(volume) || volume.image !== undefined ? null : volume.vdc));
   for (const owner of owners) caller.requireOperator(owner, `writing directly to ${source} (clone: false without readonly: true)`);
 };
 
@@ -124,13 +124,13 @@ const DISK_SOURCE: Rule<DiskDefinition> = (source, use) => {
 const VOLUME = forTenants((id, { caller, view }) => {
   const volume = view.volumes.get(id);
   if (volume === undefined) return;
-  if (isPublicImage(volume)) caller.requireOperator(null, `attaching ${volumeReference(volume)}`);
+  if (isUnowned(volume)) caller.requireOperator(null, `attaching ${volumeReference(volume)}`);
   else caller.requireOperator(volume.vdc, `attaching volume ${id}`);
 });
 
 /** With a file that does not exist yet, a tenant could claim a name that others are about to use. */
 const SAVED_FILE = forTenants((reference, { caller, view }) => {
-  const owners = findVolumes(view, reference).map((volume) => (isPublicImage(volume) ? null : volume.vdc));
+  const owners = findVolumes(view, reference).map((volume) => (isUnowned(volume) ? null : volume.vdc));
   for (const owner of owners.length === 0 ? [null] : owners) caller.requireOperator(owner, `saving a disk to ${reference}`);
 });
 
@@ -206,16 +206,18 @@ const DEFINITION: FieldRules<VmDefinition | VmDefinition__Output, Rule> = {
   smbiosUuid: SYSTEM_UUID,
   cpu: { model: FILTER, features: FILTER },
   cpuPinning: { numa: FILTER },
-  boot: { kernel: FILE, initrd: FILE, cmdline: PLAIN, root: PLAIN },
+  boot: { kernel: FILE, kernelId: RESOLVED, initrd: FILE, initrdId: RESOLVED, cmdline: PLAIN, root: PLAIN },
   disks: {
     ...forFields(PLAIN, "format", "target", "bus", "device", "type", "serial", "cache"),
     source: DISK_SOURCE,
+    sourceId: RESOLVED,
     // Validation turns it into `source`.
     image: clusterOperator("using an image that was not resolved"),
     volumeId: VOLUME,
     pool: POOL,
     nvramPool: POOL,
     save: SAVED_FILE,
+    saveId: RESOLVED,
     policy: { zones: FILTER },
   },
   nics: {

@@ -15,8 +15,8 @@ import { findTemplate } from "../snapshot/template.ts";
 import { findTask } from "../task/task.ts";
 import type { UserIdentity } from "./authenticate.ts";
 import { requireRole } from "./authorize.ts";
-import { findVolumes } from "../../state/volume/file-owners.ts";
 import { canAdminister, findUser } from "./user-admin.ts";
+import { findVolumes } from "../../model/volume/volume.ts";
 
 export interface Call {
   identity: UserIdentity;

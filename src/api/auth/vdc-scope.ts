@@ -11,7 +11,7 @@ import { ALL_VDCS } from "../../model/network/tenancy.ts";
 import { isRoot, rootUserName } from "../../model/access/user.ts";
 import { apiNames, type ResourceKind, type ResourceRow, type ResourceSpec } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS, type ResourceTable } from "../../model/resources.ts";
-import { parseCaptureSource, volumeReference, type Volume } from "../../model/volume/volume.ts";
+import { parseCaptureSource, type Volume } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
@@ -21,11 +21,11 @@ import { State, asState } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
 import { listAffectedVdcs, listRequestedDefinitions } from "./command-scopes.ts";
 import { requireDefinitionReferences, requireSanAccess } from "./definition-references.ts";
-import { indexWriters, isPublicImage } from "../../state/volume/file-owners.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
 import { freezeState } from "../../state/freeze.ts";
 import { type Caller, runOneAtATime } from "../../base/async/time-slicing.ts";
 import { isRecordVisible } from "../../model/access/vdc-identity.ts";
+import { isUnowned, Ownership } from "../../model/volume/owners.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
@@ -148,12 +148,13 @@ function filterRows<Row>(rows: ReadonlyMap<string, Row>, isShown: (row: Row) => 
 }
 
 function filterVolumes(view: View, vdcs: ReadonlySet<string>): Map<string, Volume> {
-  let writers: ReturnType<typeof indexWriters> | undefined;
-  return filterRows(view.volumes, (volume) =>
-    isPublicImage(volume)
-      ? ((writers ??= indexWriters(view)).get(volumeReference(volume))?.some((vdc) => vdcs.has(vdc)) ?? true)
-      : vdcs.has(volume.vdc),
-  );
+  const ownership = new Ownership(view);
+  return filterRows(view.volumes, (volume) => {
+    if (!isUnowned(volume)) return vdcs.has(volume.vdc);
+    if (volume.role.kind === "in-place") return [...vdcs].some((vdc) => ownership.isUsedIn(volume, vdc));
+    const writers = ownership.listWriters(volume);
+    return writers.length === 0 || writers.some((vdc) => vdcs.has(vdc));
+  });
 }
 
 /** Only its owner learns who else a resource is shared with. */

@@ -10,13 +10,12 @@ import { imageFileName, groupImageCopies, requireImageNameFree } from "../../mod
 import { findPoolByName, hasFiles, requirePreferredPool } from "../../model/pool/pool.ts";
 import {
   describeSource,
-  findAttachedVolume,
   listNodesWithPool,
-  listVolumeUsers,
   parseUploadSource,
   type Volume,
   volumeNodeId,
   volumeReference,
+  findAttachedVolume,
 } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
@@ -35,13 +34,15 @@ import { canUseNode } from "../../model/access/grants.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { nodeCaller } from "../../cluster/node-calls.ts";
 import { nodeName } from "../../model/node/name.ts";
-import { isPublicImage, indexWriters } from "../../state/volume/file-owners.ts";
+import { isUnowned, Ownership } from "../../model/volume/owners.ts";
+import { listVolumeUsers } from "../../model/volume/users.ts";
+import { findDiskVolume } from "../../model/volume/expected-file.ts";
 
-function toImage(view: View, name: string, copies: readonly Volume[], writers = indexWriters(unfiltered(view))): Image {
+function toImage(view: View, name: string, copies: readonly Volume[], ownership = new Ownership(unfiltered(view))): Image {
   const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
   const ready = copies.filter(({ state }) => state === "ready");
   // Other datacenters and `roost image copy` take the default vdc for a proof that it is public.
-  const tenant = copies.flatMap((volume) => writers.get(volumeReference(volume)) ?? []).find((vdc) => vdc !== DEFAULT_VDC);
+  const tenant = copies.flatMap((volume) => ownership.listWriters(volume)).find((vdc) => vdc !== DEFAULT_VDC);
   const users = new Set(copies.flatMap((volume) => listVolumeUsers(view, volume).map((vm) => vm.definition.name)));
   return {
     id: first?.imageId ?? "",
@@ -122,12 +123,12 @@ function listPoolNodes(view: View, pool: string): string[] {
 
 /** The disk that the VM boots from by default. */
 function findBootDisk(view: View, name: string): Volume {
-  const { id, definition, homeNodeId } = findVm(view, name);
+  const vm = findVm(view, name);
+  const { definition, homeNodeId } = vm;
   const disk = definition.disks.find((one) => one.device === "disk");
-  const isSource = (volume: Volume): boolean => volumeReference(volume) === disk?.source;
-  const file = [...view.volumes.values()].find(isSource);
+  const found = disk && findDiskVolume(view, vm, disk);
   // In a local pool, a file of that name on another node is a different file.
-  const volume = disk && (findAttachedVolume(view, id, disk) ?? (file && { ...file, nodeId: homeNodeId ?? file.nodeId }));
+  const volume = found?.vmId === null ? { ...found, nodeId: homeNodeId ?? found.nodeId } : found;
   if (volume !== undefined) return volume;
   throw precondition("no-disks", `VM ${definition.name} has no disks`);
 }
@@ -175,7 +176,7 @@ function requireReader(context: CallContext, view: View, volume: Volume): void {
   const { image = "", vdc, role } = volume;
   if (identity.kind !== "node") {
     const owners = vdc !== DEFAULT_VDC || role.kind === "snapshot" ? [vdc] : [];
-    const writers = indexWriters(unfiltered(view)).get(volumeReference(volume)) ?? [];
+    const writers = new Ownership(unfiltered(view)).listWriters(volume);
     for (const scope of [...owners, ...writers])
       requireRole(identity, view, { right: "operator", scope, what: `downloading image ${image}` });
   } else if (
@@ -225,8 +226,8 @@ function actOnImage(
 export const imageService: ApiHandlers<"ImageService"> = {
   ListImages: serveRead(async (view, _request, context) => {
     const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
-    const writers = indexWriters(unfiltered(view));
-    return { images: await mapSliced(context, images, ([name, copies]) => toImage(view, name, copies, writers)) };
+    const ownership = new Ownership(unfiltered(view));
+    return { images: await mapSliced(context, images, ([name, copies]) => toImage(view, name, copies, ownership)) };
   }),
 
   GetImage: serveRead((view, request) => {
@@ -254,9 +255,9 @@ export const imageService: ApiHandlers<"ImageService"> = {
       const from = vm === "" ? findVolume(view, volume) : findBootDisk(view, vm);
       const hasTenants = [...unfiltered(view).vdcs.keys()].some((vdc) => vdc !== DEFAULT_VDC);
       // A file that a VM writes in place holds the data of that VM's vdc.
-      const writer = isPublicImage(from) ? indexWriters(unfiltered(view)).get(volumeReference(from))?.[0] : undefined;
+      const writer = new Ownership(unfiltered(view)).listWriters(from)[0];
       const owner = writer ?? from.vdc;
-      if (!allVdcs && hasTenants && owner === DEFAULT_VDC && (writer !== undefined || !isPublicImage(from)))
+      if (!allVdcs && hasTenants && owner === DEFAULT_VDC && (writer !== undefined || !isUnowned(from)))
         throw precondition(
           "image-private",
           "all vdcs could read an image of a disk in vdc default",

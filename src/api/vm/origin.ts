@@ -6,7 +6,7 @@ import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { Snapshot } from "../../model/snapshot/snapshot.ts";
-import { findAttachedVolume, type Volume, volumeReference } from "../../model/volume/volume.ts";
+import { findAttachedVolume, type Volume, volumeReference, findVolumes } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
@@ -21,6 +21,10 @@ import { findTemplate } from "../snapshot/template.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
+import { listSourceRows, mapSources } from "../../model/volume/sources.ts";
+import { Ownership } from "../../model/volume/owners.ts";
+import { isKnownToExist } from "../../model/volume/users.ts";
+import { unfiltered } from "../auth/vdc-scope.ts";
 
 interface Origin {
   kind: "template" | "snapshot" | "vm";
@@ -51,11 +55,10 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
     scope: getVdcName(origin.definition),
     what: `copying a ${kind === "vm" ? "VM" : kind}`,
   });
-  const references = new Set([...view.volumes.values()].map(volumeReference));
   const warnings = new Set<string>();
   const definitions = request.definitions.map((overrides) => {
     const derivation = toDerivation(view, origin, overrides);
-    const base = buildBase(origin, derivation, references);
+    const base = buildBase(unfiltered(view), origin, derivation);
     const withheld = derivation.purpose === "clone" ? describeWithheld(view, origin.definition, base.definition) : [];
     for (const warning of [...base.warnings, ...withheld]) warnings.add(warning);
     const received = withDefaults<ReceivedDefinition>("VmDefinition", toDefinition(expandUserData(view, base.definition), true));
@@ -105,21 +108,33 @@ function toSnapshotOrigin(view: View, { id, name, kind, state, config, disks, is
   return { kind: what, id, definition: config.definition, hardware: config.hardware, volumes, isDefinition };
 }
 
-/** @param references those of all volumes */
 function buildBase(
+  view: View,
   { kind, definition, volumes, isDefinition }: Origin,
   derivation: Derivation,
-  references: ReadonlySet<string>,
 ): { definition: VmDefinition; warnings: string[] } {
-  if (isDefinition === true) return { definition, warnings: [] };
-  const derived = deriveDefinition(definition, derivation);
+  const gone = new Set<string>();
+  const derived = mapSources(isDefinition === true ? definition : deriveDefinition(definition, derivation), (source) => {
+    const row = listSourceRows(view, source.id).find(
+      ({ state, role }) => state !== "deleting" && (role.kind !== "in-place" || state === "ready"),
+    );
+    if (row !== undefined) return { reference: volumeReference(row), id: source.id };
+    // What a definition copies may be replaced by a newer image.
+    const isRenewed =
+      source.kind === "copy" && findVolumes(view, source.reference).every((one) => isOpenTo(view, one, getVdcName(definition)));
+    if (source.id === undefined || source.kind === "save" || isRenewed) return source;
+    if (source.kind === "in-place" && isDefinition !== true) gone.add(source.slot);
+    else throw precondition("volume-not-ready", `the ${kind} needs ${source.reference}, which has been deleted since`);
+    return source;
+  });
+  if (isDefinition === true) return { definition: derived, warnings: [] };
   const warnings: string[] = [];
   const disks = derived.disks.flatMap((disk): DiskDefinition | [] => {
     const obstacle = isOwnDisk(disk)
       ? volumes.has(disk.target)
         ? null
         : `the ${kind} does not contain it`
-      : checkShareable(kind, disk, references);
+      : checkShareable(view, kind, disk, gone.has(disk.target));
     if (obstacle !== null) {
       warnings.push(`disk ${disk.target} is left out, because ${obstacle}`);
       return [];
@@ -135,16 +150,18 @@ function buildBase(
 }
 
 /** Why a second VM cannot use this file in place, or null if it can. */
-function checkShareable(
-  kind: Origin["kind"],
-  { source, device, readonly, shareable }: DiskDefinition,
-  references: ReadonlySet<string>,
-): string | null {
-  if (device === "cdrom" && !references.has(source ?? "")) return `${source ?? ""} no longer exists`;
+function checkShareable(view: View, kind: Origin["kind"], disk: DiskDefinition, isGone: boolean): string | null {
+  const { source, sourceId, device, readonly, shareable } = disk;
+  if (isGone || (device === "cdrom" && !listSourceRows(view, sourceId).some((row) => isKnownToExist(view, row))))
+    return `${source ?? ""} no longer exists`;
   if (readonly) return null;
   if (shareable !== true) return `only one VM can write to ${source ?? ""}`;
   // Only a template's guest has been prepared to join a cluster file system as a new member.
   return kind === "template" ? null : `the copy would write to the original's data in ${source ?? ""}`;
+}
+
+function isOpenTo(view: View, volume: Volume, vdc: string): boolean {
+  return new Ownership(view).listOwners(volume).every((owner) => owner === vdc);
 }
 
 function requireCopyable({ kind, volumes }: Origin, disk: ReceivedDefinition["disks"][number], field: string): void {

@@ -7,15 +7,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { requirePreferredPool } from "../../model/pool/pool.ts";
 import { VOLUME_ACTIONS } from "../../model/volume/actions.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
-import {
-  describeSource,
-  diskVolumeId,
-  findOwnerId,
-  listVolumeUsers,
-  type Volume,
-  volumeName,
-  volumeNodeId,
-} from "../../model/volume/volume.ts";
+import { describeSource, diskVolumeId, findOwnerId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
@@ -28,6 +20,8 @@ import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { buildPage } from "../pages.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { listVolumeUsers } from "../../model/volume/users.ts";
+import { pick } from "../../base/pick.ts";
 
 export function toVolume(view: View, volume: Volume): VolumeMessage {
   const { id, pool, file, sizeBytes, format, vdc, vmId, role, removed, state, source, createdAtMs } = volume;
@@ -148,7 +142,7 @@ export const volumeService: ApiHandlers<"VolumeService"> = {
       // Another volume may have taken the name since.
       const trashed = new Map([...view.volumes].filter(([, { removed }]) => removed !== undefined));
       const hasName = [...trashed.values()].some((row) => row.name === text);
-      const { id: volumeId } = findVolume(hasName ? { volumes: trashed, nodes: view.nodes } : view, text);
+      const { id: volumeId } = findVolume(hasName ? { ...pick(view, ["vms", "trash", "nodes"]), volumes: trashed } : view, text);
       return { type: "volume.undelete", volumeId, ...(name !== "" && { name }) };
     });
     return { volume };

@@ -27,11 +27,13 @@ import {
 } from "../../model/vm/vm.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
 import { isInVmPartition } from "../../model/access/grants.ts";
-import { listUsedFiles, isPrivateFile } from "../../state/volume/file-owners.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
 import type { Command } from "../../state/commands.ts";
 import { deriveDefinition, describeWithheld } from "../../model/vm/inheritance.ts";
+import { isPrivateFile } from "../../model/volume/owners.ts";
+import { listSources } from "../../model/volume/sources.ts";
+import { isKnownToExist } from "../../model/volume/users.ts";
 
 export interface ConfigRequest {
   /** With what a tenant's view leaves out. Addresses and identities must be unique in the whole cluster. */
@@ -210,8 +212,11 @@ class Adapter {
   /** The caller's permissions do not decide this, because the manifest's author chose the file, and the VM's tenant gets to read it. */
   #mayRead(reference: string, vdc: string): boolean {
     const original = (this.#current ?? this.#view.vms.get(this.#request.backup.vmId))?.definition;
-    const used = original !== undefined && getVdcName(original) === vdc ? listUsedFiles(original) : [];
-    return used.includes(reference) || !isPrivateFile(this.#request.wholeView, reference, vdc);
+    const used = original !== undefined && getVdcName(original) === vdc ? listSources(original) : [];
+    return (
+      used.some((one) => one.reference === reference && (one.kind === "boot" || one.kind === "in-place")) ||
+      !isPrivateFile(this.#request.wholeView, reference, vdc)
+    );
   }
 
   #mayKeepDisk(disk: DiskDefinition, vdc: string): boolean {
@@ -253,7 +258,9 @@ class Adapter {
   }
 
   #isKnown(reference: string | null): boolean {
-    return [...this.#view.volumes.values()].some((row) => row.vmId === null && volumeReference(row) === reference);
+    return [...this.#view.volumes.values()].some(
+      (row) => row.vmId === null && volumeReference(row) === reference && isKnownToExist(this.#view, row),
+    );
   }
 
   #adaptDisk(original: DiskDefinition): DiskDefinition | null {

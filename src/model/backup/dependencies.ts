@@ -2,7 +2,7 @@
 import { precondition, type RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { listDefinitions, type Vm, listClaimedVms } from "../vm/vm.ts";
-import { type BackupDiskRef, findAttachedVolume, listVmsWithTrashed, volumeName } from "../volume/volume.ts";
+import { type BackupDiskRef, findAttachedVolume, volumeName, listVmsWithTrashed } from "../volume/volume.ts";
 import type { Task } from "../task/task.ts";
 
 type Volumes = Pick<View, "volumes">;

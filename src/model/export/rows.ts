@@ -22,6 +22,7 @@ const NAMES = { eachKey: KEEP, eachValue: KEEP };
 
 const DISK = {
   ...keep("volumeId", "pool", "nvramPool", "source", "image", "format", "target", "bus", "device", "type", "save", "cache"),
+  ...keep("sourceId", "saveId"),
   serial: DROP,
   policy: keep("zones"),
 };
@@ -33,7 +34,7 @@ export const VM_DEFINITION: Exported<VmDefinition | VmDefinition__Output> = {
   ...keep("bootOrder", "firmware", "machineType", "smbiosUuid", "clock", "os", "startDelay"),
   // Users also keep passwords in descriptions and kernel command lines.
   ...drop("context", "description"),
-  boot: { ...keep("kernel", "initrd", "root"), cmdline: DROP },
+  boot: { ...keep("kernel", "kernelId", "initrd", "initrdId", "root"), cmdline: DROP },
   disks: DISK,
   nics: NIC,
   labels: LABELS,

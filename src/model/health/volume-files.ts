@@ -4,8 +4,9 @@ import { findPoolByName, formatVolumeLocation } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { describeAcceptance, describeDamage, describeOverlayRemedy, expectStored, findMeasured } from "../volume/expected-file.ts";
-import { findOwnerId, listVolumeUsers, type Volume, volumeName, volumeNodeId } from "../volume/volume.ts";
+import { findOwnerId, type Volume, volumeName, volumeNodeId } from "../volume/volume.ts";
 import { type Finding, findingSubject } from "./finding.ts";
+import { listVolumeUsers } from "../volume/users.ts";
 
 export interface ListedFile {
   poolId: string;

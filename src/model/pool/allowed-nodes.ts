@@ -7,7 +7,7 @@ import { listRequiredPools } from "../placement/constraints.ts";
 import { FINISHED_STATES, isDispatched, type Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
-import { listVmsWithTrashed, volumeName, volumeNodeId } from "../volume/volume.ts";
+import { volumeName, volumeNodeId, listVmsWithTrashed } from "../volume/volume.ts";
 import { findStorageNode, getBackingName } from "./backing.ts";
 import { isPoolAllowedOn, type Pool } from "./pool.ts";
 

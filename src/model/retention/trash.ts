@@ -15,7 +15,8 @@ import type { View } from "../view.ts";
 import { canRunAgain } from "../vm/trash.ts";
 import type { Vm } from "../vm/vm.ts";
 import { predatesRecovery } from "../volume/newer-data.ts";
-import { listNodesWithPool, listSharedDisks, listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
+import { listNodesWithPool, type Volume, volumeName } from "../volume/volume.ts";
+import { listSharedDisks, listVolumeUsers } from "../volume/users.ts";
 
 export interface TrashClock {
   /** The time that leaders have measured so far. */

@@ -2,7 +2,8 @@
 import { exhausted, precondition, type RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { isNvram } from "../volume/nvram.ts";
-import { listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
+import { type Volume, volumeName } from "../volume/volume.ts";
+import { listVolumeUsers } from "../volume/users.ts";
 import { isOmittedDisk, isOwnDisk } from "../volume/own-disk.ts";
 import type { CopyConsistency } from "../volume/copy.ts";
 import { objectSchema, optional, text } from "../../base/schema.ts";
@@ -31,6 +32,12 @@ export interface SnapshotDisk {
   volumeId: string;
   /** The volume that was copied. It may no longer exist. */
   sourceVolumeId: string;
+  /** Set if that was a standalone volume: its name, or empty. */
+  standaloneName?: string;
+}
+
+export function describeStandalone({ role, name = "" }: Volume): Pick<SnapshotDisk, "standaloneName"> {
+  return role.kind === "standalone" ? { standaloneName: name } : {};
 }
 
 export interface Snapshot extends CanaryMark {

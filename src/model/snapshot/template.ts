@@ -3,7 +3,8 @@
  * clone them when they first start. Pure.
  */
 import type { View } from "../view.ts";
-import { findOwnerId, listVolumeUsers, type Volume } from "../volume/volume.ts";
+import { findOwnerId, type Volume } from "../volume/volume.ts";
+import { listVolumeUsers } from "../volume/users.ts";
 
 /** Users cannot give an image such a name. */
 export function templateImageName(templateId: string, target: string): string {

@@ -96,6 +96,7 @@ const OWN_DISK: Table<DiskDefinition> = {
   pool: GUEST,
   nvramPool: { ...PRIVILEGE, "restore-as-new": "reset", rollback: "present-only", "restore-in-place": "present-only" },
   source: { ...IDENTITY, reset: null },
+  sourceId: IDENTITY,
   sizeBytes: GUEST,
   clone: { ...IDENTITY, reset: true },
   format: GUEST,
@@ -104,6 +105,7 @@ const OWN_DISK: Table<DiskDefinition> = {
   device: GUEST,
   type: GUEST,
   save: { ...PRIVILEGE, "restore-as-new": "reset", rollback: "present-only", "restore-in-place": "present-only" },
+  saveId: { ...PRIVILEGE, "restore-as-new": "reset", rollback: "present-only", "restore-in-place": "present-only" },
   readonly: GUEST,
   // The guest may have mounted the disk by it.
   serial: GUEST,
@@ -114,7 +116,7 @@ const OWN_DISK: Table<DiskDefinition> = {
 };
 
 /** A file that is used in place. The caller leaves the disk out if a second VM cannot use that file. */
-const DISK_IN_PLACE: Table<DiskDefinition> = { ...OWN_DISK, source: GUEST, clone: GUEST, shareable: GUEST };
+const DISK_IN_PLACE: Table<DiskDefinition> = { ...OWN_DISK, source: GUEST, sourceId: GUEST, clone: GUEST, shareable: GUEST };
 
 const NIC: Table<NicDefinition> = {
   network: GUEST,
@@ -232,9 +234,12 @@ function deriveLabels(inherited: VmDefinition["labels"], derivation: Derivation)
 function deriveDisks(disks: DiskDefinition[], derivation: Derivation): DiskDefinition[] {
   return disks.map((disk) => {
     // The limits of a disk on another bus may not be valid for this one.
-    const present = getPresent(derivation)?.disks.find(
-      (one) => one.target === disk.target && one.bus === disk.bus && one.device === disk.device && isOwnDisk(one) === isOwnDisk(disk),
+    const alike = getPresent(derivation)?.disks.filter(
+      (one) => one.bus === disk.bus && one.device === disk.device && isOwnDisk(one) === isOwnDisk(disk),
     );
+    const present =
+      alike?.find(({ volumeId }) => volumeId !== undefined && volumeId === disk.volumeId) ??
+      alike?.find(({ target }) => target === disk.target);
     return derivePart(isOwnDisk(disk) ? OWN_DISK : DISK_IN_PLACE, disk, present, derivation);
   });
 }

@@ -39,10 +39,12 @@ export const VM_CHOICES = {
 
 export const DEFAULT_VDC = "default";
 
-/** Files are references to volumes, `POOL/FILE`, so that no path can lead out of a pool. */
+/** Files are named `POOL/FILE`, so that no path can lead out of a pool. roost stores each one's volume ID beside it (../volume/sources.ts). */
 const boot = object({
   kernel: text,
+  kernelId: optional(text),
   initrd: nullable(text),
+  initrdId: optional(text),
   cmdline: text,
   /** See root-device.ts. */
   root: optional(text),
@@ -70,6 +72,8 @@ const disk = object({
   nvramPool: optional(text),
   /** The `POOL/FILE` that the disk is created from, or the path of a host block device; null for a blank disk. */
   source: nullable(text),
+  /** The volume that `source` stands for. Users cannot set it. */
+  sourceId: optional(text),
   /** Size in bytes; null: that of the source. */
   sizeBytes: nullable(wholeNumber),
   /** True: the VM gets its own copy, which is deleted with it. False: the VM uses the source itself. */
@@ -83,6 +87,8 @@ const disk = object({
   type: optional(oneOf("swap")),
   /** The `POOL/FILE` that the disk is copied to when the VM is deleted. */
   save: optional(text),
+  /** The volume that `save` stands for. Users cannot set it. */
+  saveId: optional(text),
   readonly: flag,
   /** The serial number that the guest sees. Absent: see `diskSerial`. */
   serial: optional(text),

@@ -32,6 +32,8 @@ export type CopyDestination =
       disks: DiskDefinition[];
       /** The targets of those that are standalone volumes, and that an undo attaches again. */
       reattached?: string[];
+      /** The disks in place that it does not get, because their files are gone. */
+      omitted?: { target: string; source: string }[];
       /** Absent: it keeps its own. */
       machine?: Machine & Pick<Vm, "instanceId">;
       /** It was created for this copy, and is deleted if the copy fails. */

@@ -10,7 +10,8 @@ import type { DiskTransfer } from "../vm/records.ts";
 import { findNvramHost, isNvram, listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { getSpaceLevel } from "../pool/pool.ts";
 import { canRunAgain } from "../vm/trash.ts";
-import { findAttachedVolume, findOwnerId, listAttachedVolumes, listSharedDisks, type Volume, volumeReference } from "./volume.ts";
+import { findAttachedVolume, findOwnerId, findVolumes, listAttachedVolumes, type Volume, volumeReference } from "./volume.ts";
+import { listSharedDisks } from "./users.ts";
 import { isOwnDisk } from "./own-disk.ts";
 import { isHostDisk, listHostDisks, offersHostDisk } from "./host-disk.ts";
 
@@ -59,7 +60,7 @@ export function findCopyBlocker(view: View, vm: Vm): string | null {
   if (device !== undefined) return `VM ${name} uses host block device ${device}, which is local to its node`;
   // A copy of a volume would have no row, and so no owner.
   const bootFile = listLocalBootFiles(view, vm.definition).find(
-    (file) => vm.claim === null || [...view.volumes.values()].some((volume) => volumeReference(volume) === file),
+    (file) => vm.claim === null || findVolumes(view, file).some(({ role }) => role.kind !== "in-place"),
   );
   if (bootFile !== undefined)
     return `VM ${name} boots ${bootFile}, which is local to its node; only a live migration copies such a file, unless it is a volume`;
@@ -125,9 +126,8 @@ export function withMovedDisks(definition: VmDefinition, pools: ReadonlyMap<stri
   const nvram = first?.nvramPool === undefined ? listNvramDisks(definition) : listPossibleNvramDisks(definition.disks);
   // UEFI and TPM state share a pool. If only one of them was copied, the other has no file yet.
   const nvramPool = nvram.flatMap(({ target }) => pools.get(target) ?? [])[0] ?? nvram[0]?.pool;
-  const owned = definition.disks.map((disk) =>
-    isOwnDisk(disk) || !pools.has(disk.target) ? disk : { ...disk, source: null, clone: true },
-  );
+  const takeOver = ({ sourceId: _, ...disk }: DiskDefinition): DiskDefinition => ({ ...disk, source: null, clone: true });
+  const owned = definition.disks.map((disk) => (isOwnDisk(disk) || !pools.has(disk.target) ? disk : takeOver(disk)));
   const host = findNvramHost(owned);
   const disks = owned.map((before): DiskDefinition => {
     if (!isOwnDisk(before)) return before;

@@ -13,13 +13,13 @@ import {
   findAttachedVolume,
   findOwnerId,
   isInternalVolume,
-  listVolumeUsers,
   locateDisk,
   type MeasuredFile,
   type Volume,
   volumeNodeId,
   volumeReference,
 } from "./volume.ts";
+import { listVolumeUsers } from "./users.ts";
 
 declare const FROM_RECORDS: unique symbol;
 
@@ -89,7 +89,9 @@ export function expectDisk(view: Rows, vm: Vm, disk: DiskDefinition): ExpectedFi
 /** For the `POOL/FILE` that a disk is copied from, or that a VM boots, as that node has it. */
 export function expectSource(view: Rows, reference: string, nodeId: string | null): ExpectedFile {
   const volume = findFileVolume(view, reference, nodeId);
-  return volume === undefined ? expectNewFile(reference.slice(reference.indexOf("/") + 1), null) : expectVolume(volume);
+  // Its owner may replace a file that roost does not manage, and that no guest has written to.
+  const isUnknown = volume === undefined || (volume.role.kind === "in-place" && volume.writerVdc === undefined);
+  return isUnknown ? expectNewFile(reference.slice(reference.indexOf("/") + 1), null) : expectVolume(volume);
 }
 
 /** For a `POOL/FILE` that is about to be replaced. */

@@ -6,12 +6,13 @@ import { splitReference } from "../vm/validator.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../vm/vm.ts";
 import { findPoolByName, hasFiles } from "../pool/pool.ts";
 import { isReservedFileName } from "./names.ts";
-import { findAttachedVolume, isInternalVolume, listVmsWithTrashed, parseCaptureSource, type Volume, volumeReference } from "./volume.ts";
+import { findAttachedVolume, findVolumes, isInternalVolume, parseCaptureSource, type Volume, listVmsWithTrashed } from "./volume.ts";
+import { savesOverSource } from "./sources.ts";
 import { isOwnDisk } from "./own-disk.ts";
 
-/** The rows of a file: one for each copy of an image, and none for a file that was put into the pool by hand. */
-export function listFileRows({ volumes }: Pick<View, "volumes">, reference: string): Volume[] {
-  return [...volumes.values()].filter((volume) => volumeReference(volume) === reference).toSorted((a, b) => (a.id < b.id ? -1 : 1));
+/** The rows of a file: one for each copy of an image, and none for a file that roost does not manage. */
+export function listFileRows(view: Pick<View, "volumes">, reference: string): Volume[] {
+  return findVolumes(view, reference).filter(({ role }) => role.kind !== "in-place");
 }
 
 /**
@@ -36,8 +37,8 @@ export function findSaveNodeId(view: View, vm: Vm, disk: DiskDefinition): string
   const rows = listFileRows(view, reference);
   if (rows.some(({ image }) => image !== undefined)) return null;
   if (rows.length > 0) return (rows.find(({ nodeId }) => nodeId === vm.homeNodeId) ?? rows[0]!).nodeId;
-  // A file that was put there by hand has no row. One with the same name on another node is a different file.
-  return reference === disk.source ? (findAttachedVolume(view, vm.id, disk)?.sourceNodeId ?? vm.homeNodeId) : null;
+  // A file with the same name on another node is a different file.
+  return savesOverSource(disk) ? (findAttachedVolume(view, vm.id, disk)?.sourceNodeId ?? vm.homeNodeId) : null;
 }
 
 /** The files that `saver` must not overwrite, because the VM boots them, uses them in place or will save to them. */
@@ -54,7 +55,7 @@ export function formatSaveHint(name: string, target: string): string {
 }
 
 function findObstacle(view: View, vm: Vm, disk: DiskDefinition, nodeId: string | null): string | null {
-  const { save: reference = "", source } = disk;
+  const { save: reference = "" } = disk;
   const { pool: poolName = "", file = "" } = splitReference(reference) ?? {};
   const pool = findPoolByName(view, poolName);
   if (pool === undefined) return `pool ${poolName} does not exist`;
@@ -62,8 +63,8 @@ function findObstacle(view: View, vm: Vm, disk: DiskDefinition, nodeId: string |
   const rows = listFileRows(view, reference);
   // The job compares the file of an earlier attempt with the disk, and never overwrites it.
   const isEarlierAttempt = (row: Volume): boolean => row.lastVmId === vm.id && parseCaptureSource(row.source)?.reference === reference;
-  if (reference !== source && !rows.every(isEarlierAttempt)) return "it already exists, and is not the disk's source";
-  if (reference !== source && isReservedFileName(file)) return "roost reserves that name for its own files";
+  if (!savesOverSource(disk) && !rows.every(isEarlierAttempt)) return "it already exists, and is not the disk's source";
+  if (!savesOverSource(disk) && isReservedFileName(file)) return "roost reserves that name for its own files";
   if (rows.some((row) => row.vmId !== null || isInternalVolume(row) || row.removed !== undefined))
     return "it belongs to a VM or a template, or is in the trash";
   const users = listVmsWithTrashed(view).filter((other) => listNeededFiles(other, vm).includes(reference));

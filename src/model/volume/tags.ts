@@ -5,7 +5,7 @@ import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 import { formatLunPrefix, LUN_SUFFIX, vmFileName } from "./names.ts";
 import { listPossibleNvramDisks } from "./nvram.ts";
-import { diskVolumeId, listVmsWithTrashed, type Volume, volumeNodeId } from "./volume.ts";
+import { diskVolumeId, type Volume, volumeNodeId, listVmsWithTrashed } from "./volume.ts";
 
 export const TAG_KEYS = ["role", "vm", "disk", "name"] as const;
 /** `name` is that of the volume, its image or its snapshot. */

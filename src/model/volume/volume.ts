@@ -11,7 +11,6 @@ import type { StoragePolicy } from "../pool/storage-policy.ts";
 import { parseVmFileName, implicitVolumeId, newVolumeFileName, vmFileName } from "./names.ts";
 import { isWritten } from "./written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "./own-disk.ts";
-import { isHostDisk } from "./host-disk.ts";
 import type { CanaryMark } from "../self-test/canaries.ts";
 
 export interface BackupDiskRef {
@@ -28,7 +27,7 @@ export type VolumeRole =
   | { kind: "standalone" }
   /** An image, or another file that VMs copy their disks from. */
   | { kind: "imported" }
-  /** An existing file that VMs use in place. The file is never deleted; the row is deleted with the last of these VMs. */
+  /** A file that roost does not manage, but that a definition names. It is never deleted (state/volume/foreign-files.ts). */
   | { kind: "in-place" }
   /** A second file of the volume `ownerId`: the new one during a move or migration, and the old one in the trash afterwards. */
   | { kind: "copy"; ownerId: string }
@@ -76,8 +75,12 @@ export interface Volume extends CanaryMark {
   vmId: string | null;
   /** The VM that it was last detached from, or whose disks it was copied with. That VM may still have generation marks in the pool. */
   lastVmId?: string;
-  /** The vdc of the last guest that could write to this file in place while it was public. Other vdcs may not read it any more. */
-  lastWriterVdc?: string;
+  /** The ID by which definitions know it, if that is not its own: it is a copy of an image, or has the name of a file on another node. */
+  groupId?: string;
+  /** It was imported for all vdcs to copy and read. */
+  isPublic?: true;
+  /** The vdc of the last guest that could write to this file in place. From then on, it holds that vdc's data. */
+  writerVdc?: string;
   /** `roost doctor --fix` gave this row to an existing file, whose tags may be the only record of what it is. */
   wasOrphan?: true;
   /** Rises each time that the existing volume is attached to a VM. Absent: 1. Nodes with an older row are refused by the volume's mark. */
@@ -106,6 +109,8 @@ export interface Volume extends CanaryMark {
    * (`parseCaptureSource`). Empty for a blank volume. A message if an applier planned the copy.
    */
   source: Text;
+  /** The volume that `source` names, if it was captured as an image or taken over by a VM. See `getSourceId`. */
+  sourceId?: string;
   /** The uploaded source is a raw disk, even if it looks like another format. */
   isSourceRaw?: boolean;
   /** For a disk that was copied from a file of a local pool: the node that has that file. Set once the disk's VM has left that node. */
@@ -121,6 +126,9 @@ export interface Volume extends CanaryMark {
   revision: number;
 }
 
+/** Volumes by ID, from a view or from a command in progress. */
+export type VolumeRows = { volumes: Pick<View["volumes"], "get"> };
+
 /** Reported by the node that created the volume. */
 export type VolumeMetadata = Pick<Volume, "format" | "sizeBytes" | "checksum">;
 
@@ -129,9 +137,11 @@ export function volumeReference({ pool, file }: Pick<Volume, "pool" | "file">): 
   return `${pool}/${file}`;
 }
 
-/** The `POOL/FILE` of each file that the definition boots, uses in place, or copies a disk from. */
-export function listSourceFiles({ boot, disks }: Pick<VmDefinition, "boot" | "disks">): string[] {
-  return [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].filter((file) => typeof file === "string");
+/** The rows of the files with this `POOL/FILE`. Several nodes may have one, each in its own local pool. */
+export function findVolumes({ volumes }: Pick<View, "volumes">, reference: string): Volume[] {
+  // A tenant's view has no indexes.
+  const { find } = volumes as { find?: (index: "byFile", value: string) => Volume[] };
+  return find?.call(volumes, "byFile", reference) ?? [...volumes.values()].filter((volume) => volumeReference(volume) === reference);
 }
 
 /** What users call the volume: its name, or else `POOL/FILE`. */
@@ -194,7 +204,7 @@ export function diskVolumeId(vmId: string, { volumeId, target }: DiskDefinition)
 }
 
 /** Returns nothing for a file that is used in place, for UEFI and TPM state in its original file, and if the volume no longer belongs to this VM. */
-export function findAttachedVolume({ volumes }: Pick<View, "volumes">, vmId: string, disk: DiskDefinition): Volume | undefined {
+export function findAttachedVolume({ volumes }: VolumeRows, vmId: string, disk: DiskDefinition): Volume | undefined {
   const volume = volumes.get(diskVolumeId(vmId, disk));
   return volume?.vmId === vmId ? volume : undefined;
 }
@@ -257,31 +267,28 @@ export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDef
   return { ...wanted, disks };
 }
 
-/** Rows for the VM's disks that have none yet. They are `planned` until the disks are created. */
+/** Rows for the VM's own disks. They are `planned` until the disks are created. */
 export function buildVmVolumes(vm: Vm, atMs: number, revision: number): Volume[] {
   const { definition, homeNodeId, id: vmId } = vm;
-  return definition.disks
-    .filter((disk) => !isHostDisk(disk))
-    .map((disk): Volume => {
-      const { volumeId, source, sizeBytes, format, policy } = disk;
-      const own = isOwnDisk(disk);
-      const name = volumeId === undefined ? vmFileName(vmId, disk) : newVolumeFileName(volumeId, format);
-      return {
-        id: diskVolumeId(vmId, disk),
-        ...(findInPlaceFile(disk) ?? { pool: disk.pool, file: name }),
-        nodeId: null,
-        sizeBytes,
-        format,
-        ...(policy !== undefined && { policy }),
-        vdc: definition.vdc ?? DEFAULT_VDC,
-        vmId: own ? vmId : null,
-        role: { kind: own ? "disk" : "in-place" },
-        state: !own || homeNodeId !== null ? "ready" : "planned",
-        source: own ? (source ?? "") : "",
-        createdAtMs: atMs,
-        revision,
-      };
-    });
+  return definition.disks.filter(isOwnDisk).map((disk): Volume => {
+    const { volumeId, pool, source, sizeBytes, format, policy } = disk;
+    return {
+      id: diskVolumeId(vmId, disk),
+      pool,
+      file: volumeId === undefined ? vmFileName(vmId, disk) : newVolumeFileName(volumeId, format),
+      nodeId: null,
+      sizeBytes,
+      format,
+      ...(policy !== undefined && { policy }),
+      vdc: definition.vdc ?? DEFAULT_VDC,
+      vmId,
+      role: { kind: "disk" },
+      state: homeNodeId !== null ? "ready" : "planned",
+      source: source ?? "",
+      createdAtMs: atMs,
+      revision,
+    };
+  });
 }
 
 /** The node that stores it locally. Null if it is shared or not created yet. */
@@ -292,72 +299,10 @@ export function volumeNodeId(view: Pick<View, "vms" | "trash" | "pools" | "poolI
 }
 
 /** True unless the disk is a copy that certainly was made. A row is `ready` as soon as a node may have made it, so only a guest's use proves it. */
-export function needsSource({ volumes }: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
+export function needsSource({ volumes }: VolumeRows, vm: Vm, disk: DiskDefinition): boolean {
   // If its first start is undone, the copy is deleted again.
   const isFirstStart = (vm.state === "prolog" || vm.state === "boot") && vm.written?.[disk.target] === vm.claim?.generation;
   return !isOwnDisk(disk) || !isWritten(vm, disk.target) || isFirstStart || volumes.get(diskVolumeId(vm.id, disk))?.state === "planned";
-}
-
-type VolumeView = Pick<View, "vms" | "trash" | "volumes" | "cluster">;
-
-/** VMs that need the volume, as a disk or boot file, or because they will copy a disk from it or save one to it. In order of their numbers. */
-export function listVolumeUsers(view: VolumeView, volume: Volume): Vm[] {
-  const owner = view.vms.get(volume.vmId ?? "");
-  return owner === undefined ? listReferencingVms(view, volume) : [owner];
-}
-
-/**
- * The VM's disks that other VMs use.
- * @param counts by default, deleted VMs do not count, so that two of them cannot block each other
- */
-export function listSharedDisks(
-  view: VolumeView,
-  vm: Vm,
-  counts = ({ id, desired }: Vm): boolean => view.vms.has(id) && !desired.deleted,
-): { volume: Volume; users: Vm[] }[] {
-  return vm.definition.disks.flatMap((disk) => {
-    const volume = findAttachedVolume(view, vm.id, disk);
-    if (volume === undefined || volume.state === "planned") return [];
-    const users = listReferencingVms(view, volume).filter((user) => user.id !== vm.id && counts(user));
-    return users.length === 0 ? [] : [{ volume, users }];
-  });
-}
-
-function listReferencingVms(view: VolumeView, volume: Volume): Vm[] {
-  const reference = volumeReference(volume);
-  // Any node can get an image from the one that has it.
-  const onlyOn = volume.image === undefined ? volume.nodeId : null;
-  const needs = (vm: Vm): boolean =>
-    (onlyOn === null || vm.homeNodeId === null || vm.homeNodeId === onlyOn) && needsFile(view, vm, reference);
-  return listVmsWithTrashed(view)
-    .filter((vm) => listNamedFiles(vm).includes(reference) && needs(vm))
-    .toSorted((a, b) => a.number - b.number);
-}
-
-/** True if the VM boots `POOL/FILE`, uses it in place, has yet to copy it, or will save a disk to it. */
-export function needsFile(view: Pick<View, "volumes">, vm: Vm, reference: string): boolean {
-  return listDefinitions(vm).some(
-    ({ boot, disks }) =>
-      boot?.kernel === reference ||
-      boot?.initrd === reference ||
-      disks.some((disk) => disk.save === reference || (disk.source === reference && needsSource(view, vm, disk))),
-  );
-}
-
-/** Lists ask about each pair of a volume and a VM, and rows never change. */
-const namedFiles = new WeakMap<Vm, string[]>();
-
-function listNamedFiles(vm: Vm): string[] {
-  let files = namedFiles.get(vm);
-  if (files === undefined) {
-    const named = listDefinitions(vm).flatMap(({ boot, disks }) => [
-      boot?.kernel,
-      boot?.initrd,
-      ...disks.flatMap(({ save, source }) => [save, source]),
-    ]);
-    namedFiles.set(vm, (files = named.filter((file) => typeof file === "string")));
-  }
-  return files;
 }
 
 /** Includes VMs in the trash, because they can be restored. */

@@ -3,14 +3,15 @@ import { notFound, precondition } from "../../base/errors.ts";
 import { CLOUD_TRAITS, listTransferTasks } from "../../model/cloud/cloud.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { groupImageCopies } from "../../model/image/image.ts";
-import { listNodesWithPool, volumeReference } from "../../model/volume/volume.ts";
+import { listNodesWithPool } from "../../model/volume/volume.ts";
 import type { Task } from "../../model/task/task.ts";
 import { getJobResult, type JobParams } from "../../model/task/worker-jobs.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
-import { listWriters } from "../volume/file-owners.ts";
+import { listVolumeUses } from "../volume/uses.ts";
+import { listOwners } from "../../model/volume/owners.ts";
 import { getVolumePool } from "../volume/volumes.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
@@ -25,7 +26,7 @@ export function exportImage(tx: Transaction, { name, ifId, cloudId }: Command<"i
   const copies = (groupImageCopies(tx.state).get(name) ?? []).filter(({ state }) => state === "ready");
   if (ifId !== undefined && copies.some(({ imageId }) => imageId !== ifId)) throw notFound("image", ifId);
   // The cloud's images are known by name, and another tenant could take that name once the image is deleted.
-  if (copies.flatMap((copy) => [copy.vdc, ...listWriters(tx, volumeReference(copy))]).some((vdc) => vdc !== DEFAULT_VDC))
+  if (copies.flatMap((copy) => listOwners(copy, listVolumeUses(tx, copy))).some((vdc) => vdc !== DEFAULT_VDC))
     throw precondition("image-private", `image ${name} is private, but a cloud's images are shared by all vdcs`);
   const running = listTransferTasks(tx.state, cloudId).find(({ object }) => copies.some(({ id }) => id === object.id));
   if (running !== undefined) return { taskIds: [running.id] };

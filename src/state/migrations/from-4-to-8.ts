@@ -3,6 +3,7 @@ import { followRenamesInBackups } from "./backup-names.ts";
 import { recordKnownLengths } from "./from-4-to-8-lengths.ts";
 import { chainSteps, type Migration } from "./migration.ts";
 import { assignIds } from "./from-4-identity.ts";
+import { bindSources } from "./from-4-sources.ts";
 
 const PREFIXES = {
   cluster: "10",
@@ -73,5 +74,5 @@ export const FROM_4_TO_8: Migration = {
   from: 4,
   to: 8,
   prefixes: PREFIXES,
-  migrateTables: chainSteps(followRenamesInBackups, assignIds, recordKnownLengths),
+  migrateTables: chainSteps(followRenamesInBackups, assignIds, bindSources, recordKnownLengths),
 };

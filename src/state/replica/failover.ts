@@ -18,9 +18,10 @@ import { listReplicatedDisks, MAX_NAME_PREFIX, requireReplica, trashCopiesOfDele
 import { isCutOffFromDisks } from "./lost-source.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { joinMessages, listNames, msg } from "../../model/messages/message.ts";
-import { hasPassedToOtherVdc } from "../access/file-references.ts";
+import { renewDiskSource } from "../volume/sources.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { listActiveWriters } from "../volume/file-owners.ts";
+import { UseIndex } from "../volume/uses.ts";
+import { toCopyUse } from "../../model/volume/uses.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
 export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"vm.fail-over">): CommandResult {
@@ -101,7 +102,7 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
   }
   const moved = withMovedDisks(vm.definition, new Map([...copies].map(([target, { pool }]) => [target, pool])));
   const disks = moved.disks.map((disk) => {
-    if (missing.includes(disk.target)) return withoutForeignSource(tx, vm, disk);
+    if (missing.includes(disk.target)) return withRenewedSource(tx, vm, disk);
     const copy = copies.get(disk.target);
     return { ...disk, format: copy?.format ?? disk.format, sizeBytes: disk.sizeBytes && Math.max(disk.sizeBytes, copy?.sizeBytes ?? 0) };
   });
@@ -131,12 +132,11 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
   tx.emit("failover.replica", vm.id, vm.definition.name, joinMessages(parts, "; "), to.id);
 }
 
-/** A disk without a replica is created again. If its source has become another vdc's file or a VM's disk since, it starts blank. */
-function withoutForeignSource(tx: Transaction, vm: Vm, disk: DiskDefinition): DiskDefinition {
-  const { source } = disk;
-  if (source === null) return disk;
-  const hasWriter = listActiveWriters(tx, source).length > 0 || tx.find("volumes", "byFile", source).some(({ vmId }) => vmId !== null);
-  if (!hasWriter && !hasPassedToOtherVdc(tx, source, getVdcName(vm.definition))) return disk;
+/** A disk without a replica is created again. A failover cannot be refused, so if the VM may not copy its source now, it starts blank. */
+function withRenewedSource(tx: Transaction, vm: Vm, { sourceId, ...disk }: DiskDefinition): DiskDefinition {
+  if (disk.source === null) return disk;
+  const renewed = renewDiskSource(tx, { ...disk, ...(sourceId && { sourceId }) }, getVdcName(vm.definition), null);
+  if (renewed !== null && new UseIndex(tx).listConflicts(toCopyUse(vm, renewed.sourceId!)).length === 0) return renewed;
   return { ...disk, source: null, sizeBytes: disk.sizeBytes ?? getDiskVolume(tx, vm, disk).sizeBytes };
 }
 

@@ -12,7 +12,7 @@ import {
   TENANT_LIMITS,
 } from "../../model/service/service.ts";
 import { findFault, findMemberWithCloudData, hasBeenReady, isDisposable, isUpdating, listRoleStatus } from "../../model/service/status.ts";
-import { listSourceFiles, type Volume } from "../../model/volume/volume.ts";
+import { bindSources } from "../volume/sources.ts";
 import { getRoleParams } from "../../model/task/service-tasks.ts";
 import type { Task } from "../../model/task/task.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -21,7 +21,7 @@ import type { Membership } from "../../model/vm/records.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { requireVdc } from "../access/quotas.ts";
 import { requireNoShutdown } from "../cluster/shutdown.ts";
-import type { Command, CommandType } from "../commands.ts";
+import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { createResource, updateResource } from "../resources.ts";
 import { abandonTask } from "../task/queue.ts";
@@ -32,9 +32,12 @@ import { findOpenTask, startServiceTask } from "./tasks.ts";
 const POWER_ACTIONS = { on: "start-service", off: "stop-service", deleted: "delete-service" } as const;
 
 /** The result's `ids` are empty if nothing has changed. */
-export function applySpec(tx: Transaction, command: Command<"service.apply">): CommandResult {
+export function applySpec(tx: Transaction, request: Command<"service.apply">): CommandResult {
+  const before = tx.get("services", request.spec.id) && requireLiveService(tx, request.spec.id);
+  const present = before?.roles.map(({ definition }) => definition) ?? [];
+  const roles = request.spec.roles.map((role) => ({ ...role, definition: bindSources(tx, role.definition, present) }));
+  const command = { ...request, spec: { ...request.spec, roles } };
   const { spec, revision } = command;
-  const before = tx.get("services", spec.id) && requireLiveService(tx, spec.id);
   if (revision !== undefined && before?.revision !== revision) {
     if (before === undefined) throw notFound("service", spec.name);
     const hint = "it was changed or scaled in the meantime; reload it and try again";
@@ -246,29 +249,6 @@ export function interruptRollouts(tx: Transaction, why: Message): void {
       switchPower(tx, requireService(tx, service.id), "on");
     }
   }
-}
-
-/** A rollback gives a volume another file, and moves the old one to the trash. */
-const DELETIONS: readonly CommandType[] = ["snapshot.delete", "snapshot.rollback", "image.delete", "volume.delete", "volume.trash"];
-
-/** A service needs its images and templates for as long as it may create members. */
-export function requireSourcesKept(tx: Transaction, command: Command): void {
-  if (tx.state.services.size === 0 || !DELETIONS.includes(command.type)) return;
-  const isGone = ({ id, role }: Volume): boolean => {
-    const row = tx.get("volumes", id);
-    if (command.type === "snapshot.delete") return role.kind === "snapshot" && role.ownerId === command.snapshotId;
-    if (command.type === "snapshot.rollback")
-      return tx.writtenRows("tasks").some(({ copy }) => copy?.disks.some(({ replaces }) => replaces === id) === true);
-    return row !== tx.state.volumes.get(id) && (row === undefined || row.state === "deleting" || row.removed !== undefined);
-  };
-  for (const { name, roles } of tx.rows("services", ({ power }) => power !== "deleted"))
-    for (const reference of roles.flatMap(({ definition }) => listSourceFiles(definition))) {
-      const copies = tx.state.volumes.find("byFile", reference);
-      if (copies.length > 0 && copies.every(isGone)) {
-        const hint = "change the service with `roost service apply`, or delete it";
-        throw precondition("used-by-service", `service ${name} creates its members from it`, hint);
-      }
-    }
 }
 
 function requireLiveService(tx: Transaction, id: string): Service {

@@ -20,7 +20,9 @@ import type { Transaction } from "../transaction.ts";
 import { copyIntoVm } from "../volume/copy-into-vm.ts";
 import { copyIntoVolume } from "../volume/copy-into-volume.ts";
 import { getSnapshotSource, getVmSource, getVolumeSource, requireSnapshot, requireUsableVolume } from "../volume/copy-sources.ts";
-import { rejectInternalSources } from "../volume/attachments.ts";
+import { bindSources } from "../volume/sources.ts";
+import { UseIndex } from "../volume/uses.ts";
+import { toReplacement } from "../../model/volume/uses.ts";
 import { planVolume, startCopy } from "../volume/copy.ts";
 import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume/volumes.ts";
 import { findCopyTask } from "../task/volumes.ts";
@@ -67,6 +69,7 @@ function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapshot): Co
       target: kind === "volume" ? "" : disk.target,
       volumeId: volume.id,
       sourceVolumeId: disk.volumeId,
+      ...(disk.standaloneName !== undefined && { standaloneName: disk.standaloneName }),
     })),
     state: "making",
     consistency: null,
@@ -142,7 +145,6 @@ export function clone(tx: Transaction, { from, vms, nodeId, start }: Command<"vm
     throw precondition("not-a-vm-snapshot", "expected the snapshot of a VM");
   const source = from.kind === "vm" ? getVmSource(tx, from.id) : getSnapshotSource(tx, from.id);
   const taskIds = vms.flatMap(({ id, definition }) => {
-    rejectInternalSources(tx, definition, []);
     return copyIntoVm(tx, { action: "clone", source, vmId: id, create: definition, nodeId: nodeId ?? undefined, start }).taskIds ?? [];
   });
   return { ids: vms.map(({ id }) => id), taskIds };
@@ -178,7 +180,7 @@ export function importTemplate(tx: Transaction, command: Command<"template.impor
     source: { id: "", name: "" },
     vdc,
     description,
-    config: { definition },
+    config: { definition: bindSources(tx, definition, []) },
     disks: disks.map(({ disk }) => disk),
     state: disks.length === 0 ? "ready" : "making",
     consistency: null,
@@ -192,7 +194,11 @@ export function importTemplate(tx: Transaction, command: Command<"template.impor
 }
 
 export function remove(tx: Transaction, { snapshotId }: Command<"snapshot.delete">): CommandResult {
-  return { ids: [snapshotId], taskIds: deleteSnapshot(tx, requireSnapshot(tx, snapshotId), msg("deleted")) };
+  const snapshot = requireSnapshot(tx, snapshotId);
+  // A template's files wait for the VMs that have yet to copy them, but a service would need them forever.
+  for (const volume of snapshot.kind === "template" ? snapshot.disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId) ?? []) : [])
+    new UseIndex(tx).requireCompatible(toReplacement(volume), ({ holder }) => holder.kind === "service");
+  return { ids: [snapshotId], taskIds: deleteSnapshot(tx, snapshot, msg("deleted")) };
 }
 
 /** Cancels a snapshot that is being created. Otherwise its row goes at once, and its files when no earlier task is reading them. */

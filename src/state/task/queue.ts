@@ -69,10 +69,11 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
 
 /** The volumes that starting the VM reads, which must not be deleted until then. */
 function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
-  const references = new Set(definition.disks.flatMap(({ source }) => source ?? []));
-  return [...references].flatMap((reference) =>
+  const ids = new Set(definition.disks.flatMap(({ sourceId }) => sourceId ?? []));
+  return [...ids].flatMap((sourceId) =>
     tx.state.volumes
-      .find("byFile", reference)
+      .find("bySourceId", sourceId)
+      .filter(({ role }) => role.kind !== "in-place")
       // Never wait for a copy on another node, which may have failed: one that is being made, or an outdated one (storage/save.ts).
       .filter(({ copy, state, image }) => copy !== true || (state !== "making" && (state !== "deleting" || image !== undefined)))
       .map(({ id }): ResourceUse => ({ kind: "volume", id, access: "shared" })),

@@ -2,13 +2,16 @@
 import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.ts";
 import { listReadyJobs } from "../../model/task/flow.ts";
 import { queueKey, conflictingTaskIds, findBlockingTask, listTaskUses, useKey } from "../../model/task/conflicts.ts";
+import { listTaskVolumeIds } from "../../model/volume/uses.ts";
 import { reindex, Table } from "../table.ts";
 
-export class TaskRows extends Table<Task, "byNode"> {
+export class TaskRows extends Table<Task, "byNode" | "bySource"> {
   readonly index = new TaskIndex();
 
   constructor() {
-    super({ indexes: { byNode: ({ jobs }) => jobs.filter(isDispatched).flatMap(({ nodeId }) => nodeId ?? []) } });
+    super({
+      indexes: { byNode: ({ jobs }) => jobs.filter(isDispatched).flatMap(({ nodeId }) => nodeId ?? []), bySource: listTaskVolumeIds },
+    });
   }
 
   override write(key: string, row: Task | null): void {

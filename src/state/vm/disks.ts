@@ -13,8 +13,7 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import type { DiskIoError } from "../../model/vm/records.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { hasPassedToOtherVdc } from "../access/file-references.ts";
-import { requireBlockDevicesFree } from "../pool/block-devices.ts";
+import { renewDiskSource } from "../volume/sources.ts";
 import { requireNotSuspended } from "./suspended.ts";
 
 /** A node is about to start a guest of this VM. */
@@ -58,22 +57,24 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   }
   requireNoDiskMove(tx, vm);
   requireNotSuspended(tx, vm);
-  for (const disk of vm.definition.disks.filter(({ target }) => targets.includes(target))) {
+  const disks = vm.definition.disks.map((disk) => {
+    if (!targets.includes(disk.target)) return disk;
     requireKnownSize(tx, vm, disk);
-    requireOwnSource(tx, vm, disk);
-    requireBlockDevicesFree(tx, vmId, { ...vm.definition, disks: [disk] });
-  }
-  tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
+    return requireRenewedSource(tx, vm, disk);
+  });
+  tx.putVm({ ...markAbandoned(vm, targets), definition: { ...vm.definition, disks }, retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, msg("disks-given-up", { disks: targets }));
   return { ids: [vm.id] };
 }
 
-function requireOwnSource(tx: Transaction, { definition }: Vm, { source, target }: DiskDefinition): void {
-  if (source === null || !hasPassedToOtherVdc(tx, source, getVdcName(definition))) return;
+function requireRenewedSource(tx: Transaction, { definition, homeNodeId }: Vm, disk: DiskDefinition): DiskDefinition {
+  const renewed = renewDiskSource(tx, disk, getVdcName(definition), homeNodeId);
+  if (renewed !== null) return renewed;
   const { name } = definition;
+  const { source, target } = disk;
   throw precondition(
     "file-of-other-vdc",
-    `disk ${target} of VM ${name} cannot be recreated from ${source}, which belongs to another vdc`,
+    `disk ${target} of VM ${name} cannot be recreated from ${source ?? ""}, which has been deleted or belongs to another vdc`,
     `add a new disk, and remove this one with \`roost vm set ${name} --remove-disk ${target}\``,
   );
 }

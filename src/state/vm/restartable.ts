@@ -4,15 +4,10 @@ import { formatCauses } from "../../base/text/words.ts";
 import { listRejections } from "../../model/placement/rejections.ts";
 import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
-import { listDiskConflicts } from "../volume/file-owners.ts";
-import { describeOtherVm } from "../../model/access/vdc.ts";
 import { competesWithRestarts, toRestarted } from "../../model/disruption/restarts.ts";
 
 /** @param definition the one that the VM will start with */
 export function requireRestartNode(tx: Transaction, vm: Vm, definition: VmDefinition): void {
-  const held = listDiskConflicts(tx, vm, definition).find(({ user }) => user.claim !== null || user.desired.power === "on");
-  if (held !== undefined)
-    throw notRestartableError(vm, `it would need ${held.file}, which ${describeOtherVm(held.user, definition)} is using`);
   const nodes = tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true);
   const reasons = listRejections(tx.state, { ...vm, definition, desired: { ...vm.desired, nodeId: null } }, nodes);
   if (reasons.length === nodes.length) throw notRestartableError(vm, formatCauses(reasons));

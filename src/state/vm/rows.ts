@@ -4,7 +4,7 @@ import { copyUsage, emptyUsage, replaceVm, type Usage } from "../../model/placem
 import type { TrashedVm } from "../../model/vm/trash.ts";
 import { definitionBytes } from "../../model/vm/validate.ts";
 import { isSameSpec, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
-import { listSourceFiles } from "../../model/volume/volume.ts";
+import { listHeldSources, getSourceAccess, isWriting } from "../../model/volume/uses.ts";
 import { Table } from "../table.ts";
 
 /** The indexes by which a row refers to something else. `Transaction.isReferenced` asks every table that has one. */
@@ -12,9 +12,12 @@ export type Reference = keyof ReturnType<typeof indexReferences>;
 
 /** What the definitions in a row refer to. */
 export function indexReferences<Row>(listRowDefinitions: (row: Row) => VmDefinition[]) {
+  const listRowSources = (row: Row) => listRowDefinitions(row).flatMap(listHeldSources);
   return {
     byUserData: (row: Row) => listRowDefinitions(row).flatMap(({ context }) => context?.userDataId ?? []),
-    bySourceFile: (row: Row) => listRowDefinitions(row).flatMap(listSourceFiles),
+    bySource: (row: Row) => listRowSources(row).flatMap(({ id }) => id ?? []),
+    byWrittenSource: (row: Row) =>
+      listRowSources(row).flatMap((source) => (isWriting({ access: getSourceAccess(source) }) && source.id) || []),
   };
 }
 

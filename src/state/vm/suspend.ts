@@ -8,7 +8,7 @@ import { listPersistentPools } from "../../model/placement/constraints.ts";
 import { checkIndependentOfBackups } from "../../model/backup/dependencies.ts";
 import { listPossibleNvramDisks } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
-import { findAttachedVolume, listAttachedVolumes, listNodesWithPool, volumeReference, type Volume } from "../../model/volume/volume.ts";
+import { findAttachedVolume, listNodesWithPool, volumeReference, type Volume } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { isStartTask } from "../../model/task/flow.ts";
@@ -17,13 +17,15 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { isSaved, wasSuspended } from "../../model/vm/memory-image.ts";
 import { findUnsavableDevice } from "../../model/vm/hardware.ts";
 import { applyLiveFields, diffDefinitions } from "../../model/vm/validate.ts";
-import { listDefinitions, type Claim, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type Claim, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { getVolumePool } from "../volume/volumes.ts";
 import { enqueue, updateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
+import { UseIndex } from "../volume/uses.ts";
+import { isWriting, listVmUses, type Use } from "../../model/volume/uses.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "./transitions.ts";
 import { requireNotSuspended } from "./suspended.ts";
@@ -72,12 +74,10 @@ function requireSuspendable(tx: Transaction, vm: Vm): Claim {
   if ((vm.nextDefinition ?? vm.plugging ?? guest.pendingUnplugs ?? guest.detachedDevices) !== undefined)
     throw refuse("it has changes that are pending a restart", `first run \`roost vm restart ${name} --wait\``);
   if (guest.quiesced !== undefined) throw refuse("its file systems are frozen", `first run \`roost vm unquiesce ${name}\``);
-  const files = listDiskFiles(tx, vm);
-  const writesToFiles = (other: Vm): boolean =>
-    other.id !== vm.id && listDefinitions(other).some((definition) => listWrittenInPlace(definition).some((file) => files.has(file)));
-  const belongsToOtherVm = (file: string): boolean =>
-    tx.find("volumes", "byFile", file).some(({ vmId }) => vmId !== null && vmId !== vm.id);
-  if (disks.some(({ shareable }) => shareable === true) || [...files].some(belongsToOtherVm) || tx.rows("vms", writesToFiles).length > 0)
+  const isOtherUse = ({ holder }: Use): boolean => holder.kind === "vm" && holder.id !== vm.id;
+  const index = new UseIndex(tx);
+  const hasOtherWriter = ({ sourceId }: Use): boolean => index.list(sourceId, "byWrittenSource").filter(isOtherUse).some(isWriting);
+  if (disks.some(({ shareable }) => shareable === true) || listVmUses(tx.state, vm).some(hasOtherWriter))
     throw refuse("another VM could write to its disks in the meantime", `stop it instead with \`roost vm stop ${name}\``);
   return vm.claim;
 }
@@ -107,34 +107,9 @@ function buildImageVolume(tx: Transaction, { id: vmId, definition }: Vm, claim: 
   };
 }
 
-/** The `POOL/FILE` of each of the VM's disks. */
-function listDiskFiles(tx: Transaction, vm: Vm): Set<string> {
-  const inPlace = vm.definition.disks.flatMap((disk) => (isOwnDisk(disk) ? [] : (disk.source ?? [])));
-  return new Set([...inPlace, ...listAttachedVolumes(tx.state, vm).map(volumeReference)]);
-}
-
-function listWrittenInPlace({ disks }: VmDefinition): string[] {
-  return disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly || disk.device === "cdrom" ? [] : (disk.source ?? [])));
-}
-
 /** Refuses a definition that would invalidate the VM's memory image. */
 export function requireImageKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   if (vm.memoryImage !== undefined && changesHardware(vm.definition, wanted)) requireNotSuspended(tx, vm);
-}
-
-/** No VM may gain write access to a disk of a suspended one, whether it is created, changed, undeleted or rolled back. */
-export function requireSuspendedDisksKept(tx: Transaction): void {
-  const listWritten = (vm: Vm | undefined): string[] =>
-    vm === undefined || vm.desired.deleted ? [] : listDefinitions(vm).flatMap(listWrittenInPlace);
-  const written = tx
-    .writtenRows("vms")
-    .flatMap((vm) => listWritten(vm).filter((file) => !listWritten(tx.state.vms.get(vm.id)).includes(file)));
-  if (written.length === 0) return;
-  for (const other of tx.rows("vms", ({ memoryImage }) => memoryImage !== undefined)) {
-    const files = listDiskFiles(tx, other);
-    const file = written.find((one) => files.has(one));
-    if (file !== undefined) throw precondition("disk-of-suspended-vm", `cannot write to ${file}, because it is a disk of a suspended VM`);
-  }
 }
 
 function changesHardware(before: VmDefinition, after: VmDefinition): boolean {

@@ -16,11 +16,10 @@ import type { Change } from "../settle.ts";
 import { removeVm } from "../task/effects.ts";
 import { updateTask, tryUpdateTask, enqueue } from "../task/queue.ts";
 import { addVolumes } from "../task/vm-volumes.ts";
-import { listDisksNeedingSource, requireBlockDevicesFree } from "../pool/block-devices.ts";
 import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "../placement/policies.ts";
 import { startCleanup, reassessHa } from "./transitions.ts";
-import { checkDisksDeletable } from "../volume/volumes.ts";
+import { followNeededSources } from "../volume/sources.ts";
 import { deleteSnapshot } from "../snapshot/snapshots.ts";
 import { isSaving } from "../volume/save.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
@@ -102,9 +101,8 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     const hint = "delete that VM first, or leave this one in the trash";
     throw precondition("mac-in-use", `its MAC address is now used by ${formatList(rivals)}`, hint);
   }
-  requireBlockDevicesFree(tx, vmId, { ...definition, disks: listDisksNeedingSource(tx, vm) });
   const uuid = twin !== undefined && { smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) };
-  const row = reassessHa(tx, { ...vm, definition: { ...definition, ...uuid } });
+  const row = reassessHa(tx, { ...vm, definition: followNeededSources(tx, vm, { ...definition, ...uuid }) });
   tx.putVm(row);
   addVolumes(tx, row);
   addNameToFirewalls(tx, vm.definition.name, definition.name, getVdcName(definition));
@@ -127,11 +125,9 @@ export function purge(tx: Transaction, { vmIds, snapshotIds = [] }: Command<"tra
   return { ids: [...vmIds], taskIds };
 }
 
-/** @throws RoostError if the VM is not in the trash, or another VM uses its disks */
+/** @throws RoostError if the VM is not in the trash */
 export function purgeVm(tx: Transaction, vmId: string): Task {
   const { vm } = takeFromTrash(tx, vmId, msg("purged"));
-  const refusal = checkDisksDeletable(tx, vm);
-  if (refusal !== null) throw refusal;
   // The VM gets another name, because another VM may have its name, or take it while this one waits for a node.
   const definition = { ...vm.definition, name: `${vm.definition.name}-deleted-${vm.id.slice(0, 8)}` };
   const row: Vm = { ...vm, definition, desired: { ...vm.desired, power: "off", how: "force", deleted: true } };

@@ -26,7 +26,6 @@ import { startCleanup, listLocalPools } from "./transitions.ts";
 import { observeIncoming } from "./migration.ts";
 import { applyObservation } from "./reports.ts";
 import { bindDisks, keepVolumes } from "../volume/attachments.ts";
-import { checkDisksDeletable } from "../volume/volumes.ts";
 import type { Command } from "../commands.ts";
 import { getOffState, requireCurrentImage } from "../../model/vm/memory-image.ts";
 import { discardImage } from "./suspend.ts";
@@ -201,8 +200,6 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     case "delete": {
       const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm);
       if (keeps) requireTrashSpace(tx, getVdcName(vm.definition));
-      const refusal = keeps ? null : checkDisksDeletable(tx, vm);
-      if (refusal !== null) throw refusal;
       const desired = { ...vm.desired, power: "off" as const, how: "force" as const, deleted: true };
       const row: Vm = { ...vm, desired: keeps ? { ...desired, keepDisks: true } : desired };
       tx.putVm(row);

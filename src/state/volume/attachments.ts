@@ -9,14 +9,11 @@ import {
 } from "../../model/pool/storage-policy.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { invalid, precondition, throwIfInvalid } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import {
-  findOwnerId,
   inheritVolumeIds,
   isInternalVolume,
   listAttachedVolumes,
-  listSourceFiles,
   type Volume,
   volumeName,
   volumeReference,
@@ -26,23 +23,21 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { listDependentVmNames, requireSoleWriterToReplicate } from "./in-place.ts";
+import { bindSources } from "./sources.ts";
+import { UseIndex } from "./uses.ts";
+import { toAttachment } from "../../model/volume/uses.ts";
 import { findTaskUsing } from "../task/volumes.ts";
 import { takeFromTrash } from "./volumes.ts";
-import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkSave } from "../../model/volume/save.ts";
 
 /**
- * Gives each own disk of `wanted` a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
+ * Resolves the sources of `requested`, and gives each own disk a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
  * creates. The caller stores both results.
  */
-export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
+export function bindDisks(tx: Transaction, before: Vm, requested: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
   const definitions = isNew ? [] : listDefinitions(before);
-  rejectInternalSources(tx, wanted, definitions);
-  rejectDeletedImages(tx, wanted, definitions);
-  rejectWritesToSaveTargets(tx, before.id, wanted, definitions);
+  const wanted = bindSources(tx, requested, definitions);
   requireSavable(tx, { ...before, definition: wanted }, definitions);
-  requireSoleWriterToReplicate(tx, before, wanted);
   let vm = before;
   const present = definitions.flatMap(({ disks }) => disks.filter(isOwnDisk));
   const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {
@@ -61,22 +56,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
     return withVolumePolicy(disk, volume, `disks[${i}].policy`);
   });
-  const isExistingCopy = (disk: DiskDefinition): boolean =>
-    isOwnDisk(disk) && present.some(({ target, source }) => target === disk.target && source === disk.source);
-  const sourced = disks.filter((disk) => !isExistingCopy(disk));
-  requireBlockDevicesFree(tx, vm.id, { ...wanted, disks: sourced });
   return { vm, definition: { ...wanted, disks } };
-}
-
-/** The save would later overwrite the only copy of what this VM has written. */
-function rejectWritesToSaveTargets(tx: Transaction, vmId: string, wanted: VmDefinition, present: readonly VmDefinition[]): void {
-  const listWritten = ({ disks }: VmDefinition): string[] =>
-    disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly ? [] : disk.source!));
-  for (const file of listWritten(wanted).filter((one) => !present.flatMap(listWritten).includes(one))) {
-    const saves = (vm: Vm): boolean => vm.id !== vmId && listDefinitions(vm).some(({ disks }) => disks.some(({ save }) => save === file));
-    if ([...tx.find("vms", "bySourceFile", file), ...tx.writtenRows("vms")].some(saves))
-      throw invalid("disks", `cannot write to ${file} in place, because another VM's \`save\` will overwrite it`, "clone it instead");
-  }
 }
 
 function requireSavable(tx: Transaction, vm: Vm, present: readonly VmDefinition[]): void {
@@ -132,50 +112,6 @@ export function requireValidDataPools(tx: Transaction): void {
   }
 }
 
-/** A guest must neither read another guest's memory nor forge an image. */
-function requireNoMemoryImage(tx: Transaction, definition: VmDefinition): void {
-  for (const reference of listSourceFiles(definition))
-    if (tx.state.volumes.find("byFile", reference).some(({ role }) => role.kind === "memory" || role.kind === "replica"))
-      throw invalid("disks", `${reference} holds the memory of a suspended VM, or a disk replica`);
-}
-
-/**
- * A snapshot can be deleted at any time, so no VM may depend on its files. A template's files may be cloned, because they outlive it until then.
- * @param present the definitions that the VM already has
- */
-export function rejectInternalSources(tx: Transaction, wanted: VmDefinition, present: readonly VmDefinition[]): void {
-  requireNoMemoryImage(tx, wanted);
-  const { boot, disks } = wanted;
-  const check = (field: string, reference: string | null | undefined, isClone: boolean): void => {
-    const [id] = tx.state.volumes.find("byFile", reference ?? "").flatMap((volume) => findOwnerId(volume, "snapshot") ?? []);
-    const owner = tx.get("snapshots", id ?? "");
-    if (id === undefined || (isClone && owner?.kind === "template" && owner.state === "ready")) return;
-    throw invalid(
-      field,
-      `${reference ?? ""} belongs to a snapshot or template`,
-      "create the VM with `--from-snapshot` or `--template` instead",
-    );
-  };
-  check("boot.kernel", boot?.kernel, false);
-  check("boot.initrd", boot?.initrd, false);
-  const had = present.flatMap((definition) => definition.disks);
-  for (const [i, { target, source, clone }] of disks.entries())
-    if (!had.some((disk) => disk.target === target && disk.source === source && disk.clone === clone))
-      check(`disks[${i}].source`, source, clone);
-}
-
-/** The API has found the image of a new disk, but its deletion may have been committed since. */
-function rejectDeletedImages(tx: Transaction, wanted: VmDefinition, present: readonly VmDefinition[]): void {
-  const had = present.flatMap(({ disks }) => disks);
-  for (const [i, { target, source, volumeId }] of wanted.disks.entries()) {
-    if (volumeId !== undefined || had.some((disk) => disk.target === target && disk.source === source)) continue;
-    const rows = tx.find("volumes", "byFile", source ?? "");
-    const image = rows[0]?.image;
-    if (image !== undefined && rows.every(({ state }) => state === "deleting"))
-      throw invalid(`disks[${i}].source`, `image ${image} is being deleted`, "list images with `roost image list`");
-  }
-}
-
 /** The scheduler and the agents read the pool and the format from the disk, so it must agree with the row. */
 function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined, volume: Volume, field: string): void {
   const name = `volume ${volumeReference(volume)}`;
@@ -187,7 +123,7 @@ function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined,
 }
 
 /** The standalone volume that the VM once had as this disk, if it can get it back. */
-export function findReattachable(tx: Transaction, vm: Vm, { volumeId = "" }: DiskDefinition): Volume | undefined {
+export function findReattachable(tx: Transaction, vm: Vm, { volumeId = "" }: Pick<DiskDefinition, "volumeId">): Volume | undefined {
   const volume = tx.get("volumes", volumeId);
   if (volume?.vdc !== getVdcName(vm.definition) || volume.removed !== undefined) return undefined;
   return findObstacle(tx, vm, volume) === null ? volume : undefined;
@@ -197,7 +133,7 @@ export function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volu
   const obstacle = findObstacle(tx, vm, volume);
   if (obstacle !== null)
     throw precondition("volume-not-attachable", `cannot attach volume ${volumeName(volume)}: ${obstacle.why}`, obstacle.hint);
-  const row = takeFromTrash(tx, volume);
+  const { isPublic: _isPublic, writerVdc: _writerVdc, ...row } = takeFromTrash(tx, volume);
   tx.put("volumes", row.id, {
     ...row,
     vmId: vm.id,
@@ -232,8 +168,11 @@ export function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: st
       why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`,
       hint: "list unfinished tasks with `roost task list --open`",
     };
-  const users = listDependentVmNames(tx, volume);
-  if (users.length > 0) return { why: `it is used as a disk source by ${formatList(users)}`, hint: "remove these disks first" };
+  const [held] = new UseIndex(tx).listConflicts(toAttachment(vm, volume));
+  if (held !== undefined) {
+    const user = held.vdc === getVdcName(vm.definition) ? held.holder.name : "another vdc";
+    return { why: `it is used as a disk source by ${user}`, hint: "remove that disk first" };
+  }
   const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
   if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;
   const node = tx.requireNode(volume.nodeId).name;

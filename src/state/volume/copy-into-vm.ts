@@ -1,18 +1,17 @@
 /** Plans a copy (copy.ts) into a new VM, or into the place of an existing VM's disks and configuration. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { getVdcName, describeOtherVm } from "../../model/access/vdc.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
 import { isStoreReachable } from "../../model/backup/store.ts";
-import { canUseImage } from "../../model/image/tenancy.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { toMachine } from "../../model/snapshot/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/volume/copy.ts";
-import { diskVolumeId, findAttachedVolume, parseCaptureSource, type Volume } from "../../model/volume/volume.ts";
-import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/volume/volume.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { requireValidityKept } from "../../model/vm/validate.ts";
-import { DEFAULT_VDC, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import { relinkLeases } from "../network/leases.ts";
@@ -24,13 +23,14 @@ import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 import { findReattachable } from "./attachments.ts";
-import { belongsToOtherVdc, isUsedInVdc, listWriters, listUsedFiles, listDiskConflicts } from "./file-owners.ts";
-import { requireFilesMayReturn } from "../access/file-references.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
-import { requireBlockDevicesFree } from "../pool/block-devices.ts";
-import { checkDisksReplaceable } from "./volumes.ts";
 import { findKeptLocalDisk, requireRestartable, requireStoppable } from "./switch.ts";
 import { deriveDefinition } from "../../model/vm/inheritance.ts";
+import { planBoot, planDiskInPlace, type Return } from "./returning-files.ts";
+import { findAvailableSource, resolveSource } from "./sources.ts";
+import { isNameTaken } from "./volumes.ts";
+import { isValidName } from "../../model/vm/validator.ts";
+import { mapSources, type Source } from "../../model/volume/sources.ts";
 
 interface VmCopyRequest extends Placement {
   action: CopyAction;
@@ -47,11 +47,8 @@ interface VmCopyRequest extends Placement {
 }
 
 /** What the steps of planning share. */
-interface Plan {
+interface Plan extends Return {
   request: VmCopyRequest;
-  /** Null if the VM is created. */
-  before: Vm | null;
-  vdc: string;
   /** The disks of the source that the request has chosen. */
   available: readonly SourceDisk[];
   /** The copies that have been planned so far. */
@@ -64,22 +61,17 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const vdc = getVdcName(create ?? tx.requireVm(vmId).definition);
   if (before !== null && vdc !== source.vdc)
     throw precondition("wrong-vdc", `${formatText(source.label)} is in vdc ${source.vdc}, but the VM is in vdc ${vdc}`);
-  const available = selectDisks(source.disks, targets, formatText(source.label));
+  const chosen = selectDisks(source.disks, targets, formatText(source.label));
+  const available = targets === undefined || before === null ? chosen : withPresentTargets(before, chosen);
   const config = targets === undefined ? source.config : null;
   const copies: DiskCopy[] = [];
   const wanted =
     create ??
     (config && deriveReplacement(action, config.definition, before!.definition)) ??
     withDisksOf(source, before!.definition, available);
-  const definition = planDefinition(tx, { request, before, vdc, available, copies }, wanted);
+  const definition = planDefinition(tx, { request, before, vdc, origin: source.config?.definition, available, copies }, wanted);
   const { disks } = definition;
   if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
-  requireBlockDevicesFree(tx, vmId, { ...definition, disks: disks.filter((disk) => !isOwnDisk(disk)) });
-  requireFilesMayReturn(tx, definition);
-  if (before !== null) {
-    rejectReplacedFiles(tx, before, definition);
-    rejectDiskConflicts(tx, before, definition);
-  }
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   // A clone is another machine.
@@ -88,11 +80,13 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const isReattached = (disk: DiskDefinition): boolean =>
     source.detached?.includes(disk.target) === true && findAttachedVolume(tx.state, vmId, disk) === undefined;
   const reattached = disks.filter(isReattached).map(({ target }) => target);
+  const omitted = wanted.disks.filter((disk) => !isOwnDisk(disk) && disks.every(({ target }) => target !== disk.target));
   const destination: CopyDestination = {
     kind: "vm",
     vmId,
     disks,
     ...(reattached.length > 0 && { reattached }),
+    ...(omitted.length > 0 && { omitted: omitted.map(({ target, source: file }) => ({ target, source: file! })) }),
     ...(config !== null && { machine: { ...toMachine(config), ...identity } }),
     isNew: before === null,
     start,
@@ -114,31 +108,6 @@ function deriveReplacement(action: CopyAction, origin: VmDefinition, present: Vm
   return derived;
 }
 
-/** A file that the VM once used in place may since have been replaced by its volume's rollback. It would be deleted with that rollback's undo. */
-function rejectReplacedFiles(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
-  const present = listUsedFiles(vm.definition);
-  for (const file of listUsedFiles(wanted).filter((one) => !present.includes(one))) {
-    const rows = tx.state.volumes.find("byFile", file).filter(({ nodeId }) => nodeId === null || nodeId === vm.homeNodeId);
-    if (rows.some(({ role }) => role.kind === "snapshot"))
-      throw precondition(
-        "volume-of-snapshot",
-        `VM ${vm.definition.name} would use ${file} in place, but a rollback or restore has moved that file to the trash`,
-        "nothing was changed; copy the disks that you need with `roost snapshot copy`",
-      );
-  }
-}
-
-/** Only one of the two VMs could run, and nobody has asked for this one to get the other's data. */
-function rejectDiskConflicts(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
-  const [conflict] = listDiskConflicts(tx, vm, wanted);
-  if (conflict === undefined) return;
-  throw precondition(
-    "volume-in-use",
-    `VM ${vm.definition.name} would use ${conflict.file} in place, and could not share it with ${describeOtherVm(conflict.user, wanted)}`,
-    "first detach it from that VM with `roost vm set VM --remove-disk DISK`",
-  );
-}
-
 /**
  * The copy waits for the VM's earlier backups, and each of those for all others in its store's queue, which can take hours. One that is running
  * or that a user has requested still goes first, unless its store is down.
@@ -157,8 +126,8 @@ function cancelDelayedBackups(tx: Transaction, vmId: string): void {
 /** Returns the definition that the VM has after the copy, and plans a volume for each disk that the source provides. */
 function planDefinition(tx: Transaction, plan: Plan, wanted: VmDefinition): VmDefinition {
   const definition = withDisks(
-    wanted,
-    wanted.disks.flatMap((disk) => planDisk(tx, plan, disk) ?? []),
+    { ...wanted, boot: planBoot(tx, plan, wanted) },
+    wanted.disks.flatMap((disk) => (isOwnDisk(disk) ? planDisk : planDiskInPlace)(tx, plan, disk) ?? []),
   );
   for (const nvram of listNvramDisks(definition)) planNvram(tx, plan, nvram);
   return definition;
@@ -170,39 +139,40 @@ export function withDisks(definition: VmDefinition, disks: DiskDefinition[]): Vm
   return { ...definition, disks, ...(bootOrder !== undefined && { bootOrder }) };
 }
 
-/** Returns the disk as it is after the copy, or null if the VM does not get it. */
+/** A disk is known by its volume, whatever the VM calls it today. */
+function withPresentTargets({ definition }: Vm, disks: readonly SourceDisk[]): SourceDisk[] {
+  const renamed = disks.map((disk) => ({ ...disk, target: findDisk(definition, disk.volumeId)?.target ?? disk.target }));
+  if (new Set(renamed.map(({ target }) => target)).size === renamed.length) return renamed;
+  throw invalid("disks", `two of them would be the same disk of VM ${definition.name}`, "restore them one by one, or restore the whole VM");
+}
+
+function findDisk(definition: VmDefinition | undefined, volumeId: string | undefined): DiskDefinition | undefined {
+  return definition?.disks.find((disk) => disk.volumeId !== undefined && disk.volumeId === volumeId);
+}
+
+/** Returns the own disk as it is after the copy, or null if the VM does not get it. */
 function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefinition | null {
   const { request, before, vdc, available } = plan;
-  const { vmId, source } = request;
-  const current = before?.definition.disks.find(({ target }) => target === disk.target);
-  if (current !== undefined && wasTakenOver(tx, vmId, disk, current)) return current;
-  // A copy that was made long ago gives no right to what the file holds now.
-  const isKept = current?.source === disk.source && (isOwnDisk(disk) || !isOwnDisk(current));
-  const hasSource = disk.source === null || isKept || isImageVisible(tx, disk.source, vdc);
-  // An ISO that was deleted in the meantime must not keep the VM from starting.
-  if (!isOwnDisk(disk)) return disk.device === "cdrom" && !hasSource ? null : disk;
   const from = available.find(({ target }) => target === disk.target);
-  if (from === undefined) {
-    if (current !== undefined && current.volumeId === disk.volumeId) return current;
-    if (source.detached?.includes(disk.target) === true) return before === null ? null : planReattachment(tx, before, disk);
-    // Backups leave swap out. The next start creates it.
-    if (disk.type === "swap") return { ...disk, volumeId: newVolumeId(tx, `${vmId}/${disk.target}`) };
-    const hint = "nothing was changed; restore its other disks one by one";
-    throw precondition("disk-not-in-source", `${formatText(source.label)} does not contain disk ${disk.target}`, hint);
-  }
-
-  const old = current === undefined ? undefined : findAttachedVolume(tx.state, vmId, current);
-  // An unrelated standalone volume has a life of its own, so it is detached instead.
-  const replaces = old !== undefined && (old.role.kind !== "standalone" || old.id === from.volumeId) ? old.id : undefined;
-  const { id, pool, format, policy } = planCopy(tx, plan, { ...disk, pool: request.pool ?? old?.pool ?? disk.pool }, from, replaces);
+  if (from === undefined) return planUncopiedDisk(tx, plan, disk);
+  const { replaces, fields, pool: presentPool } = chooseVolume(tx, plan, from);
+  const wanted = { ...disk, pool: request.pool ?? presentPool ?? disk.pool };
+  const { id, pool, format, policy } = planCopy(tx, plan, wanted, from, replaces, fields);
+  const current = findDisk(before?.definition, replaces);
+  // A copy that was made long ago gives no right to what its source holds now.
+  const isKept = current?.source === disk.source;
+  const sourceId = isKept ? current.sourceId : disk.source === null ? undefined : findAvailableSource(tx, disk.source, vdc);
+  const hasSource = disk.source === null || isKept || sourceId !== undefined;
   // Where the source kept its UEFI and TPM state says nothing about this VM's.
-  const { nvramPool: _nvramPool, policy: _policy, save: _save, ...rest } = disk;
+  const { nvramPool: _nvramPool, policy: _policy, save: _save, saveId: _saveId, sourceId: _sourceId, ...rest } = disk;
   // A rollback must not bring back a target that was authorized long ago.
-  const { save } = before === null ? disk : (current ?? {});
+  const { save, saveId } = before === null ? bindSave(tx, vdc, disk) : (current ?? {});
   return {
     ...rest,
     ...(current?.nvramPool !== undefined && { nvramPool: current.nvramPool }),
     ...(save !== undefined && { save }),
+    ...(saveId !== undefined && { saveId }),
+    ...(sourceId !== undefined && { sourceId }),
     ...(policy && { policy }),
     volumeId: replaces ?? id,
     pool,
@@ -212,9 +182,55 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
   };
 }
 
-/** No copy contains a disk that was used in place, so it keeps its present data. After a take-over, that is no longer in the original file. */
-function wasTakenOver(tx: Transaction, vmId: string, disk: DiskDefinition, current: DiskDefinition): boolean {
-  return isOmittedDisk(disk) && parseCaptureSource(findAttachedVolume(tx.state, vmId, current)?.source ?? "")?.reference === disk.source;
+function bindSave(tx: Transaction, vdc: string, disk: DiskDefinition): DiskDefinition {
+  const bind = (source: Source): Source => (source.kind === "save" ? { ...source, id: resolveSource(tx, source, vdc) } : source);
+  return mapSources({ boot: null, disks: [disk] }, bind).disks[0]!;
+}
+
+function planUncopiedDisk(tx: Transaction, { request: { vmId, source }, before }: Plan, disk: DiskDefinition): DiskDefinition | null {
+  const current = findDisk(before?.definition, disk.volumeId);
+  if (current !== undefined) return current.target === disk.target ? current : { ...current, target: disk.target, bus: disk.bus };
+  if (source.detached?.includes(disk.target) === true) return before === null ? null : planReattachment(tx, before, disk);
+  // Backups leave swap out. The next start creates it.
+  if (disk.type === "swap") return { ...disk, volumeId: newVolumeId(tx, `${vmId}/${disk.target}`) };
+  const hint = "nothing was changed; restore its other disks one by one";
+  throw precondition("disk-not-in-source", `${formatText(source.label)} does not contain disk ${disk.target}`, hint);
+}
+
+/**
+ * Which volume gets the data of `from`: the one that it was copied from, if the VM has that or was the last to have it. Otherwise a standalone
+ * volume is followed by a new one, so that the guest's next writes outlive the VM too, and any other by the VM's own disk in its place.
+ */
+function chooseVolume(tx: Transaction, plan: Plan, from: SourceDisk): { replaces?: string; fields?: Partial<Volume>; pool?: string } {
+  const { before, vdc, available, request } = plan;
+  if (before === null) return {};
+  const original = tx.get("volumes", from.volumeId);
+  const isStandalone = original?.role.kind === "standalone" && original.vdc === vdc;
+  const isFree = isStandalone && original.lastVmId === before.id && findReattachable(tx, before, from) !== undefined;
+  if (original !== undefined && (isFree || findDisk(before.definition, original.id) !== undefined))
+    return { replaces: original.id, pool: original.pool };
+  const disk = before.definition.disks.find(({ target }) => target === from.target);
+  const old = disk && findAttachedVolume(tx.state, before.id, disk);
+  const place = old && { pool: old.pool };
+  // A backup does not say what kind of volume it was.
+  const name = request.source.origin.kind === "backup" && isStandalone ? (original.name ?? "") : from.standaloneName;
+  if (name !== undefined)
+    return {
+      ...place,
+      fields: { role: { kind: "standalone" }, name: chooseName(tx, vdc, name || `${before.definition.name}-${from.target}`) },
+    };
+  const isSpare = old?.role.kind === "disk" && available.every(({ volumeId }) => volumeId !== old.id);
+  return { ...place, ...(isSpare && { replaces: old.id }) };
+}
+
+/** Leaves room for a suffix. */
+const MAX_NAME_PREFIX = 48;
+
+function chooseName(tx: Transaction, vdc: string, wanted: string): string {
+  const prefix = wanted.slice(0, MAX_NAME_PREFIX);
+  return (
+    [wanted, `${prefix}-copy`].find((name) => isValidName(name) && !isNameTaken(tx, vdc, name)) ?? `${prefix}-copy-${tx.index % 100_000}`
+  );
 }
 
 /** A volume that has since been deleted or put to another use must not prevent the undo. copy-result.ts attaches the others. */
@@ -236,7 +252,14 @@ function planNvram(tx: Transaction, plan: Plan, nvram: DiskDefinition): void {
 }
 
 /** @param replaces as in `DiskCopy` */
-function planCopy(tx: Transaction, plan: Plan, disk: DiskDefinition, from: SourceDisk, replaces: string | undefined): Volume {
+function planCopy(
+  tx: Transaction,
+  plan: Plan,
+  disk: DiskDefinition,
+  from: SourceDisk,
+  replaces: string | undefined,
+  given: Partial<Volume> = {},
+): Volume {
   const { source, vmId } = plan.request;
   const { origin } = source;
   const { pool, target } = disk;
@@ -245,7 +268,10 @@ function planCopy(tx: Transaction, plan: Plan, disk: DiskDefinition, from: Sourc
   const fields = isOverlay ? { backing: { backupId: origin.backupId, disk: from.from } } : {};
   const format = isOverlay ? "qcow2" : disk.format;
   const { policy } = tx.get("volumes", replaces ?? "") ?? disk;
-  const volume = planVolume(tx, { ...source, vdc: plan.vdc }, { ...from, pool, format, policy }, `${vmId}/${target}/copy`, fields);
+  const volume = planVolume(tx, { ...source, vdc: plan.vdc }, { ...from, pool, format, policy }, `${vmId}/${target}/copy`, {
+    ...fields,
+    ...given,
+  });
   plan.copies.push({ volumeId: volume.id, from: from.from, target, ...(replaces !== undefined && { replaces }) });
   return volume;
 }
@@ -263,15 +289,6 @@ function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: r
   return result;
 }
 
-/** Another tenant may have reused the name of a deleted image. */
-function isImageVisible(tx: Transaction, reference: string, vdc: string): boolean {
-  const rows = tx.state.volumes.find("byFile", reference);
-  if (belongsToOtherVdc(vdc, rows, listWriters(tx, reference))) return false;
-  // A tenant has a file that roost does not manage only until an admin takes it away.
-  if (vdc !== DEFAULT_VDC && rows.every(({ role }) => role.kind === "in-place") && !isUsedInVdc(tx.state, reference, vdc)) return false;
-  return rows.some((row) => row.state === "ready" && row.vmId === null && row.role.kind !== "snapshot" && canUseImage(row, vdc));
-}
-
 /** Returns the VM as it will be once it has stopped, which applies its pending changes. */
 function requireReplaceable(tx: Transaction, vmId: string, force: boolean): Vm {
   const vm = tx.requireVm(vmId);
@@ -279,8 +296,6 @@ function requireReplaceable(tx: Transaction, vmId: string, force: boolean): Vm {
   if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   requireNoDiskMove(tx, vm);
   requireStoppable(tx, vm, force);
-  const lent = checkDisksReplaceable(tx, vm);
-  if (lent !== null) throw lent;
   return { ...vm, definition: vm.nextDefinition ?? vm.definition };
 }
 

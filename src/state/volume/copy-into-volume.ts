@@ -1,15 +1,13 @@
 /** Plans a copy (copy.ts) into a new volume, or into the place of an existing volume's content. */
 import { precondition } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
 import type { CopyAction } from "../../model/volume/copy.ts";
 import { type Volume, volumeName } from "../../model/volume/volume.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { listDependentVmNames } from "./in-place.ts";
 import { copyIntoVm } from "./copy-into-vm.ts";
-import { type CopySource, findAttachment, requireOwnData, requireUsableVolume, selectDisks } from "./copy-sources.ts";
+import { type CopySource, findAttachment, requireUsableVolume, selectDisks } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 
 interface VolumeCopyRequest extends Placement {
@@ -48,13 +46,6 @@ export function copyIntoVolume(
     const only = { ...source, config: null, disks: [{ ...disk, target: attached.target, volumeId: old.id }] };
     const { taskIds = [] } = copyIntoVm(tx, { action, source: only, vmId: attached.vmId, targets: [attached.target], start, force });
     return { ids: [old.id], taskIds };
-  }
-  requireOwnData(tx, old);
-  // They would keep using the old file, until the trash deletes it.
-  const users = listDependentVmNames(tx, old);
-  if (users.length > 0) {
-    const hint = "remove these disks first";
-    throw precondition("volume-is-source", `volume ${volumeName(old)} is used as a disk source by ${formatList(users)}`, hint);
   }
   const { id } = planVolume(tx, source, { ...disk, pool: old.pool, policy: old.policy }, `${old.id}/copy`);
   const copies = [{ volumeId: id, from: disk.from, replaces: old.id }];

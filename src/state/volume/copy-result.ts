@@ -1,7 +1,14 @@
 /** Follows the tasks that copy.ts starts: names the files of each attempt, and in the end puts them to use or discards them. */
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
-import { nameSnapshot, type Snapshot, type SnapshotDisk, toVmConfig, trashSnapshotName } from "../../model/snapshot/snapshot.ts";
+import {
+  nameSnapshot,
+  type Snapshot,
+  type SnapshotDisk,
+  toVmConfig,
+  trashSnapshotName,
+  describeStandalone,
+} from "../../model/snapshot/snapshot.ts";
 import type { CopyConsistency, CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
@@ -135,18 +142,17 @@ function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsiste
 function completeVolume(tx: Transaction, task: Task, { volume, replaces }: CopiedDisk): void {
   const old = tx.get("volumes", replaces ?? "");
   if (old === undefined) return tx.emit("volume.created", volume.id, volumeName(volume), msg("copied-from", { source: volume.source }));
-  const snapshotId = newVolumeId(tx, task.id);
-  const disks = moveToSnapshot(tx, task, old, "", snapshotId);
+  const undo = saveReplacedVolume(tx, task, old, task.object.name);
   tx.put("volumes", volume.id, null);
   swapFile(tx, old, volume, null);
-  const undo = putTrashSnapshot(tx, task, {
-    id: snapshotId,
-    kind: "volume",
-    source: { id: old.id, name: task.object.name },
-    config: null,
-    disks,
-  });
   tx.emit("volume.changed", old.id, task.object.name, msg("content-replaced", { source: volume.source, undo }));
+}
+
+/** Keeps the content of a volume that no VM has in a snapshot of its own. Returns the end of the event's message. */
+function saveReplacedVolume(tx: Transaction, task: Task, old: Volume, name: string): Text {
+  const id = newVolumeId(tx, `${task.id}/${old.id}`);
+  const disks = moveToSnapshot(tx, task, old, "", id);
+  return putTrashSnapshot(tx, task, { id, kind: "volume", source: { id: old.id, name }, config: null, disks });
 }
 
 function completeVm(tx: Transaction, task: Task, destination: VmDestination, copied: readonly CopiedDisk[], nodeId: string | null): void {
@@ -160,13 +166,17 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
   const undo = isNew ? "" : saveReplacedDisks(tx, task, vm, disks, copied);
   for (const { volume, replaces } of copied) {
     const old = replaces === undefined ? volume : (tx.get("volumes", replaces) ?? { ...volume, id: replaces });
+    // The VM gets a volume back that it had detached.
+    const returning = old.id !== volume.id && old.vmId === null && old.role.kind === "standalone";
+    if (returning) saveReplacedVolume(tx, task, old, volumeName(old));
+    const generation = returning && { generation: (old.generation ?? 1) + 1 };
     // The node of a VM's own volume follows from the VM.
     const place = old.role.kind === "standalone" ? volume.nodeId : null;
     // The source may have been waiting to grow. The copy then grows at the next start, and counts with that size already.
     const definedBytes = disks.find(({ volumeId }) => volumeId === old.id)?.sizeBytes ?? 0;
     const sizeBytes = definedBytes > (volume.sizeBytes ?? 0) ? definedBytes : volume.sizeBytes;
     tx.put("volumes", volume.id, null);
-    swapFile(tx, { ...old, vmId: vm.id, state: "ready" }, { ...volume, nodeId: place, sizeBytes }, null);
+    swapFile(tx, { ...old, ...generation, vmId: vm.id, state: "ready" }, { ...volume, nodeId: place, sizeBytes }, null);
   }
   const { reservedDefinition: _reserved, ...current } = vm;
   const { hardware: _hardware, layout: _layout, instanceId: _instanceId, ...bare } = current;
@@ -260,7 +270,7 @@ function moveToSnapshot(tx: Transaction, task: Task, old: Volume, target: string
   const kept = { ...(old.vmId !== null && { lastVmId: old.vmId }), ...(old.backing !== undefined && { backing: old.backing }) };
   const role = { kind: "snapshot", ownerId: snapshotId } as const;
   tx.put("volumes", id, { ...toFile(old), ...kept, id, role, nodeId, capturedAtMs: tx.atMs, state: "ready", revision: tx.index });
-  return [{ target, volumeId: id, sourceVolumeId: old.id }];
+  return [{ target, volumeId: id, sourceVolumeId: old.id, ...describeStandalone(old) }];
 }
 
 function putTrashSnapshot(

@@ -7,7 +7,7 @@ import { diskVolumeId, listNodesWithPool, type Volume, volumeReference } from ".
 import type { ResourceUse, Task } from "../../model/task/task.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { DiskTransfer } from "../../model/vm/records.ts";
-import { forgetVolume, newVolumeId } from "../task/vm-volumes.ts";
+import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { chooseFormat, findPoolByName } from "../../model/pool/pool.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
@@ -18,9 +18,10 @@ import { findInPlaceFile, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { initWritten } from "../../model/volume/written-disks.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
+import { findDiskVolume } from "../../model/volume/expected-file.ts";
 
 /** The fields of a volume that describe its file, and not its identity or its owner. */
-type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs">;
+type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs" | "writerVdc">;
 
 /**
  * The one way in which a volume gets other data: it keeps its id, name and owner, and takes another file. No file is ever overwritten.
@@ -32,9 +33,14 @@ export function swapFile(tx: Transaction, volume: Volume, file: VolumeFile, keep
 }
 
 function putWithFile(tx: Transaction, volume: Volume, from: VolumeFile): void {
-  const { policy: _policy, backing: _backing, capturedAtMs: _capturedAtMs, ...row } = volume;
-  const { pool, file, nodeId, format, sizeBytes, policy, backing, capturedAtMs } = from;
-  const optional = { ...(policy && { policy }), ...(backing && { backing }), ...(capturedAtMs !== undefined && { capturedAtMs }) };
+  const { policy: _policy, backing: _backing, capturedAtMs: _capturedAtMs, isPublic: _isPublic, writerVdc: _writerVdc, ...row } = volume;
+  const { pool, file, nodeId, format, sizeBytes, policy, backing, capturedAtMs, writerVdc } = from;
+  const optional = {
+    ...(policy && { policy }),
+    ...(backing && { backing }),
+    ...(writerVdc && { writerVdc }),
+    ...(capturedAtMs !== undefined && { capturedAtMs }),
+  };
   tx.put("volumes", row.id, { ...row, pool, file, nodeId, format, sizeBytes, ...optional, revision: tx.index });
 }
 
@@ -46,7 +52,7 @@ export function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Vo
   if (row?.vmId === vm.id) return { ...row, pool: isNvram(disk) ? disk.pool : row.pool, revision: tx.index };
   const { pool, format } = disk;
   const inPlace = findInPlaceFile(disk);
-  const { sizeBytes } = (inPlace && tx.state.volumes.find("byFile", volumeReference(inPlace))[0]) ?? disk;
+  const { sizeBytes } = (inPlace && findDiskVolume(tx.state, vm, disk)) ?? disk;
   const file = { id, role: { kind: "disk" }, pool, file: vmFileName(vm.id, disk), nodeId: null, format, sizeBytes, source: "" } as const;
   return { ...file, ...inPlace, vdc: getVdcName(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };
 }
@@ -58,7 +64,7 @@ export function addCopy(tx: Transaction, vm: Vm, disk: DiskDefinition, pool: str
     const reason = `the size of ${volumeReference(old)} is unknown, and vdc ${old.vdc} has a disk quota`;
     throw invalid("disks", reason, "have an admin lift the quota until the move has finished");
   }
-  const { name: _name, generation: _generation, ...shared } = old;
+  const { name: _name, generation: _generation, groupId: _groupId, ...shared } = old;
   const copy = { ...shared, id: newVolumeId(tx, `${old.id}-transfer`), vmId: null, lastVmId: vm.id };
   const format = chooseFormat(findPoolByName(tx.state, pool), disk.format);
   tx.put("volumes", copy.id, {
@@ -70,6 +76,7 @@ export function addCopy(tx: Transaction, vm: Vm, disk: DiskDefinition, pool: str
     nodeId: isLocalPool(tx.state, pool) ? nodeId : null,
     sizeBytes: counts ? copy.sizeBytes : null,
     source: msg("copy-of-disk", { reference: volumeReference(old), target: disk.target, vm: vm.definition.name }),
+    ...(!isOwnDisk(disk) && disk.sourceId !== undefined && { sourceId: disk.sourceId }),
     state: "making",
     createdAtMs: tx.atMs,
   });
@@ -93,14 +100,13 @@ export function takeOverCopy(tx: Transaction, vm: Vm, target: string, copy: Volu
   return { ...vm, ...givenUp, definition: { ...vm.definition, disks }, written: { ...initWritten(vm).written, [target]: 0 } };
 }
 
-/** A file that the VM no longer uses in place becomes a volume of its vdc. Without a row, any tenant could copy it. */
-export function keepOriginal(tx: Transaction, vm: Vm, original: Volume): void {
-  const owner = { role: { kind: "standalone" }, vdc: original.vdc, nodeId: original.nodeId, lastVmId: vm.id } as const;
-  const reference = volumeReference(original);
-  const imported = tx.state.volumes
-    .find("byFile", reference)
-    .filter(({ role, image, nodeId }) => role.kind === "imported" && image === undefined && nodeId === original.nodeId);
-  for (const row of [...forgetVolume(tx, vm, reference), ...imported]) tx.put("volumes", row.id, { ...row, ...owner, revision: tx.index });
+/** A file that the VM no longer uses in place becomes a volume of its vdc, unless it is an image or was one already. */
+export function keepOriginal(tx: Transaction, vm: Vm, disk: DiskDefinition, nodeId: string | null): void {
+  const found = findDiskVolume(tx.state, vm, disk);
+  if (found === undefined || found.image !== undefined || (found.role.kind !== "in-place" && found.role.kind !== "imported")) return;
+  const { isPublic: _isPublic, writerVdc: _writerVdc, ...row } = found;
+  const owner = { role: { kind: "standalone" }, vdc: getVdcName(vm.definition), nodeId, lastVmId: vm.id } as const;
+  tx.put("volumes", row.id, { ...row, ...owner, revision: tx.index });
 }
 
 /**

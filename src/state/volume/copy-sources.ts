@@ -3,27 +3,18 @@ import type { StoragePolicy } from "../../model/pool/storage-policy.ts";
 import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
-import { nameSnapshot, type Snapshot, toVmConfig, type VmConfig } from "../../model/snapshot/snapshot.ts";
+import { nameSnapshot, type Snapshot, toVmConfig, type VmConfig, describeStandalone } from "../../model/snapshot/snapshot.ts";
 import type { CopyOrigin } from "../../model/volume/copy.ts";
-import {
-  diskVolumeId,
-  isInternalVolume,
-  type Volume,
-  volumeName,
-  volumeNodeId,
-  listVolumeUsers,
-  volumeReference,
-} from "../../model/volume/volume.ts";
-import { listWriters } from "./file-owners.ts";
+import { diskVolumeId, isInternalVolume, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
+import { isWriting } from "../../model/volume/uses.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import { type DiskDefinition, listDefinitions } from "../../model/vm/vm.ts";
+import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
-import { listArrivingWriters } from "./in-place.ts";
+import { listVolumeUses } from "./uses.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
-import { formatList } from "../../base/text/words.ts";
 import type { ResourceUse } from "../../model/task/task.ts";
 
 export interface CopySource {
@@ -47,6 +38,8 @@ export interface SourceDisk extends Pick<DiskDefinition, "target" | "pool" | "fo
   from: string;
   /** The volume whose data this is, or was. */
   volumeId: string;
+  /** As in `SnapshotDisk`. */
+  standaloneName?: string | undefined;
   policy?: StoragePolicy | undefined;
 }
 
@@ -70,7 +63,16 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
       const hint = `start the VM once with \`roost vm start ${name}\``;
       throw precondition("disk-not-created", `disk ${target} of VM ${name} has not been created yet`, hint);
     }
-    return { target, pool, format, sizeBytes: volume?.sizeBytes ?? disk.sizeBytes, from: target, volumeId, policy };
+    return {
+      target,
+      pool,
+      format,
+      sizeBytes: volume?.sizeBytes ?? disk.sizeBytes,
+      from: target,
+      volumeId,
+      policy,
+      ...(volume && describeStandalone(volume)),
+    };
   });
   return {
     origin: { kind: "vm", vmId },
@@ -90,12 +92,12 @@ export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySour
     throw precondition("snapshot-not-ready", `${what} is still being created`, "follow its task with `roost task list --open`");
   if (snapshot.inCloud !== undefined) throw precondition("vm-in-cloud", `${what} is stored in a cloud, where roost cannot copy it`);
   let nodeId: string | null = null;
-  const disks = snapshot.disks.map(({ target, volumeId, sourceVolumeId }): SourceDisk => {
+  const disks = snapshot.disks.map(({ target, volumeId, sourceVolumeId, standaloneName }): SourceDisk => {
     const volume = tx.get("volumes", volumeId);
     if (volume?.state !== "ready")
       throw precondition("snapshot-disk-lost", `${what} is incomplete: a disk was lost with its node`, "restore a backup instead");
     nodeId ??= volume.nodeId;
-    return { ...toSourceDisk(volume), target, volumeId: sourceVolumeId };
+    return { ...toSourceDisk(volume), target, volumeId: sourceVolumeId, standaloneName };
   });
   return { origin: { kind: "volumes" }, label, vdc: snapshot.vdc, config: snapshot.config, disks, detached: snapshot.detached, nodeId };
 }
@@ -106,41 +108,15 @@ export function getVolumeSource(tx: Transaction, volumeId: string): CopySource {
   const label = msg("volume", { volume: volumeName(volume) });
   const attached = findAttachment(tx, volume);
   if (attached !== null) return { ...getVmSource(tx, attached.vmId, [attached.target]), label, config: null };
-  requireOwnData(tx, volume);
   const disks = [toSourceDisk(volume)];
-  const writers = requireWritersStopped(tx, volume);
+  const writers = listWriterUses(tx, volume);
   return { origin: { kind: "volumes" }, label, vdc: volume.vdc, config: null, disks, writers, nodeId: volumeNodeId(tx.state, volume) };
 }
 
-/** A copy or an undo belongs to the volume's vdc, so it must not get what another vdc's VM has written. */
-export function requireOwnData(tx: Transaction, volume: Volume): void {
-  const reference = volumeReference(volume);
-  if (listWriters(tx, reference).every((vdc) => vdc === volume.vdc)) return;
-  throw precondition(
-    "file-of-other-vdc",
-    `volume ${volumeName(volume)} holds the data of another vdc, whose VM has used it in place`,
-    `to copy it, give a VM of that vdc a disk with \`source: ${reference}\``,
-  );
-}
-
-/** Returns the uses that keep the VMs which write to the volume from starting or being deleted while it is copied. */
-export function requireWritersStopped(tx: Transaction, volume: Volume): ResourceUse[] {
-  const reference = volumeReference(volume);
-  const isWrittenInPlace = ({ source, clone, readonly }: DiskDefinition): boolean => source === reference && !clone && !readonly;
-  const writers = listVolumeUsers(tx.state, volume).filter(
-    (vm) => vm.id === volume.vmId || listDefinitions(vm).some(({ disks }) => disks.some(isWrittenInPlace)),
-  );
-  const running = writers.filter(({ claim, desired }) => claim !== null || desired.power === "on").map((vm) => vm.definition.name);
-  if (running.length > 0) {
-    const hint = `first run \`roost vm stop ${running.join(" ")} --wait\``;
-    throw precondition("volume-writable", `${formatList(running)} could write to volume ${reference} during the copy`, hint);
-  }
-  const [arriving] = listArrivingWriters(tx, volume);
-  if (arriving !== undefined) {
-    const reason = `${arriving.definition.name} could write to volume ${reference} when its rollback or restore ends`;
-    throw precondition("volume-writable", reason, "follow its task with `roost task list --open`");
-  }
-  return writers.map(({ id }) => ({ kind: "vm", id, access: "shared" }));
+/** The task's uses that keep the VMs which write to the volume from starting or being deleted while it is copied. */
+export function listWriterUses(tx: Transaction, volume: Volume): ResourceUse[] {
+  const writers = listVolumeUses(tx, volume).filter((use) => use.holder.kind === "vm" && isWriting(use));
+  return [...new Set(writers.map(({ holder }) => holder.id))].map((id) => ({ kind: "vm", id, access: "shared" }));
 }
 
 function toSourceDisk({ id, pool, format, sizeBytes, policy }: Volume): SourceDisk {

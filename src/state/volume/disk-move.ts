@@ -12,7 +12,7 @@ import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { getVolumePool, checkDisksDeletable, checkDisksReplaceable } from "./volumes.ts";
+import { getVolumePool } from "./volumes.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { diskMoveInProgressError, reassignDisks, startLiveMove, startStoppedMove } from "./disk-transfer.ts";
@@ -69,8 +69,6 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     tx.emit("vm.disk", vm.id, name, msg("disks-moved", { pool: pool.name, copied: 0 }));
     return { ids: [vm.id] };
   }
-  const lent = checkDisksReplaceable(tx, vm);
-  if (lent !== null) throw lent;
   return { ids: [vm.id], taskIds: [startStoppedMove(tx, vm, chooseCopyNode(tx, vm, pool, disks), pool, disks).id] };
 }
 
@@ -120,7 +118,7 @@ function moveLive(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, command: Co
     );
   }
   const rescued = disks.map(({ target }) => target).filter((target) => command.detached?.includes(target) === true);
-  requireMirrorable(tx, vm, claim, pool, rescued.length === disks.length);
+  requireMirrorable(tx, vm, claim, pool);
   requireSettledDevices(tx, vm, pool, disks, rescued.length > 0);
   return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, claim, pool, disks, rescued).id] };
 }
@@ -140,7 +138,7 @@ export function rescueDisk(tx: Transaction, command: Command<"vm.rescue-disk">):
   requireMovable(tx, vm, [disk.target]);
   requireHypervisorSupport(tx.state, vm, "capture");
   const pool = getVolumePool(tx, locateDisk(tx.state, vm.id, disk));
-  requireMirrorable(tx, vm, vm.claim!, pool, true);
+  requireMirrorable(tx, vm, vm.claim!, pool);
   requireSettledDevices(tx, vm, pool, [disk], true);
   requireNoOtherRescue(tx, vm.claim!, pool);
   return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, vm.claim!, pool, [disk], [disk.target]).id] };
@@ -169,12 +167,9 @@ function requireSettledDevices(tx: Transaction, vm: Vm, pool: Pool, disks: reado
   throw precondition("hotplug-in-progress", `the devices of VM ${name} are being changed`, hint);
 }
 
-/** @param isRescue a VM in the trash must not hold that up */
-function requireMirrorable(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, isRescue: boolean): void {
+function requireMirrorable(tx: Transaction, vm: Vm, claim: Claim, pool: Pool): void {
   if ((vm.state !== "running" && vm.state !== "paused") || vm.migration !== undefined || vm.desired.power === "off")
     throw unsettledError(vm);
-  const lent = (isRescue ? checkDisksDeletable : checkDisksReplaceable)(tx, vm);
-  if (lent !== null) throw lent;
   const node = tx.requireNode(claim.nodeId);
   const space = node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available);
   if (space === undefined) {

@@ -125,7 +125,7 @@ export function switchToCopies(tx: Transaction, vm: Vm, copies: readonly DiskTra
     const volume = getDiskVolume(tx, vm, disk);
     const old = { ...volume, nodeId: isLocalPool(tx.state, volume.pool) ? fromNodeId : null };
     if (!isOwnDisk(disk)) {
-      keepOriginal(tx, vm, old);
+      keepOriginal(tx, vm, disk, old.nodeId);
       moved = takeOverCopy(tx, moved, disk.target, copy, toDiskSize(findCopiedSize(tx, vm, disk) ?? copy.sizeBytes));
       continue;
     }

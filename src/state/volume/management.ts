@@ -1,7 +1,6 @@
 /** Appliers for `roost volume`. A change to an attached volume is a change to its VM's definition, so it is hot-plugged like any other. */
 import { requireValidPolicy } from "./attachments.ts";
 import { alreadyExists, invalid, notFound, precondition } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
@@ -14,7 +13,6 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { listDependentVmNames } from "./in-place.ts";
 import { change } from "../vm/update.ts";
 import { copyIntoVolume } from "./copy-into-volume.ts";
 import { getVolumeSource, requireUsableVolume } from "./copy-sources.ts";
@@ -88,9 +86,6 @@ export function resize(tx: Transaction, { volumeId, sizeBytes }: Command<"volume
     return changeVm(tx, vm, volume, { disks: disks.map((disk) => (disk.volumeId === volume.id ? { ...disk, sizeBytes } : disk)) });
   }
   requireUsableVolume(tx, volume.id);
-  const users = listDependentVmNames(tx, volume);
-  if (users.length > 0)
-    throw precondition("volume-is-source", `volume ${volumeName(volume)} is used as a disk source by ${formatList(users)}`);
   if (volume.backing !== undefined)
     throw precondition("restore-in-progress", `volume ${volumeName(volume)} has not been restored completely`);
   const copy = findCopyTask(tx, volume.id);

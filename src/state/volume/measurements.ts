@@ -4,19 +4,12 @@ import { msg } from "../../model/messages/message.ts";
 import { findPoolByName, isPoolAllowedOn } from "../../model/pool/pool.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { findDiskVolume, findLastRun, findMeasured } from "../../model/volume/expected-file.ts";
-import {
-  isInternalVolume,
-  listVolumeUsers,
-  type MeasuredFile,
-  type Volume,
-  volumeName,
-  volumeNodeId,
-  volumeReference,
-} from "../../model/volume/volume.ts";
+import { isInternalVolume, type MeasuredFile, type Volume, volumeName, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
+import { listVolumeUsers } from "../../model/volume/users.ts";
 
 const MAX_OVERLAYS = 64;
 const MAX_PATH_LENGTH = 4_096;

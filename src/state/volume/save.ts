@@ -17,6 +17,8 @@ import { abandonTask, tryUpdateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { hasOnlySharedStorage } from "../vm/transitions.ts";
+import { takeName } from "./foreign-files.ts";
+import { savesOverSource } from "../../model/volume/sources.ts";
 import { startDeletion } from "../task/volumes.ts";
 
 const isSave = ({ name }: Job): boolean => name === "save-disk";
@@ -110,14 +112,17 @@ function recordSave(tx: Transaction, task: Task, job: Job): void {
   const { target, to } = job.params as JobParams<"save-disk">;
   const vm = tx.get("vms", task.object.id);
   if (vm === undefined) return;
-  const disks = vm.definition.disks.map(({ save, ...disk }) => (disk.target === target || save === undefined ? disk : { ...disk, save }));
+  const disks = vm.definition.disks.map((disk) => {
+    const { save: _save, saveId: _saveId, ...saved } = disk;
+    return disk.target === target ? saved : disk;
+  });
   // If another disk fails, or the VM is restored from the trash, this one is not saved again.
   tx.putVm({ ...vm, definition: { ...vm.definition, disks } });
   tx.emit("vm.disk", vm.id, vm.definition.name, msg("disk-saved", { target, to }));
   recordFile(tx, task, job, vm, (job.result as JobResult<"save-disk">).volume);
 }
 
-/** The node was about to publish a complete new file. Without a row, it would count as a public image. The next deletion checks it again. */
+/** The node was about to publish a complete new file. Without a row, nothing would say whose data it holds. The next deletion checks it again. */
 function recordUnconfirmedFile(tx: Transaction, task: Task, job: Job): void {
   const { target, to } = job.params as JobParams<"save-disk">;
   const vm = tx.get("vms", task.object.id);
@@ -130,8 +135,8 @@ function recordUnconfirmedFile(tx: Transaction, task: Task, job: Job): void {
 function recordFile(tx: Transaction, task: Task, job: Job, vm: Vm, { format, sizeBytes, checksum }: VolumeMetadata): void {
   const { target, to } = job.params as JobParams<"save-disk">;
   const rows = listFileRows(tx.state, to).filter(({ state }) => state !== "deleting");
-  // A file that was put into the pool by hand stays without a row.
-  if (rows.length === 0 && vm.definition.disks.some((disk) => disk.target === target && disk.source === to)) return;
+  // A file that was put into the pool by hand stays unmanaged.
+  if (rows.length === 0 && vm.definition.disks.some((disk) => disk.target === target && savesOverSource(disk))) return;
   const { pool = "", file = "" } = splitReference(to) ?? {};
   const nodeId = findPoolByName(tx.state, pool)?.shared === true ? null : job.nodeId;
   const here = rows.find((row) => row.nodeId === nodeId && row.state === "ready");
@@ -153,7 +158,8 @@ function recordFile(tx: Transaction, task: Task, job: Job, vm: Vm, { format, siz
   const id = here?.id ?? newVolumeId(tx, `${task.id}/${target}`);
   const source = msg("saved-disk", { reference: to, target, vm: vm.definition.name });
   const facts = { format, sizeBytes: Math.max(0, sizeBytes ?? 0), ...(checksum !== undefined && { checksum }) };
-  tx.put("volumes", id, { ...base, ...facts, id, nodeId, source, state: "ready", revision: tx.index });
+  const saved: Volume = { ...base, ...facts, id, nodeId, source, state: "ready", revision: tx.index };
+  tx.put("volumes", id, here === undefined ? takeName(tx, saved) : saved);
   for (const row of rows) if (row !== here && row.image !== undefined) discardCopy(tx, row);
 }
 

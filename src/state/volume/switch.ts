@@ -25,9 +25,9 @@ import { getVolumePool } from "./volumes.ts";
 import { updateGuest } from "../../model/vm/guest.ts";
 import { notRestartableError, requireRestartNode } from "../vm/restartable.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
-import { listUsedFiles } from "./file-owners.ts";
-import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { listSources, type Source } from "../../model/volume/sources.ts";
+import { isKnownToExist } from "../../model/volume/users.ts";
 
 /** In these, the switch waits for the VM's next state. */
 const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot", "migrating", "unknown"]);
@@ -63,14 +63,17 @@ export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefini
   requireRestartNode(tx, moved, definition);
 }
 
-/** A kernel or a disk in place that the VM has stopped using may have been deleted since, or given to another VM. Another node lacks its local ones. */
+/** A kernel or a disk in place that the VM has stopped using may have been deleted since, if roost does not manage it. Another node lacks its local ones. */
 function findUnavailableFile(tx: Transaction, vm: Vm, { definition, homeNodeId }: Vm): string | undefined {
-  const isReachable = (file: string): boolean => homeNodeId === vm.homeNodeId || !isLocalPool(tx.state, file.split("/")[0] ?? "");
-  const present = listUsedFiles(vm.definition).filter(isReachable);
-  const isUsable = ({ state, vmId, image, nodeId }: Volume): boolean =>
-    state === "ready" && vmId === null && (image !== undefined || (nodeId ?? homeNodeId) === homeNodeId);
-  const added = listUsedFiles(definition).filter((file) => !present.includes(file) && !isHostDisk({ source: file }));
-  return added.find((file) => !tx.state.volumes.find("byFile", file).some(isUsable));
+  const listUsed = (one: VmDefinition): Source[] => listSources(one).filter(({ kind }) => kind === "boot" || kind === "in-place");
+  const isReachable = ({ reference }: Source): boolean =>
+    homeNodeId === vm.homeNodeId || !isLocalPool(tx.state, reference.split("/")[0] ?? "");
+  const present = listUsed(vm.definition).filter(isReachable);
+  const isThere = ({ image, nodeId, pool }: Volume): boolean =>
+    image !== undefined || !isLocalPool(tx.state, pool) || (nodeId ?? vm.homeNodeId) === homeNodeId;
+  const isUsable = (row: Volume): boolean => row.state === "ready" && isThere(row) && isKnownToExist(tx.state, row);
+  const added = listUsed(definition).filter((source) => present.every(({ id }) => id !== source.id));
+  return added.find(({ id = "" }) => !tx.state.volumes.find("bySourceId", id).some(isUsable))?.reference;
 }
 
 /** A disk that ties the VM to its node, because it is local and the copy does not replace it. */

@@ -1,6 +1,5 @@
 /** Appliers for importing and deleting volumes that belong to no VM. */
-import { alreadyExists, invalid, notFound, precondition, type RoostError } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
+import { alreadyExists, invalid, notFound, precondition } from "../../base/errors.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { groupImageCopies, requireImageNameFree } from "../../model/image/image.ts";
 import {
@@ -8,22 +7,22 @@ import {
   findOwnerId,
   holdsName,
   listNodesWithPool,
-  listSharedDisks,
   parseCaptureSource,
   type Volume,
   volumeName,
   volumeNodeId,
   volumeReference,
 } from "../../model/volume/volume.ts";
-import { canRunAgain } from "../../model/vm/trash.ts";
 import type { ResourceUse } from "../../model/task/task.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { listDependentVmNames, listDisksAboutToBeShared } from "./in-place.ts";
+import { requireNameAvailable, takeName } from "./foreign-files.ts";
+import { requireUnused } from "./uses.ts";
+import { getSourceId } from "../../model/volume/sources.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, findTaskUsing, startDeletion } from "../task/volumes.ts";
@@ -31,7 +30,7 @@ import { admitToSelfTest } from "../self-test/self-test.ts";
 import { isCutOffFromDisks } from "../replica/lost-source.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
-import { requireWritersStopped } from "./copy-sources.ts";
+import { listWriterUses } from "./copy-sources.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
   admitToSelfTest(tx, volume.image ?? "");
@@ -41,15 +40,21 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   requireImportNode(node, pool);
   if (volume.image !== undefined) requireImageNameFree(tx.state, volume.image);
   const from = parseCaptureSource(volume.source);
-  const { sizeBytes = null, uses = [] } = from === null ? {} : prepareCapture(tx, from.reference, nodeId);
-  const place = pool.shared ? null : nodeId;
-  const rivals = tx.state.volumes.find("byFile", reference).filter((other) => other.nodeId === place);
-  if (rivals.length > 0 || tx.get("volumes", volume.id) !== undefined)
-    throw alreadyExists("volume", reference, "choose another name, or delete the existing volume with `roost volume delete --now`");
+  const { uses = [], ...captured } = from === null ? { sizeBytes: null } : prepareCapture(tx, from.reference, nodeId);
+  if (tx.get("volumes", volume.id) !== undefined) throw alreadyExists("volume", reference);
+  const origin = { role: { kind: "imported" }, ...(volume.vdc === DEFAULT_VDC && { isPublic: true as const }) } as const;
+  const row = {
+    ...volume,
+    ...(volume.image !== undefined && { imageId: volume.id }),
+    ...origin,
+    ...captured,
+    nodeId: pool.shared ? null : nodeId,
+  };
+  requireNameAvailable(tx, row);
   return startVolumeTask(
     tx,
     "import-volume",
-    { ...volume, ...(volume.image !== undefined && { imageId: volume.id }), role: { kind: "imported" }, nodeId: place, sizeBytes },
+    takeName(tx, row),
     nodeId,
     msg("copy-of-source", { source: describeSource(volume.source), node: node.name }),
     { uses, ...(mayConvert(volume.source) && { connection: conversionQueue(pool, nodeId) }) },
@@ -72,8 +77,13 @@ function mayConvert(source: string): boolean {
  * Checks that nothing can write to a volume that is about to be copied on this node.
  * @returns its size, which counts toward quotas immediately, and the uses that keep its VMs from starting or being deleted during the copy
  */
-function prepareCapture(tx: Transaction, reference: string, nodeId: string): { sizeBytes: number | null; uses: ResourceUse[] } {
-  const source = tx.state.volumes.find("byFile", reference).find((one) => [null, nodeId].includes(volumeNodeId(tx.state, one)));
+function prepareCapture(
+  tx: Transaction,
+  reference: string,
+  nodeId: string,
+): Pick<Volume, "sizeBytes" | "sourceId"> & { uses?: ResourceUse[] } {
+  const rows = tx.state.volumes.find("byFile", reference);
+  const source = rows.find((one) => volumeNodeId(tx.state, one) === nodeId) ?? rows.find((one) => volumeNodeId(tx.state, one) === null);
   if (source === undefined) throw notFound(`volume on ${tx.requireNode(nodeId).name}`, reference);
   if (!listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, source)).includes(nodeId))
     throw precondition("pool-unreachable", `node ${tx.requireNode(nodeId).name} cannot reach pool ${source.pool}`);
@@ -91,8 +101,8 @@ function prepareCapture(tx: Transaction, reference: string, nodeId: string): { s
     const hint = `wait with \`roost task watch ${copy.id}\``;
     throw precondition("volume-being-replaced", `the content of volume ${volumeName(source)} is being replaced`, hint);
   }
-  const writers = requireWritersStopped(tx, source);
-  return { sizeBytes: source.sizeBytes, uses: [{ kind: "volume", id: source.id, access: "exclusive" }, ...writers] };
+  const uses: ResourceUse[] = [{ kind: "volume", id: source.id, access: "exclusive" }, ...listWriterUses(tx, source)];
+  return { sizeBytes: source.sizeBytes, sourceId: getSourceId(source), uses };
 }
 
 /** Throws unless a volume of this vdc can take the name. */
@@ -125,7 +135,7 @@ export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"
   return startVolumeTask(
     tx,
     "copy-image",
-    { ...from, id: volumeId, nodeId, sizeBytes: null, copy: true },
+    { ...from, id: volumeId, groupId: getSourceId(from), nodeId, sizeBytes: null, copy: true },
     nodeId,
     msg("copy-of-image", { image: name, node: tx.requireNode(nodeId).name }),
     { uses: outdated.map(({ id }) => ({ kind: "volume", id, access: "shared" })) },
@@ -194,12 +204,8 @@ export function requireDeletable(tx: Transaction, volume: Volume): void {
     const hint = `to cancel its creation and discard the partial data, run \`roost task cancel ${task?.id ?? ""}\``;
     throw precondition("volume-not-ready", `${what} is still being created`, hint);
   }
-  // roost does not own a file that is used in place. It only drops the row, along with the last VM that uses it.
-  const users = listDependentVmNames(tx, volume);
-  if (users.length > 0) {
-    const hint = "first delete these VMs, or eject it from them with `roost vm set VM --cdrom none`";
-    throw precondition("volume-in-use", `${what} is in use by ${formatList(users)}`, hint);
-  }
+  requireUnused(tx, volume);
+  if (volume.role.kind === "in-place") throw precondition("unmanaged-volume", `${what} is a file that roost does not manage`);
 }
 
 export function removeVolume(tx: Transaction, volume: Volume): CommandResult {
@@ -212,28 +218,10 @@ export function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   return { ids: [volume.id], taskIds: [startDeletion(tx, volume, targetNodeId, msg("asked")).id] };
 }
 
-/** The error if another VM uses one of this VM's disks, or null. */
-export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null {
-  const lent = listSharedDisks(tx.state, vm)[0] ?? listDisksAboutToBeShared(tx, vm)[0];
-  return lent === undefined ? null : lentDiskError(vm, lent, "first detach it from these VMs with `roost vm set VM --remove-disk DISK`");
-}
-
-/** The error if the VM's disks cannot get new files. Another VM would silently keep using an old one, even after it has come back from the trash. */
-export function checkDisksReplaceable(tx: Transaction, vm: Vm): RoostError | null {
-  const [lent] = listSharedDisks(tx.state, vm, canRunAgain);
-  const hint = "these VMs are in the trash; purge them, or restore them and remove that disk";
-  return checkDisksDeletable(tx, vm) ?? (lent === undefined ? null : lentDiskError(vm, lent, hint));
-}
-
-function lentDiskError(vm: Vm, lent: { volume: Volume; users: readonly Vm[] }, hint: string): RoostError {
-  const names = formatList(lent.users.map(({ definition }) => definition.name));
-  return precondition("volume-in-use", `${volumeReference(lent.volume)}, a disk of VM ${vm.definition.name}, is in use by ${names}`, hint);
-}
-
 /** Describes the data that exists only on this node, apart from VM disks and the trash. */
 export function listOnlyCopies(tx: Transaction, nodeId: string): { volumeId: string; what: string }[] {
-  const isKept = ({ state, nodeId: place }: Volume): boolean =>
-    state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
+  const isKept = ({ state, role, nodeId: place }: Volume): boolean =>
+    state === "ready" && role.kind !== "in-place" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
   const isLastCopy = (vm: Vm | undefined): boolean => vm !== undefined && isCutOffFromDisks(tx, vm, tx.get("diskReplicas", vm.id) ?? null);
   const describe = (volume: Volume): string => {
     if (volume.role.kind === "replica") return `the disk replica of VM ${tx.requireVm(volume.role.ownerId).definition.name}`;
@@ -245,6 +233,7 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): { volumeId: str
   const isOnItsOwn = ({ vmId, role }: Volume): boolean => vmId === null || (role.kind === "standalone" && tx.state.trash.has(vmId));
   const only = tx
     .rows("volumes", (volume) => volume.nodeId === nodeId && isOnItsOwn(volume) && volume.state === "ready" && volume.removed === undefined)
+    .filter(({ role }) => role.kind !== "in-place")
     .filter(({ role }) => role.kind !== "replica" || isLastCopy(tx.get("vms", role.ownerId)))
     .filter((volume) => !tx.state.volumes.find("byFile", volumeReference(volume)).some(isKept));
   return [...Map.groupBy(only, describe)].map(([what, [first]]) => ({ volumeId: first!.id, what }));

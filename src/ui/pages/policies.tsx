@@ -9,7 +9,9 @@ import { ResourceSection } from "./resources.tsx";
 export function Policies(): JSX.Element {
   const report = useQuery<LintPoliciesResponse__Output>("/policies/lint", ["policy", "node", "vm.created"], {}).value.value;
   const toggle = ({ id, name, enabled }: Policy__Output): JSX.Element => (
-    <FormButton form={(forms) => forms.setPolicyEnabled({ id, name }, enabled === false)}>{enabled === false ? "Enable" : "Disable"}</FormButton>
+    <FormButton form={(forms) => forms.setPolicyEnabled({ id, name }, enabled === false)}>
+      {enabled === false ? "Enable" : "Disable"}
+    </FormButton>
   );
   return (
     <ResourceSection kind="policy" isPage refreshOn={["vm.created", "vm.deleted"]} actions={toggle}>

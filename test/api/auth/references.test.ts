@@ -133,22 +133,16 @@ await t.test("a service does not boot an image whose name has passed to another 
   const vm = { cpus: 1, memoryMib: 64, disks: [{ image: "payroll" }] };
   await call("ApplyService", { definition: { name: "trap", vdc: OURS, roles: [{ name: "a", count: 0, min: 0, max: 1, vm }] } });
   await call("DefineTemplate", { definition: { ...vm, name: "trap", vdc: OURS } });
-  const image = [...state.volumes.values()].find((volume) => volume.image === "payroll")!;
   await call("CancelTask", { task: taskId });
   await run("ListVms", {});
   const capture = () => run("CaptureImage", { name: "payroll", vm: THEIRS }, them);
-  await t.rejects(capture(), { message: /another vdc uses default\/image-payroll/ });
-
-  // A disk that is saved gets its row from a node's report, which cannot be refused.
-  state.write({ table: "volumes", key: image.id, row: { ...image, vdc: THEIRS, state: "ready" } });
-  await t.rejects(call("ScaleService", { service: "trap", counts: { a: 1 } }), { message: /belongs to another vdc/ });
-  t.notOk(state.vmIdByName.has("trap-a-1"));
-  state.write({ table: "volumes", key: image.id, row: null });
+  await t.rejects(capture(), { message: /the name default\/image-payroll is taken/ });
 
   state.write({ table: "services", key: state.services.idByName.get("trap")!, row: null });
-  await t.rejects(capture(), { message: /another vdc uses/ }, "an admin could create a VM from the template");
+  await t.resolves(capture(), "a template only remembers it");
+  const definitions = [{ name: "trapped", vdc: OURS }];
+  await t.rejects(run("CreateVm", { template: "trap", definitions }), { message: /has been deleted since/ }, "even for an admin");
   await run("DeleteTemplate", { template: "trap" }, tenant);
-  await t.resolves(capture());
 });
 
 await t.test("a file that roost does not manage cannot pass to another vdc while a service names it", async (t) => {
@@ -156,7 +150,7 @@ await t.test("a file that roost does not manage cannot pass to another vdc while
   const vm = { cpus: 1, memoryMib: 64, disks: [disk] };
   await run("ApplyService", { definition: { name: "idle", vdc: OURS, roles: [{ name: "a", count: 0, min: 0, max: 1, vm }] } });
   const definitions = [{ ...base, name: "heir", vdc: THEIRS, disks: [{ ...disk, clone: false }] }];
-  await t.rejects(run("CreateVm", { definitions }), { message: /a service of another vdc/ });
+  await t.rejects(run("CreateVm", { definitions }), { message: /already used by .* another vdc/ });
 });
 
 await t.test("an image's name never leads another vdc to a tenant's disk", async (t) => {

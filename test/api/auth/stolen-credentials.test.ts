@@ -191,7 +191,8 @@ tap.test("only operators of a disk's vdc can read its data, and viewers cannot",
   t.notMatch(JSON.stringify(await olga.call("VolumeService", "ListVolumes", {}, LIMITS)), /mail/);
   t.match(await download(vera), DENIED);
   t.equal(await download(dora), null);
-  t.equal(await make(dora, "db", { disks: [{ source: "p/mail.qcow2" }, { source: "p/image-shop" }] }), null);
+  t.match(await make(dora, "db", { disks: [{ source: "p/mail.qcow2" }] }), { code: "device-in-use" }, "permitted, but it has a writer");
+  t.equal(await make(dora, "db", { disks: [{ source: "p/image-shop" }] }), null);
 });
 
 tap.test("a worker gets neither an address nor a certificate for it just by asking", async (t) => {
@@ -302,7 +303,7 @@ tap.test("only a cluster-wide operator can cancel a migration", async (t) => {
 });
 
 tap.test("only a cluster-wide operator can snapshot or roll back a shared file, which a tenant may have written", async (t) => {
-  const file = { vdc: "default", vmId: null, role: { kind: "standalone" }, file: "f.raw" };
+  const file = { vdc: "default", vmId: null, role: { kind: "standalone" }, file: "f.raw", isPublic: true };
   const snapshots = new Map([["s", { kind: "volume", vdc: "default", source: { id: "f" } }]]);
   const view = { volumes: new Map([["f", file]]), snapshots } as never;
   const creation = { type: "snapshot.create", id: "t", name: "t", kind: "volume", description: "", sourceId: "f" } as const;
@@ -325,7 +326,11 @@ tap.test("a viewer cannot download an image that their vdc's VM has written", as
     nodeId: cluster.nodeIds[0],
     state: "ready",
   };
-  cluster.store.state.write({ table: "volumes", key: "i", row: { ...image, role: { kind: "standalone" }, lastWriterVdc: "db" } as Volume });
+  cluster.store.state.write({
+    table: "volumes",
+    key: "i",
+    row: { ...image, role: { kind: "standalone" }, isPublic: true, writerVdc: "db" } as Volume,
+  });
   const download = (await certified("eve")).watch("ImageService", "DownloadImage", { image: "gold" }, LIMITS);
   t.match(await catchError(Array.fromAsync(download)), { code: "role-required" });
 });

@@ -100,6 +100,7 @@ tap.test("an operator of the default vdc cannot delete a shared image by address
   const gold = { id: "i", pool: "p", file: "image-gold", image: "gold", vdc: "default", nodeId: cluster.nodeIds[0]!, vmId: null };
   cluster.store.state.volumes.write("i", {
     ...gold,
+    isPublic: true,
     role: { kind: "imported" },
     format: "raw",
     sizeBytes: 512,
@@ -137,11 +138,11 @@ tap.test("a tenant attaches only volumes of their own vdc, and a detached volume
     createdAtMs: 0,
     revision: 0,
   } as const;
-  const add = (id: string, more: { vdc: string; lastVmId?: string }): void =>
+  const add = (id: string, more: { vdc: string; lastVmId?: string; isPublic?: true }): void =>
     state.write({ table: "volumes", key: id, row: { ...row, id, file: `${id}.raw`, ...more } });
   add("own", { vdc: "web" });
   add("other", { vdc: "hidden" });
-  add("shared", { vdc: "default" });
+  add("shared", { vdc: "default", isPublic: true });
   add("used", { vdc: "default", lastVmId: "gone" });
   const use = (disk: object): Promise<unknown> => catchError(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
   t.match(await use({ volumeId: "other" }), { violations: [{ message: /not found/ }] });
@@ -177,7 +178,7 @@ tap.test("a tenant manages the volumes of their own vdc, and no others", async (
   t.match(await catchError(root.call("VolumeService", "GetVolume", { volume: "data" }, LIMITS)), {
     violations: [{ message: /2 volumes/ }],
   });
-  const row = { ...store.state.volumes.get(other)!, id: "public", name: "base", file: "base.raw", vdc: "default" };
+  const row = { ...store.state.volumes.get(other)!, id: "public", name: "base", file: "base.raw", vdc: "default", isPublic: true as const };
   store.state.volumes.write(row.id, row);
   for (const [id, volume] of store.state.volumes) store.state.volumes.write(id, { ...volume, state: "ready" });
   await stopped(olga, vm("web1", "web"));

@@ -68,7 +68,7 @@ t.test("a node can read another node's images, but not its VM disks", async (t) 
   t.equal(await read("i1"), "image");
   for (const id of ["i2", "v1", "none"]) t.match((await errorOf(read(id))).fault, { kind: "not-found" }, id);
 
-  store.state.volumes.write("i1", { ...store.state.volumes.get("i1")!, lastWriterVdc: "db" });
+  store.state.volumes.write("i1", { ...store.state.volumes.get("i1")!, writerVdc: "db" });
   const { image } = await imageService.GetImage({ image: "debian", consistency: "CONSISTENCY_STALE" }, cluster.as());
   t.equal(image?.vdc, "db", "another datacenter must not take a written image for a public one");
 

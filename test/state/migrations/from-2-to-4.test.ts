@@ -37,7 +37,10 @@ t.test("what is known about a running guest moves into its claim", async (t) => 
 t.test("a disk is saved to the node that has its source, which its VM has left", async (t) => {
   const moved = getVm("moved");
   t.equal(moved.homeNodeId, state.nodeIdByName.get("h1"));
-  t.equal(findSaveNodeId(state, moved, { ...moved.definition.disks[0]!, save: "default/base.raw" }), state.nodeIdByName.get("h2"));
+  t.equal(
+    findSaveNodeId(state, moved, { ...moved.definition.disks[0]!, save: "default/base.raw", saveId: moved.definition.disks[0]!.sourceId! }),
+    state.nodeIdByName.get("h2"),
+  );
 });
 
 t.test("retention still applies to scheduled snapshots", async (t) => {

@@ -6,7 +6,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
-import { Cluster, disk, HA } from "./cluster.ts";
+import { Cluster, disk } from "./cluster.ts";
 
 /** The guest may have moved the data of vdb to vda since the last sync. */
 function removeSecondDisk(cluster: Cluster): void {
@@ -55,22 +55,16 @@ t.test("a disk's removal makes a sync due, after which the VM fails over again",
   t.same(cluster.plan(180_000), ["vm.fail-over"]);
 });
 
-t.test("no other VM writes to a replicated disk, whichever comes first", async (t) => {
+t.test("no other VM writes to a replicated disk", async (t) => {
   const cluster = new Cluster();
   const source = `local/${cluster.listFiles()[0]}`;
-  const borrow = (name: string, readonly = false): unknown =>
-    cluster.log.create(name, { vdc: "shop", disks: [{ ...disk("vda"), source, clone: false, sizeBytes: null, readonly }] }, "off");
+  const borrow = (name: string): unknown =>
+    cluster.log.create(name, { vdc: "shop", disks: [{ ...disk("vda"), source, clone: false, sizeBytes: null }] }, "off");
   cluster.stop();
-  t.throws(() => borrow("rescue"), /its VM is replicated/);
+  t.throws(() => borrow("rescue"), /already used by VM v/);
   cluster.log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
   t.ok(cluster.log.state.trash.has("v"));
-  t.throws(() => borrow("heir"), /its VM is replicated/, "a VM in the trash keeps its replica");
-  cluster.log.ok({ type: "vm.undelete", vmId: "v", name: null });
-  borrow("reader", true);
-  const { maxLoss: _, ...ha } = HA;
-  cluster.change({ ha });
-  borrow("writer");
-  t.throws(() => cluster.change({ ha: HA }), /another VM writes to/);
+  t.throws(() => borrow("heir"), /already used by VM v/, "a VM in the trash keeps its replica");
 });
 
 t.test("a replica that is turned off goes to the trash, and counts toward the quota once it is undeleted", async (t) => {

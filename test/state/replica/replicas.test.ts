@@ -575,9 +575,9 @@ for (const [vdc, writes, source] of [
       log.place("v", "n2");
       log.done("v", "power-on");
       log.state.write({ table: "vms", key: "v", row: markWritten(log.vm("v"), log.vm("v").generation) });
-      const file = { id: "f", pool: "shared", file: "base.raw", vdc: "default", vmId: null, role: { kind: "imported" } } as const;
+      const file = log.state.volumes.find("byFile", "shared/base.raw")[0]!;
       if (writes) log.create("db", { vdc, disks: [{ ...copy, pool: "shared", sizeBytes: null, clone: false }] }, "off");
-      else log.state.write({ table: "volumes", key: "f", row: { ...log.volume("v"), ...file, lastWriterVdc: vdc } });
+      else log.state.write({ table: "volumes", key: file.id, row: { ...file, writerVdc: vdc } });
       cluster.fail("n2", 1_000);
       log.ok(failOver(true));
       log.ok(cluster.promotion(), { origin: "n3" });

@@ -140,9 +140,9 @@ t.test("nothing changes the disks or the hardware under an image", async (t) => 
     { type: "volume.resize", volumeId, sizeBytes: 512 },
     { type: "vm.move-disks", vmId: "v", pool: "local" },
     { type: "vm.replace-disks", vmId: "v", targets: ["vda"] },
-    use(`shared/${file}`, false),
   ];
   for (const command of commands) t.match(log.refused(command), { reason: /suspended/ }, command.type);
+  t.match(log.refused(use(`shared/${file}`, false)), { code: "device-in-use" });
   t.match(log.refused(use(`shared/${image.file}`, true)), { violations: [{ message: /memory of a suspended VM/ }] });
   log.ok(change(log, { name: "renamed", labels: { a: "b" } }));
   t.equal(log.vm("v").state, "suspended", "a rename keeps it");
@@ -195,21 +195,21 @@ t.test("a VM that is being suspended stays as it is, and one with pending change
 
 t.test("a VM that writes to the disk of a suspended VM cannot come back from the trash", async (t) => {
   const log = running();
-  const inPlace = { ...diskIn("shared"), target: "vdb", source: `shared/${log.volume("v").file}`, sizeBytes: null, clone: false };
-  log.running("w", "n2", { disks: [diskIn("shared"), inPlace] });
+  log.running("w", "n2", { disks: [diskIn("shared")] });
+  log.lend("v", "w");
   log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null, keepDisks: true });
   log.done("w", "power-off");
   log.ok(SUSPEND);
   log.send("v");
   log.report("v", { kind: "saved" });
-  t.match(log.refused({ type: "vm.undelete", vmId: "w", name: null }), { code: "disk-of-suspended-vm" });
+  t.match(log.refused({ type: "vm.undelete", vmId: "w", name: null }), { code: "device-in-use" });
 });
 
 t.test("a VM that uses another VM's disk in place is not suspended, because that VM could start", async (t) => {
   const log = running();
-  const inPlace = { ...diskIn("shared"), target: "vdb", source: `shared/${log.volume("v").file}`, sizeBytes: null, clone: false };
   log.ok(desire("force-shutdown"));
   log.done("v", "power-off");
-  log.running("w", "n2", { disks: [diskIn("shared"), inPlace] });
+  log.running("w", "n2", { disks: [diskIn("shared")] });
+  log.lend("v", "w");
   t.match(log.refused({ type: "vm.suspend", vmId: "w" }), { code: "suspend-blocked" });
 });

@@ -1,6 +1,5 @@
 /** The copy behind snapshots, clones and rollbacks: a VM has either all of its old disks or all of its new ones, and no file is forgotten. */
 import t from "tap";
-import { hasExpired, listTrash } from "../../../src/model/retention/trash.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { INTERRUPTED, TASK_LIMITS } from "../../../src/model/task/task.ts";
@@ -14,7 +13,7 @@ import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { createVdc, setQuota } from "../../support/cluster/commands.ts";
 import { buildDomainSpec } from "../../../src/agent/vm/domain-spec.ts";
 import { answer, change, clone, cluster, desire, dispatch, POOLS, request, rollback, run, snapshot, stop, task } from "./copy-steps.ts";
-import { isPrivateFile } from "../../../src/state/volume/file-owners.ts";
+import { isPrivateFile } from "../../../src/model/volume/owners.ts";
 
 function vmFiles(log: CommandLog): string[] {
   const { definition } = log.vm("v");
@@ -333,7 +332,7 @@ t.test("a logical volume that one VM writes in place is neither used nor copied 
   const disk = { ...diskIn("san"), source: "san/base", clone: false, sizeBytes: null };
   log.create("x", { disks: [disk] }, "off");
   for (const isCopy of [false, true])
-    t.throws(() => log.create("y", { disks: [{ ...disk, clone: isCopy }] }, "off"), /volume san\/base is already used by VM x/);
+    t.throws(() => log.create("y", { disks: [{ ...disk, clone: isCopy }] }, "off"), /san\/base: it is already used by VM x/);
 });
 
 t.test("no rollback, clone or undelete gives a SAN's LUN a second writer", async (t) => {
@@ -341,7 +340,7 @@ t.test("no rollback, clone or undelete gives a SAN's LUN a second writer", async
   log.ok(pool("san", true));
   log.state.write({ table: "pools", key: "p-san", row: { ...log.state.pools.get("p-san")!, kind: "iscsi-san" } });
   const lun = { ...diskIn("san"), target: "vdb", source: "san/lun", clone: false, sizeBytes: null };
-  const refusal = { code: "device-in-use", reason: mentions("LUN", "san/lun") };
+  const refusal = { code: /-in-use$/, reason: mentions("san/lun", "already used") };
   stop(log);
   const { disks } = log.vm("v").definition;
   change(log, { disks: [...disks, lun] });
@@ -354,7 +353,8 @@ t.test("no rollback, clone or undelete gives a SAN's LUN a second writer", async
   dispatch(log, id);
   answer(log, id);
   log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
-  log.create("x", { disks: [lun] }, "off");
+  t.throws(() => log.create("x", { disks: [lun] }, "off"), /another vdc/, "it could come back to what another vdc has written");
+  log.create("x", { vdc: "shop", disks: [lun] }, "off");
   t.match(log.refused({ type: "vm.undelete", vmId: "v", name: null }), refusal);
 });
 
@@ -382,9 +382,10 @@ for (const isTaken of [false, true])
       log.ok({ type: "volume.attach", volumeId, vmId: "v", bus: "virtio", readonly: false });
       run(log, rollback("s"));
       t.equal(log.state.volumes.get(volumeId)?.vmId, null);
+      if (isTaken) log.ok({ type: "volume.trash", volumeId });
       const undo = request(log, rollback([...log.state.snapshots.values()].find(({ inTrash }) => inTrash === true)!.id));
       dispatch(log, undo);
-      if (isTaken) log.ok({ type: "volume.trash", volumeId });
+      if (!isTaken) t.match(log.refused({ type: "volume.trash", volumeId }), { code: "volume-in-use" }, "the task holds it");
       answer(log, undo);
       t.same(
         [task(log, undo).state, log.state.volumes.get(volumeId)?.vmId, log.vm("v").definition.disks[1]?.volumeId],
@@ -511,21 +512,19 @@ t.test("no VM loses a file that it uses in place to the rollback of that volume"
   const { disks } = log.vm("v").definition;
   const id = request(log, rollback("sv"));
   t.throws(() => change(log, { disks: [...disks, vdb] }), /is using it/);
-  const definition = { ...log.vm("v").definition, disks: [...disks, vdb] };
-  log.state.write({ table: "vms", key: "v", row: { ...log.vm("v"), definition } });
-  run(log, snapshot("with-vdb"));
   dispatch(log, id);
   answer(log, id);
-  const purge: Command = { type: "snapshot.delete", snapshotId: [...log.state.snapshots.values()].find(({ inTrash }) => inTrash)!.id };
-  t.match(log.apply(purge).outcome, { fault: { code: "volume-in-use" } });
-  for (const passedMs of [0, 2 * 86_400_000])
-    log.ok({ type: "trash.tick", lastRevision: log.state.trashClock.get("self")?.revision ?? null, passedMs }, { term: log.term });
-  const isDue = (): boolean => listTrash(log.state).some((item) => hasExpired(log.state, item));
-  t.notOk(isDue(), "the leader does not keep trying to purge it");
+  change(log, { disks: [...disks, { ...vdb, source: `shared/${log.state.volumes.get(volumeId)?.file}` }] });
+  t.match(log.refused(rollback("sv")), { code: "volume-is-source" });
+  run(log, snapshot("with-vdb"));
   change(log, { disks });
-  t.match(log.apply(rollback("with-vdb")).outcome, { fault: { code: "volume-of-snapshot" } });
-  t.ok(isDue());
-  log.ok(purge);
+  run(log, rollback("sv"));
+  run(log, rollback("with-vdb"));
+  t.match(
+    log.vm("v").definition.disks[1],
+    { sourceId: volumeId, source: `shared/${log.state.volumes.get(volumeId)?.file}` },
+    "its present file",
+  );
 });
 
 t.test("a rollback does not move a running VM away from its kernel", async (t) => {
@@ -587,7 +586,8 @@ t.test("going back does not share a file between vdcs", (t) => {
   dispatch(log, pending);
   answer(log, pending);
   t.match(log.refused(give([copy]), { actor: "user:eve" }), { code: "file-of-other-vdc" }, "a request that the API had checked before");
+  t.match(log.refused(give([copy]), { actor: "user:ann" }), { code: "device-in-use" }, "nor can an admin copy it from under its writer");
+  change(log, { disks });
   log.ok(give([copy]), { actor: "user:ann" });
-  run(log, rollback("s1"));
   t.end();
 });

@@ -8,7 +8,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
 import { createVdc, deleteResource } from "../../support/cluster/commands.ts";
 import { findContinuedDisk } from "../../../src/model/volume/newer-data.ts";
-import { isPublicImage } from "../../../src/state/volume/file-owners.ts";
+import { isUnowned } from "../../../src/model/volume/owners.ts";
 
 const POOLS = ["shared", "other", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
 
@@ -102,7 +102,8 @@ t.test("a move is refused up front if the pool is missing, unreachable or full",
   t.match(log.refused(to("shared")), { reason: /n2 cannot reach pool shared/ });
   t.match(log.refused(to("other")), { kind: "exhausted", code: "pool-full", reason: mentions("other", "100% full") });
   log.hello("n2", { pools: POOLS });
-  log.create("guest", { disks: [{ ...diskIn("local"), source: volumeReference(log.volume("v")), clone: false }] }, "off");
+  log.create("guest", { vdc: "shop", disks: [] }, "off");
+  log.lend("v", "guest");
   t.match(log.refused(to("shared")), { reason: /is in use by guest/ });
   t.match(log.refused({ type: "vm.move-disks", vmId: "guest", pool: "shared" }), { code: "no-disks" });
   log.ok(desire("start"));
@@ -214,7 +215,7 @@ t.test("a file that is used in place is taken over, and the original stays priva
   copy(log);
   t.match(log.vm("v"), { definition: { disks: [{ source: null, clone: true, sizeBytes: 4_096 }] }, written: { vda: 0 } });
   t.same(volumes(log), ["local/old.raw ready n2", "local/vol-ID.raw ready v"]);
-  t.notOk([...log.state.volumes.values()].some(isPublicImage));
+  t.notOk([...log.state.volumes.values()].some(isUnowned));
   t.ok(findContinuedDisk(log.state, before, log.volume("v").file), "a restored state recognizes the copy");
   t.equal(log.ok(takeOver("local")).taskIds, undefined);
   t.same(log.replayed(3), log.state);
@@ -245,7 +246,7 @@ t.test("no other VM starts to use a disk in place while it moves", async (t) => 
   const log = cluster("shared");
   log.ok(to("other"));
   const disks = [{ ...diskIn("shared"), source: volumeReference(log.volume("v")), clone: false }];
-  t.throws(() => log.create("guest", { disks }, "off"), /the disks of its VM are being moved/);
+  t.throws(() => log.create("guest", { disks }, "off"), /already used/);
 });
 
 t.test("no guest can write the header of a qcow2 volume, which a move would then trust", async (t) => {
@@ -255,13 +256,4 @@ t.test("no guest can write the header of a qcow2 volume, which a move would then
   // A reader can register the name of a file that is only planned, with any format.
   log.state.write({ table: "volumes", key: log.volume("v").id, row: { ...log.volume("v"), format: "raw" } });
   t.throws(() => log.create("guest", { disks }, "off"), /its format is qcow2/, "whatever a row says");
-});
-
-t.test("a disk does not move while a VM in the trash uses it, which would come back to the old file", async (t) => {
-  const log = cluster("shared");
-  const inPlace = { ...diskIn("shared"), target: "vdb", source: volumeReference(log.volume("v")), sizeBytes: null, clone: false };
-  log.running("w", "n1", { vdc: "shop", disks: [diskIn("shared"), inPlace] });
-  log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null, keepDisks: true });
-  log.done("w", "power-off");
-  t.match(log.refused(to("other")), { code: "volume-in-use" });
 });

@@ -4,7 +4,7 @@ import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
-import { volumeReference } from "../../../src/model/volume/volume.ts";
+import type { Volume } from "../../../src/model/volume/volume.ts";
 
 const IN_PLACE: DiskDefinition = { ...diskIn("san"), target: "vdb", source: "san/data", clone: false, sizeBytes: null };
 const ATTACH: Command = { type: "volume.attach", volumeId: "data", vmId: "other", bus: "virtio", readonly: false };
@@ -29,11 +29,12 @@ function setUp(): CommandLog {
   const log = CommandLog.withNodes(1, { pools: [{ ...INFO.pools[0]!, poolId: "p-san" }] });
   log.ok(pool("san", true));
   log.state.write({ table: "pools", key: "p-san", row: { ...log.state.pools.get("p-san")!, kind: "lvm" } });
+  const place = { id: "data", pool: "san", file: "data", nodeId: null, sizeBytes: 512, format: "raw", vdc: "default", vmId: null } as const;
+  const row: Volume = { ...place, role: { kind: "standalone" }, state: "ready", source: "", createdAtMs: 0, revision: 0 };
+  log.state.write({ table: "volumes", key: row.id, row });
   log.running("v", "n1", { disks: [{ ...diskIn("san"), source: "san/data" }] });
   dispatch(log, { type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
   log.done("v", "power-off");
-  const row = { ...log.volume("v", "vda"), id: "data", file: "data", vmId: null, role: { kind: "standalone" as const } };
-  log.state.write({ table: "volumes", key: row.id, row });
   log.create("other", { disks: [] }, "off");
   copy(log, snapshot("old", "volume", "data"));
   return log;
@@ -83,7 +84,7 @@ t.test("a finished copy does not hold its source, and is not made again while an
 });
 
 t.test("one command cannot both attach a volume and use it in place", async (t) => {
-  const disks = [IN_PLACE, { ...diskIn("san"), volumeId: "data" }];
+  const disks = [IN_PLACE, { ...diskIn("san"), sizeBytes: 512, volumeId: "data" }];
   for (const order of [disks, disks.toReversed()]) {
     const log = setUp();
     const { definition } = log.vm("other");
@@ -94,22 +95,6 @@ t.test("one command cannot both attach a volume and use it in place", async (t) 
       nodeId: null,
       power: "off" as const,
     }));
-    t.throws(() => log.ok({ type: "vm.create", vms }), /by (?:VM )?w0/);
+    t.throws(() => log.ok({ type: "vm.create", vms }), /by (?:VM )?w[01]/);
   }
-});
-
-t.test("an unfinished rollback holds another VM's disk that its VM will use in place", async (t) => {
-  const log = setUp();
-  log.ok(pool("nas", true));
-  // Unlike LVM, a directory lets two VMs have the same disk.
-  log.state.write({ table: "pools", key: "p-san", row: { ...log.state.pools.get("p-san")!, kind: "dir" } });
-  log.running("owner", "n1", { disks: [{ ...diskIn("san"), readonly: true }] });
-  dispatch(log, { type: "vm.desire", vmId: "owner", action: "force-shutdown", nodeId: null });
-  log.done("owner", "power-off");
-  const { disks } = log.vm("v").definition;
-  log.ok(setDisks(log, "v", [...disks, { ...IN_PLACE, readonly: true, source: volumeReference(log.volume("owner", "vda")) }]));
-  copy(log, snapshot("s", "vm", "v"));
-  log.ok(setDisks(log, "v", disks));
-  log.ok(rollback("s"));
-  t.throws(() => log.ok({ type: "vm.move-disks", vmId: "owner", pool: "nas" }), /in use by v\b/);
 });

@@ -76,8 +76,9 @@ t.test("a VM's disk is not deleted with it while another VM uses it in place", a
   const log = cluster();
   used(log, "v", { disks: [vda] });
   const reference = `shared/${log.volume("v").file}`;
-  log.create("w", { disks: [inPlace(reference)] }, "off");
-  const refusal = { reason: `${reference}, a disk of VM v, is in use by w` };
+  log.create("w", { disks: [] }, "off");
+  log.lend("v", "w");
+  const refusal = { reason: mentions(reference, "is in use by w") };
   t.match(log.refused({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null }), refusal);
   log.ok(toTrash("v"));
   t.match(log.refused({ type: "trash.purge", vmIds: ["v"] }), refusal);
@@ -91,7 +92,8 @@ t.test("a VM's disk is not deleted with it while another VM uses it in place", a
 t.test("nor does it expire before a VM that used it and went to the trash later", async (t) => {
   const log = cluster();
   used(log, "v", { disks: [vda] });
-  used(log, "w", { disks: [vda, inPlace(`shared/${log.volume("v").file}`)] });
+  used(log, "w", { disks: [vda] });
+  log.lend("v", "w");
   log.ok(toTrash("v"));
   ageTrash(log, 2 * DAY_MS);
   log.nowMs += 1_000;

@@ -1,9 +1,8 @@
 /** A snapshot only names the files that its VM uses in place, and their lives go on. */
 import t from "tap";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
-import { worded } from "../../support/messages.ts";
 import { type CommandLog, diskIn } from "../log.ts";
-import { answer, change, cluster, desire, dispatch, request, rollback, run, snapshot, stop, task } from "./copy-steps.ts";
+import { change, cluster, desire, dispatch, request, rollback, run, snapshot, stop, task } from "./copy-steps.ts";
 
 const FILE = { ...diskIn("shared"), target: "vdb", source: "shared/data.raw", clone: false, sizeBytes: null };
 
@@ -25,15 +24,14 @@ t.test("a file that another VM has got since", async (t) => {
   t.match(log.apply(rollback("s")).outcome, { fault: { code: "volume-in-use" } });
 });
 
-t.test("a file that another VM begins to share during the copy", async (t) => {
+t.test("a file that another VM wants to share during the copy", async (t) => {
   const shareable = { ...FILE, shareable: true } as const;
   for (const before of [FILE, shareable]) {
     const log = afterChange(before, [shareable]);
-    const id = request(log, rollback("s"));
-    log.running("other", "n1", { vdc: "shop", disks: [shareable] });
-    dispatch(log, id);
-    answer(log, id);
-    t.match(worded(task(log, id)), before === FILE ? { state: "failed", error: { message: /VM other is using/ } } : { endedAtMs: null });
+    request(log, rollback("s"));
+    const share = (): unknown => log.create("other", { vdc: "shop", disks: [shareable] }, "off");
+    if (before === FILE) t.throws(share, /already used/);
+    else t.doesNotThrow(share);
   }
 });
 

@@ -8,7 +8,7 @@ import { isDispatched } from "../../../src/model/task/task.ts";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import { mentions } from "../../support/messages.ts";
 import { CommandLog, definition, diskIn, expiry, pool } from "../log.ts";
-import { isPrivateFile } from "../../../src/state/volume/file-owners.ts";
+import { isPrivateFile } from "../../../src/model/volume/owners.ts";
 
 const IMAGE = "local/image-debian";
 const toImage: DiskDefinition = { ...diskIn("local"), source: IMAGE, sizeBytes: null, save: IMAGE };

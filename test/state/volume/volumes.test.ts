@@ -118,7 +118,8 @@ t.test("each disk of a VM has a row, from its creation to its deletion", async (
   const rows = (): string[] =>
     [...log.state.volumes.values()]
       .filter(({ id }) => id !== "vol")
-      .map(({ id, file, vmId, state }) => `${file.replace(id, "ID")} ${vmId} ${state}`);
+      .map(({ id, file, vmId, state }) => `${file.replace(id, "ID")} ${vmId} ${state}`)
+      .toReversed();
   const cdrom = { ...fromBase, source: "shared/tools.iso", clone: false, readonly: true, target: "sda" };
   log.create("v", { disks: [fromBase, cdrom] });
   t.same(rows(), ["vol-ID.raw v planned", "tools.iso null ready"]);

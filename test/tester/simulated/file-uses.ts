@@ -10,7 +10,7 @@
  */
 import { getVdcName } from "../../../src/model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../../src/model/vm/vm.ts";
-import { findOwnerId, listVmsWithTrashed, type Volume, volumeReference } from "../../../src/model/volume/volume.ts";
+import { findOwnerId, type Volume, volumeReference, listVmsWithTrashed } from "../../../src/model/volume/volume.ts";
 import type { Envelope } from "../../../src/state/commands.ts";
 import { listVmVolumes, toContent } from "../data-model.ts";
 import { createLabelledContent, findLabel, isNamedFile } from "../named-files.ts";
