@@ -6,7 +6,7 @@ import type { Network } from "../model/network/network.ts";
 import { canRoute, canUseNetwork, getNetworkVdc, indexPeers } from "../model/network/tenancy.ts";
 import { describeAddressUse } from "../model/edge/cluster-address.ts";
 import { hasPool } from "../model/node/choose.ts";
-import { describePolicy, type Policy } from "../model/placement/policy.ts";
+import { describePolicy, type Policy, warnUnselectedVdcs } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow, sortedRows } from "../model/resource.ts";
 import type { ResourceRows, ResourceTable } from "../model/resources.ts";
 import { isPoolAllowedOn, poolSettings } from "../model/pool/pool.ts";
@@ -102,7 +102,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     async admit(policy, _before, view) {
       const findings = policy.enabled ? lint(view, [policy]).findings : [];
       const error = findings.find(({ severity }) => severity === "error");
-      if (error === undefined) return findings.map(({ code, message }) => `${code}: ${message}`);
+      if (error === undefined) return [...findings.map(({ code, message }) => `${code}: ${message}`), ...warnUnselectedVdcs(view, policy)];
       const hint = "disable or change one of them";
       throw precondition("policy-conflict", `policies ${error.policies.map(({ name }) => name).join(", ")} ${error.message}`, hint);
     },

@@ -67,6 +67,7 @@ import { secretService } from "./internal/secrets.ts";
 import { upgradeService } from "./internal/upgrade.ts";
 import { hostService } from "./internal/host.ts";
 import { diskService } from "./internal/disks.ts";
+import { withTakenNames } from "./auth/taken-names.ts";
 
 export interface ApiOptions {
   /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
@@ -213,7 +214,7 @@ function createDispatcher(context: ServerContext, identify: (info: CallInfo) => 
 
 function registerServices(server: Pick<GrpcServer, "add">, adapter: Adapter<CallContext>): void {
   for (const [service, methods] of Object.entries(SERVICES)) {
-    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withDryRunField(withAudit(methods)), adapter);
+    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withTakenNames(withDryRunField(withAudit(methods))), adapter);
   }
 }
 

@@ -8,6 +8,8 @@ export type ErrorInfo =
   | { kind: "invalid"; violations: Violation[] }
   | { kind: "not-found"; what: string; name: string }
   | { kind: "exists"; what: string; name: string }
+  /** The caller cannot see what has the name. */
+  | { kind: "exists"; code: "name-taken"; what: string; name: string }
   /** `elsewhere`: the failure is specific to this node, so another one may succeed. `acceptLoss`: the token that accepts the data loss in `reason`. */
   | { kind: "precondition"; code: string; reason: string; legal?: string[]; elsewhere?: true; acceptLoss?: string }
   | { kind: "exhausted"; code: string; reason: string }
@@ -64,7 +66,9 @@ export function describeError(info: ErrorInfo): string {
     case "not-found":
       return `${formatObject(info)} not found`;
     case "exists":
-      return `${formatObject(info)} already exists`;
+      return "code" in info
+        ? `the ${formatNoun(info.what)} name ${JSON.stringify(info.name)} is taken by another vdc`
+        : `${formatObject(info)} already exists`;
     case "precondition":
       return info.legal === undefined ? info.reason : `${info.reason} (allowed actions: ${info.legal.join(", ") || "none"})`;
     case "timeout":
@@ -118,7 +122,7 @@ export function addViolation(violations: Violation[], violation: Violation): voi
   if (violations.length >= MAX_VIOLATIONS) throwIfInvalid(violations, "fix these first; the rest was not checked");
 }
 
-function errorOfKind(kind: Extract<ErrorInfo, { code: string }>["kind"]) {
+function errorOfKind(kind: Extract<ErrorInfo, { code: string; reason: string }>["kind"]) {
   return (code: string, reason: string, hint?: string, options?: ErrorOptions): RoostError =>
     new RoostError({ kind, code, reason }, hint, options);
 }

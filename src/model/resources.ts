@@ -22,6 +22,7 @@ import { SUBSCRIPTION } from "./resources/subscription.ts";
 import { VDC } from "./resources/vdc.ts";
 import { VPN, VPN_PEER } from "./resources/vpn.ts";
 import type { View } from "./view.ts";
+import type { SelectorUser } from "./vm/selector-reach.ts";
 
 /** By table name, which is the plural in camel case. `roost apply` follows this order, so a kind comes after those that it refers to. */
 export const RESOURCES = {
@@ -46,7 +47,7 @@ export const RESOURCES = {
   backupSchedules: BACKUP_SCHEDULE,
   schedules: SCHEDULE,
   hostDevices: HOST_DEVICE,
-};
+} satisfies Partial<Record<SelectorUser, unknown>>;
 
 export type ResourceTable = keyof typeof RESOURCES;
 export type ResourceRows = { [Table in ResourceTable]: Parameters<(typeof RESOURCES)[Table]["toMessage"]>[0] };

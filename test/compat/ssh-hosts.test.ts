@@ -32,7 +32,7 @@ await roost("vm create -f - --stopped", { ...vm, name: "spare" });
 const id = state.vmIdByName.get("web1")!;
 
 t.test("the inventory groups VMs, and marks their text as literal", async (t) => {
-  const { out, err } = await host.run(["inventory", "--list"]);
+  const { out, err } = await host.run(["inventory", "--list", "--vdc", "*"]);
   const { _meta: meta, ...groups } = JSON.parse(out) as { _meta: { hostvars: Record<string, object> } };
   const web = { hosts: ["web1"] };
   t.same(groups, { vdc_shop: web, node_n1: web, label_app_web_shop: web, label_note____lookup__pipe____id_____: web });
@@ -41,6 +41,12 @@ t.test("the inventory groups VMs, and marks their text as literal", async (t) =>
   t.same(JSON.parse(await roost("inventory --host web1")), meta.hostvars["web1"]);
   t.same(JSON.parse(await roost("inventory --host missing")), {});
   t.has(JSON.parse(await roost("inventory --all --vdc default")), { vdc_default: { hosts: ["spare"] }, vdc_shop: undefined });
+});
+
+t.test("a tenant's labels choose no group, unless the tenant is named", async (t) => {
+  t.same(Object.keys(JSON.parse(await roost("inventory")) as object), ["vdc_shop", "node_n1", "_meta"]);
+  t.same(Object.keys(JSON.parse(await roost("inventory -l app=web-shop")) as object), ["_meta"]);
+  t.has(JSON.parse(await roost("inventory -l app=web-shop --vdc shop")), { label_app_web_shop: { hosts: ["web1"] } });
 });
 
 t.test("the SSH configuration names the cluster and the VM's ID", async (t) => {
@@ -66,7 +72,7 @@ t.test("the members of a service are grouped by role", async (t) => {
   await roost("service apply -f -", { name: "farm", roles: { front: { count: 1, vm } } });
   const [service] = state.services.values();
   state.write({ table: "vms", key: id, row: { ...state.vms.get(id)!, member: { serviceId: service!.id, role: "front", digest: "" } } });
-  t.has(JSON.parse(await roost("inventory")), { service_farm: { hosts: ["web1"] }, role_farm_front: { hosts: ["web1"] } });
+  t.has(JSON.parse(await roost("inventory --vdc *")), { service_farm: { hosts: ["web1"] }, role_farm_front: { hosts: ["web1"] } });
 });
 
 t.test("a compromised node cannot inject settings", async (t) => {

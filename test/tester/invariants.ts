@@ -19,6 +19,7 @@ import type { Accepted, Watcher } from "./state.ts";
 import { matchesSelector } from "../../src/model/vm/selector.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { TableRows } from "../../src/state/table.ts";
+import { IDENTITY_INVARIANTS } from "./identity.ts";
 
 type Fail = (violation: string) => void;
 
@@ -441,6 +442,7 @@ export const INVARIANTS = [
   watchAddresses,
   watchSlots,
   watchInstances,
+  ...IDENTITY_INVARIANTS,
 ];
 
 /** True if the VM's vdc uses more than its quota of something that a deletion frees at once. */

@@ -20,6 +20,16 @@ export interface Mutation {
 }
 
 export const MUTATIONS: Readonly<Record<string, Mutation>> = {
+  "a vdc's history goes by its name": {
+    edits: [["model/access/vdc-identity.ts", "return vdc === DEFAULT_VDC || (vdcId", "return MUTATED || vdc === DEFAULT_VDC || (vdcId"]],
+    causes: "tenants",
+    script: "vdc-name-reused.txt",
+  },
+  "a rollback brings back the snapshot's HA settings": {
+    edits: [["model/vm/inheritance.ts", "getPresent(derivation)?.ha", "MUTATED ? ha : $&"]],
+    causes: "rollback",
+    script: "rollback-keeps-protection.txt",
+  },
   "a new keeper learns of a migrating VM only after the migration": {
     edits: [["agent/keeper/supervisor.ts", "at < refs.length;", "!MUTATED && $&"]],
     causes: "bug",

@@ -2,6 +2,7 @@
 import { isTenant, TENANTS } from "./invariants.ts";
 import type { Operations } from "./operations.ts";
 import type { Picker } from "./picker.ts";
+import { reuseFirewallName } from "./identity.ts";
 
 const pickNetwork = (pick: Picker): string => pick.name(pick.view.networks, ({ name }) => name.startsWith("net"));
 export const pickOwner = (pick: Picker): string => (isTenant(pick.user) ? pick.user : pick.oneOf(...TENANTS));
@@ -19,7 +20,10 @@ export const NETWORK_OPERATIONS: Operations = {
   DeleteNetwork: [3, (pick) => `network delete ${pickNetwork(pick)}`],
   CreatePeering: [1, (pick) => `peering create ${pick.newName("peering")} --vdc ${pickOwner(pick)} --peer default`],
   DeletePeering: [1, (pick) => `peering delete ${pick.name(pick.view.peerings)}`],
-  CreateFirewall: [1, (pick) => `firewall create ${pick.newName("fw")} --vms ${pick.vm()} --allow tcp/22`],
+  CreateFirewall: [
+    1,
+    (pick) => (pick.chance(40) ? reuseFirewallName(pick) : `firewall create ${pick.newName("fw")} --vms ${pick.vm()} --allow tcp/22`),
+  ],
   SetFirewall: [1, (pick) => `firewall set ${pick.name(pick.view.firewalls)} --allow tcp/${80 + pick.below(9)}`],
   DeleteFirewall: [1, (pick) => `firewall delete ${pick.name(pick.view.firewalls)}`],
   CreatePortForward: [

@@ -10,6 +10,7 @@ import { isTenant, TENANTS } from "./invariants.ts";
 import { createS3Store } from "./object-lock.ts";
 import type { Picker } from "./picker.ts";
 import { WAIT } from "./script.ts";
+import { reuseVdcName } from "./identity.ts";
 
 export type Method = { [S in ServiceName]: MethodName<S> }[ServiceName];
 
@@ -428,7 +429,7 @@ const CLUSTER_OPERATIONS: Operations = {
   ],
   SetPolicy: [1, (pick) => `policy set ${pick.name(pick.view.policies)} --nodes ${pick.node()}`],
   DeletePolicy: [3, (pick) => `policy delete ${pick.name(pick.view.policies)}`],
-  CreateVdc: [1, (pick) => `vdc create ${pick.newName("vdc")}`],
+  CreateVdc: [2, (pick) => (pick.chance(60) ? reuseVdcName(pick) : `vdc create ${pick.newName("vdc")}`)],
   SetVdc: [
     5,
     (pick) =>

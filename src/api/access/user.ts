@@ -22,6 +22,7 @@ import { isActive, isRoot, isUserName, tokenGrants, USER_LIMITS, USER_NAME_RULE,
 import type { View } from "../../model/view.ts";
 import {
   canAdminister,
+  canRevoke,
   requireUserCaller,
   computeExpiryMs,
   computeVdcLimit,
@@ -119,7 +120,7 @@ function toUser(user: User): UserMessage {
 
 /** The admin of a vdc sees of another vdc's user only their roles in the admin's own vdcs. */
 function toVisibleUser(caller: UserIdentity, user: User): UserMessage {
-  if (caller.name === user.name || canAdminister(caller, user)) return toUser(user);
+  if (caller.name === user.name || canRevoke(caller, user)) return toUser(user);
   const grants = limitToVdcs({ vdcs: user.grants.vdcs ?? {} }, listVdcsWithRole(caller.grants, "admin"));
   return { id: user.id, name: user.name, grants: toGrants(grants) };
 }
@@ -218,7 +219,11 @@ export const userService: ApiHandlers<"UserService"> = {
     const changes = parseGrants(grants, true);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, requireUserCaller(context));
-    requireCanGrant(context, view, changes, user.name);
+    const caller = requireUserCaller(context);
+    const isEviction = ([vdc, role]: [string, string]): boolean =>
+      role === "none" && user.guestIn?.includes(vdc) === true && canRevoke(caller, user);
+    const vdcs = Object.fromEntries(Object.entries(changes.vdcs ?? {}).filter((change) => !isEviction(change)));
+    requireCanGrant(context, view, { ...changes, vdcs }, user.name);
     if (user.subject !== undefined && listAffectedScopes(changes).length > 0) {
       const hint = "change the user's claims at the provider, or change the role mappings shown by `roost user provider show`";
       throw precondition("roles-managed", `${user.name}'s roles are managed by the identity provider`, hint);
@@ -230,6 +235,7 @@ export const userService: ApiHandlers<"UserService"> = {
       type: "user.set",
       userId: user.id,
       grants: changes,
+      ...(!canAdminister(caller, user) && listAffectedScopes(user.grants).length > 0 && { asGuest: true as const }),
       ...(description === undefined ? {} : { description: parseDescription(description) }),
     } as const;
     await propose(context, command, requestId);
@@ -258,7 +264,7 @@ export const userService: ApiHandlers<"UserService"> = {
   DeleteUser: ({ user: text, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {
       const user = findUser(view, text, requireUserCaller(context));
-      if (!canAdminister(requireUserCaller(context), user))
+      if (!canRevoke(requireUserCaller(context), user))
         requireRole(context.identity, view, { right: "admin", scope: null, what: `deleting user ${user.name}` });
       return { type: "user.delete", userId: user.id };
     }),

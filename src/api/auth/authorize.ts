@@ -116,7 +116,8 @@ function permissionError(identity: Identity, view: View, { right, scope, what }:
       `ask an admin of the cluster to run \`roost user password ${name}\` or \`roost context create --user ${name}\``,
     );
   }
-  const who = formatList(listAdmins(view.users.values(), scope));
+  // The admins of another tenant are not the caller's to know, and nor is whether that vdc exists.
+  const who = formatList(listAdmins(view.users.values(), hasRole(grants, "viewer", scope) ? scope : null));
   const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
   return denied(
     "role-required",

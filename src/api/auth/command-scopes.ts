@@ -354,7 +354,8 @@ function listResourceVdcs(command: Command<"resource.create" | "resource.set" | 
   if (kind?.scope === "owner") return [];
   if (kind === undefined) return [null];
   const key = "key" in command ? command.key : resourceKey(kind, command.spec);
-  const stored = listResources(kind, view).filter((row) => resourceKey(kind, row) === key);
+  // A creation never touches a namesake, and must not tell whose that is.
+  const stored = (command.type === "resource.create" ? [] : listResources(kind, view)).filter((row) => resourceKey(kind, row) === key);
   return [...stored, ...("spec" in command ? [command.spec] : [])].map((row) => getResourceVdc(kind, row));
 }
 

@@ -15,8 +15,8 @@ import { findTemplate } from "../snapshot/template.ts";
 import { findTask } from "../task/task.ts";
 import type { UserIdentity } from "./authenticate.ts";
 import { requireRole } from "./authorize.ts";
-import { canAdminister, findUser } from "./user-admin.ts";
 import { findVolumes } from "../../model/volume/volume.ts";
+import { canAdminister, canRevoke, findUser } from "./user-admin.ts";
 
 export interface Call {
   identity: UserIdentity;
@@ -83,12 +83,17 @@ export function ownResource(kind: ResourceKind): Rule {
   );
 }
 
+function selfOr(mayManage: typeof canAdminister): Rule {
+  return (text, { identity, all, method }) => {
+    const user = findUser(all, text, identity);
+    if (user.name !== identity.name && !mayManage(identity, user))
+      requireRole(identity, all, { right: "admin", scope: null, what: `${method} for another user` });
+  };
+}
+
 /** The caller, or somebody whom they administer. */
-export const USER: Rule = (text, { identity, all, method }) => {
-  const user = findUser(all, text, identity);
-  if (user.name !== identity.name && !canAdminister(identity, user))
-    requireRole(identity, all, { right: "admin", scope: null, what: `${method} for another user` });
-};
+export const USER = selfOr(canAdminister);
+export const REVOKED_USER = selfOr(canRevoke);
 
 export const VDC: Rule = (vdc, { identity, all, right, method }) => requireRole(identity, all, { right, scope: vdc, what: method });
 

@@ -30,6 +30,7 @@ import {
   SNAPSHOT,
   TASK,
   TEMPLATE,
+  REVOKED_USER,
   USER,
   VDC,
   VM,
@@ -124,7 +125,7 @@ const METHOD_RULES: TenantMethods = {
         autoscale: { metric: { role: PLAIN, path: PLAIN } },
         // The service replaces the names, IDs and members of these two, and ignores their status.
         placement: {
-          ...forFields(PLAIN, "id", "name", "rule", "place", "members", "vms"),
+          ...forFields(PLAIN, "id", "name", "rule", "place", "members", "vms", "vdcs"),
           ...forFields(CHOOSES_NODES, "nodes", "zones", "clouds"),
           nodeLabels: { eachKey: CHOOSES_NODES, eachValue: PLAIN },
           memberLabels: LABELS,
@@ -214,13 +215,13 @@ const METHOD_RULES: TenantMethods = {
   // The admin of a vdc may give any user a role in it.
   SetUser: { user: SELECTOR, description: PLAIN, grants: GRANTS },
   GetUser: ONE_USER,
-  DeleteUser: ONE_USER,
+  DeleteUser: { user: REVOKED_USER },
   SetPassword: { user: USER, password: PLAIN, oldPassword: PLAIN },
   EnableTotp: { secret: PLAIN, code: PLAIN, password: PLAIN },
   DisableTotp: { user: USER, password: PLAIN, code: PLAIN },
-  RevokeUser: { user: USER, serial: PLAIN },
+  RevokeUser: { user: REVOKED_USER, serial: PLAIN },
   CreateUserToken: { user: USER, name: PLAIN, grants: GRANTS, allowedMethods: PLAIN },
-  DeleteUserToken: { user: USER, name: PLAIN },
+  DeleteUserToken: { user: REVOKED_USER, name: PLAIN },
   // It checks the request that it carries.
   DryRun: { method: PLAIN, request: BYTES },
 };

@@ -20,7 +20,7 @@ export function findUser(view: View, text: string, caller: UserIdentity): User {
   const wanted = text === "" ? caller.name : text;
   const user = view.users.get(view.userIdByName.get(wanted) ?? wanted);
   // Errors name the user, so an ID must not stand for somebody whom the caller cannot see.
-  if (user !== undefined && isActive(user) && ([wanted, caller.name].includes(user.name) || canAdminister(caller, user))) return user;
+  if (user !== undefined && isActive(user) && ([wanted, caller.name].includes(user.name) || canRevoke(caller, user))) return user;
   const names = [...view.users.values()].filter((one) => isActive(one) && canAdminister(caller, one)).map(({ name }) => name);
   const hint = text === "" ? "specify a user" : "list users with `roost user list`";
   throw notFound("user", wanted, `${hint}${didYouMean(wanted, names)}`);
@@ -33,6 +33,12 @@ export function canAdminister({ grants }: UserIdentity, user: User): boolean {
   return user.grants.role === undefined && vdcs.length > 0 && vdcs.every((vdc) => hasRole(grants, "admin", vdc));
 }
 
+/** The same without the vdcs in which the user is a guest, so that no other tenant can block a revocation by giving them a role. */
+export function canRevoke(caller: UserIdentity, user: User): boolean {
+  const vdcs = Object.entries(user.grants.vdcs ?? {}).filter(([vdc]) => user.guestIn?.includes(vdc) !== true);
+  return canAdminister(caller, user) || canAdminister(caller, { ...user, grants: { ...user.grants, vdcs: Object.fromEntries(vdcs) } });
+}
+
 /** @throws RoostError `denied` unless the caller is that user or can administer them */
 export function requireSelfOrAdmin(context: CallContext, view: View, user: User, what: string): void {
   const caller = requireUserCaller(context);
@@ -41,8 +47,9 @@ export function requireSelfOrAdmin(context: CallContext, view: View, user: User,
 
 /** Like `requireSelfOrAdmin`, but a credential from a vdc admin must not lock out a user who has since gained roles elsewhere. */
 export function requireMayRevoke(context: CallContext, view: View, user: User, what: string): void {
-  requireSelfOrAdmin(context, view, user, what);
   const caller = requireUserCaller(context);
+  if (caller.name !== user.name && canRevoke(caller, user)) return;
+  requireSelfOrAdmin(context, view, user, what);
   const scope = caller.limitedTo === undefined ? undefined : findExceededScope(user.grants, caller.grants);
   if (scope !== undefined) requireRole(caller, view, { right: effectiveRole(user.grants, scope)!, scope, what });
 }

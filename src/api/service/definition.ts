@@ -338,7 +338,7 @@ function addLoadBalancer(build: Build, role: RoleDefinition__Output, memberNetwo
 function addPolicies({ context, view, command, before }: Build, role: RoleDefinition__Output, errors: Scope): string[] {
   errors.expect(role.placement.length <= MAX_RULES, "placement", `expected at most ${MAX_RULES} rules`);
   return role.placement.slice(0, MAX_RULES).map((input, i) => {
-    const own = { name: `${command.spec.name}-${role.name}-placement-${i + 1}`, members: [], memberLabels: {} };
+    const own = { name: `${command.spec.name}-${role.name}-placement-${i + 1}`, members: [], memberLabels: {}, vdcs: [] };
     const stored = before?.policyIds.map((id) => view.policies.get(id)).find((row) => row?.name === own.name);
     const { policy, violations } = parsePolicy({ ...input, ...own }, { ...newSpecContext(view, context), before: stored });
     errors.at(`placement[${i}]`).addAll(violations);

@@ -37,9 +37,10 @@ function listTemplates(view: View): Snapshot[] {
   return [...view.snapshots.values()].filter(({ kind }) => kind === "template").toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
+/** @param text its name, `VDC/NAME` or its ID */
 export function findTemplate(view: View, text: string): Snapshot {
   const all = listTemplates(view);
-  const found = all.find(({ id, name }) => name === text || id === text);
+  const found = all.find(({ id, vdc, name }) => [name, `${vdc}/${name}`, id].includes(text));
   if (found !== undefined) return found;
   const names = all.map(({ name }) => name);
   throw notFound("template", text, `list templates with \`roost template list\`${didYouMean(text, names)}`);

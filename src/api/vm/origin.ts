@@ -12,7 +12,7 @@ import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
 import { type Derivation, deriveDefinition, describeWithheld } from "../../model/vm/inheritance.ts";
 import { inheritDefinition } from "../../model/vm/overrides.ts";
-import { type DiskDefinition, type VmDefinition } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type DiskDefinition, type VmDefinition } from "../../model/vm/vm.ts";
 import { requireRole } from "../auth/authorize.ts";
 import type { CallContext } from "../context.ts";
 import { findVm } from "../lookup.ts";
@@ -55,6 +55,7 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
     scope: getVdcName(origin.definition),
     what: `copying a ${kind === "vm" ? "VM" : kind}`,
   });
+  if (kind === "template") requireIntendedTemplate(context, findTemplate(view, request.template), request);
   const warnings = new Set<string>();
   const definitions = request.definitions.map((overrides) => {
     const derivation = toDerivation(view, origin, overrides);
@@ -77,6 +78,17 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
   if (request.hold) throw invalid("hold", "is not supported for a copy of a VM or snapshot", "create the VM stopped instead");
   const copied = [...volumes.values()].filter((volume) => volume !== undefined);
   return { definitions, copyFrom: { kind, id }, warnings: [...warnings, ...warnFullCopy(view, copied)] };
+}
+
+/** Any tenant can take a free name. Its template then decides the VM's content, and its vdc unless the request does. */
+function requireIntendedTemplate(
+  { identity }: CallContext,
+  { name, vdc }: Snapshot,
+  { template, definitions }: CreateVmRequest__Output,
+): void {
+  const isOwn = vdc === DEFAULT_VDC || (identity.kind === "user" && Object.hasOwn(identity.grants.vdcs ?? {}, vdc));
+  if (template !== name || isOwn || definitions.every((definition) => definition.vdc === vdc)) return;
+  throw precondition("template-of-tenant", `template ${name} belongs to vdc ${vdc}`, `if you mean that one, name it as ${vdc}/${name}`);
 }
 
 function toDerivation(view: View, { kind, definition }: Origin, { name, vdc, labels }: ReceivedDefinition): Derivation {

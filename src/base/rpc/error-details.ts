@@ -103,7 +103,7 @@ function toErrorInfo(detail: ErrorDetail__Output): ErrorInfo {
     case "NOT_FOUND":
       return { kind: "not-found", what: detail.objectKind, name: detail.name };
     case "EXISTS":
-      return { kind: "exists", what: detail.objectKind, name: detail.name };
+      return { kind: "exists", ...(detail.code === "name-taken" && { code: detail.code }), what: detail.objectKind, name: detail.name };
     case "PRECONDITION":
       return {
         kind: "precondition",

@@ -8,7 +8,7 @@ import type { Io } from "../io.ts";
 
 const HOST_OPTIONS = [
   SELECTOR,
-  ["--vdc <vdc>", "Select the VMs of this vdc"],
+  ["--vdc <vdc>", "Select the VMs of this vdc, or * for all"],
   ["--login <user>", "User to log in as (default: each VM's cloud-init user)"],
 ] as const;
 

@@ -4,11 +4,11 @@ import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import { parseKeyValue } from "../../base/text/option-values.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
 import { forEachRow, type Session } from "../../cli/client/session.ts";
-import { listAllVms } from "../../cli/commands/vm/select.ts";
+import { getVdc, listAllVms, narrowSelection } from "../../cli/commands/vm/select.ts";
 import { buildSshSettings, findLogin, knownHostsPath, requireSafeNames } from "../../cli/commands/vm/ssh.ts";
 import type { SshHostOptions } from "../../cli/handlers.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
-import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import { GRANT_ALL } from "../../model/access/grant-list.ts";
 import { pinTargetFlags } from "../target-flags.ts";
 
 export interface SshHost {
@@ -22,16 +22,20 @@ export interface SshHost {
 
 const USER_PATTERN = /^\w[\w.@-]*$/;
 
-export async function listSshHosts(session: Session, options: SshHostOptions, isWanted = (_vm: Vm__Output) => true): Promise<SshHost[]> {
+export async function listSshHosts(
+  session: Session,
+  purpose: "inventory" | "ssh config",
+  options: SshHostOptions,
+  isWanted = (_vm: Vm__Output) => true,
+): Promise<SshHost[]> {
   const { io } = session;
   const { selector: labels = [], login } = options;
   for (const label of labels) parseKeyValue("--selector", label);
   if (login !== undefined && !USER_PATTERN.test(login)) throw invalid("--login", `expected a user name, not ${JSON.stringify(login)}`);
   const flags = await pinTargetFlags(io, options);
-  const getVdc = (vm: Vm__Output): string => vm.definition?.vdc || DEFAULT_VDC;
-  const vms = (await listAllVms(session, { labels }))
-    .filter((vm) => vm.desired !== "deleted" && getVdc(vm) === (options.vdc ?? getVdc(vm)) && isWanted(vm))
-    .map(requireSafeNames);
+  const matching = (await listAllVms(session, { labels })).filter((vm) => vm.desired !== "deleted" && isWanted(vm));
+  const vdc = options.vdc ?? (labels.length === 0 ? GRANT_ALL : undefined);
+  const vms = (await narrowSelection(session, purpose, vdc, matching)).map(requireSafeNames);
   const users = new Map<string, string>();
   await forEachRow(io, vms, async (vm) => {
     // One unreachable node, or one VM that the caller may only view, must not hide the others.
@@ -51,7 +55,7 @@ export async function listSshHosts(session: Session, options: SshHostOptions, is
 export async function buildSshConfig(session: Session, options: SshHostOptions & { suffix: string }): Promise<string> {
   const { suffix } = options;
   if (!/^[\w.-]*$/.test(suffix)) throw invalid("--suffix", `expected letters, digits, dots or dashes, not ${JSON.stringify(suffix)}`);
-  const blocks = (await listSshHosts(session, options)).map(({ vm, user, settings }) => {
+  const blocks = (await listSshHosts(session, "ssh config", options)).map(({ vm, user, settings }) => {
     const lines = Object.entries({ ...(user === null ? {} : { User: user }), ...settings }).map(([key, value]) => `  ${key} ${value}\n`);
     return `Host ${vm.name}${suffix}\n${lines.join("")}`;
   });

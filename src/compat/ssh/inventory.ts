@@ -4,6 +4,7 @@ import { listObjects } from "../../cli/client/objects.ts";
 import type { Session } from "../../cli/client/session.ts";
 import type { SshHostOptions } from "../../cli/handlers.ts";
 import { listSshHosts, type SshHost } from "./hosts.ts";
+import { fetchReach } from "../../cli/commands/vm/select.ts";
 
 /** A host with one of these names would receive the tasks that are meant for the control node or for a built-in group. */
 const RESERVED_NAMES: ReadonlySet<string> = new Set(["localhost", "all", "ungrouped"]);
@@ -14,7 +15,7 @@ interface Membership {
 }
 
 export async function buildInventory(session: Session, options: SshHostOptions & { host?: string; all?: boolean }): Promise<object> {
-  const hosts = await listSshHosts(session, options, ({ name, desired, hold }) => {
+  const hosts = await listSshHosts(session, "inventory", options, ({ name, desired, hold }) => {
     if (name !== (options.host ?? name) || (options.all !== true && (desired !== "on" || hold))) return false;
     if (RESERVED_NAMES.has(name)) session.io.err(`warning: VM ${name} is left out, because Ansible reserves that name\n`);
     return !RESERVED_NAMES.has(name);
@@ -25,19 +26,25 @@ export async function buildInventory(session: Session, options: SshHostOptions &
   const hostvars = new Map(hosts.map((host) => [host.vm.name, buildVariables(host, memberships.get(host.vm.id))]));
   if (options.host !== undefined) return hostvars.get(options.host) ?? {};
   const groups: Record<string, { hosts: string[] }> = {};
+  const isReached = await fetchReach(
+    session,
+    "inventory",
+    options.vdc,
+    hosts.map(({ vm }) => vm),
+  );
   for (const host of hosts)
-    for (const group of listGroups(host, memberships.get(host.vm.id))) (groups[group] ??= { hosts: [] }).hosts.push(host.vm.name);
+    for (const group of listGroups(host, memberships.get(host.vm.id), isReached(host.vm)))
+      (groups[group] ??= { hosts: [] }).hosts.push(host.vm.name);
   return { ...groups, _meta: { hostvars: Object.fromEntries(hostvars) } };
 }
 
-/** Each name has an underscore, so that none can be mistaken for a VM. */
-function listGroups({ vm, vdc }: SshHost, member: Membership | undefined): Set<string> {
-  const names = [
-    `vdc_${vdc}`,
-    ...(vm.node === "" ? [] : [`node_${vm.node}`]),
+/** Each name has an underscore, so that none can be mistaken for a VM. @param isReached false if its tenant may not choose its groups */
+function listGroups({ vm, vdc }: SshHost, member: Membership | undefined, isReached: boolean): Set<string> {
+  const chosen = [
     ...(member === undefined ? [] : [`service_${member.service}`, `role_${member.service}_${member.role}`]),
     ...Object.entries(vm.definition?.labels ?? {}).map(([key, value]) => `label_${key}_${value}`),
   ];
+  const names = [`vdc_${vdc}`, ...(vm.node === "" ? [] : [`node_${vm.node}`]), ...(isReached ? chosen : [])];
   return new Set(names.map((name) => name.replaceAll(/\W/g, "_")));
 }
 

@@ -4,7 +4,7 @@ import { listRequiredPools, getSettings } from "../../model/placement/constraint
 import type { Policy } from "../../model/placement/policy.ts";
 import type { Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
 import { KEEP, type Redact, redactWithPseudonyms, SENTENCE } from "../../model/export/redact.ts";
 import { EXPORTED_ROWS, PLAN_RECORD } from "../../model/export/rows.ts";
 import type { PlanRecord } from "../../model/placement/plan-record.ts";
@@ -12,6 +12,7 @@ import type { HistoryRow, Undo } from "../../state/history-rows.ts";
 import { type RowChange, State } from "../../state/state.ts";
 import type { TableName } from "../../state/tables.ts";
 import { findGroupName } from "../../model/placement/host-devices.ts";
+import { GRANT_ALL } from "../../model/access/grant-list.ts";
 
 /** The rows that the scheduler reads, with the history. A replay needs them. */
 export interface Recording {
@@ -157,11 +158,14 @@ function vmEntry(state: State, vm: Vm): Fields {
 }
 
 function policyEntry(state: State, policy: Policy): Fields {
-  const { target } = policy;
+  const { target, memberLabels = {}, vdcs = [DEFAULT_VDC] } = policy;
+  // A plan file's labels select all vdcs, unless it names some.
+  const isNarrowed = Object.keys(memberLabels).length > 0 && !vdcs.includes(GRANT_ALL);
   return omitEmpty({
     name: policy.name,
     vms: policy.members.flatMap((id) => state.vms.get(id)?.definition.name ?? []),
-    vmLabels: policy.memberLabels,
+    vmLabels: vdcs.length === 0 ? undefined : policy.memberLabels,
+    vdcs: isNarrowed ? vdcs : undefined,
     rule: policy.strength,
     nodes: target.kind === "nodes" ? target.nodeIds.flatMap((id) => state.nodes.get(id)?.name ?? []) : undefined,
     nodeLabels: target.kind === "nodes" ? target.labels : undefined,

@@ -31,6 +31,8 @@ export interface User {
   createdBy: string;
   /** The vdc whose share of the cluster's users it counts toward, if a vdc admin created it. */
   createdIn?: string;
+  /** The vdcs in which a vdc admin gave them a role while they belonged to another. Such a role takes nothing from their own admins. */
+  guestIn?: string[];
   /** Wall clock. A deleted user's row is kept, so that their certificates are not valid for a new user with the same name. */
   deletedAtMs?: number;
   revision: number;

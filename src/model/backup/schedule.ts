@@ -4,6 +4,7 @@ import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { isOwnDisk } from "../volume/own-disk.ts";
 import type { VmBackup } from "./backup.ts";
+import { reachesVdc } from "../vm/selector-reach.ts";
 
 /** What a schedule can do periodically. */
 export const RUN_KINDS = ["backup", "verify", "test"] as const;
@@ -49,7 +50,7 @@ export function listScheduledVms({ vms }: Pick<View, "vms">, { vmIds, match }: B
   const labels = Object.entries(match?.labels ?? {});
   const matches = ({ definition }: Vm): boolean =>
     match !== undefined &&
-    (match.vdc === undefined || match.vdc === getVdcName(definition)) &&
+    reachesVdc("backupSchedules", { named: match.vdc === undefined ? undefined : [match.vdc] }, getVdcName(definition)) &&
     labels.every(([key, value]) => definition.labels[key] === value);
   return [...vms.values()].filter((vm) => canBackUp(vm) && (named.has(vm.id) || matches(vm))).toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }

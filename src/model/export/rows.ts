@@ -144,7 +144,7 @@ export const EXPORTED_ROWS = {
   pools: { ...POOL, kind: KEEP, takeOver: keep("nodeId", "evidence") } satisfies Exported<Pool>,
   networks: { ...NETWORK, base: KEEP, fixed: keep("ip", "mac"), lan: keep("bridge") } satisfies Exported<Network>,
   policies: {
-    ...keep("id", "name", "members", "strength"),
+    ...keep("id", "name", "members", "vdcs", "strength"),
     memberLabels: LABELS,
     target: { ...keep("kind", "nodeIds", "zones", "clouds", "rule"), labels: LABELS },
   } satisfies Exported<Policy>,

@@ -51,8 +51,8 @@ export function checkOverlap(network: NewNetwork, view: View, isVisible: (other:
     throw precondition("subnet-overlap", `${formatSubnet(network)} overlaps ${tunnel.holder} (${tunnel.block})`, "choose another subnet");
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
-  const holder = isVisible(other) ? `network ${other.name}` : "a network of another vdc";
-  throw precondition("subnet-overlap", `${formatSubnet(network)} overlaps ${holder} (${formatSubnet(other)})`, "choose another subnet");
+  const holder = isVisible(other) ? `network ${other.name} (${formatSubnet(other)})` : "a network of another vdc";
+  throw precondition("subnet-overlap", `${formatSubnet(network)} overlaps ${holder}`, "choose another subnet");
 }
 
 function checkOverlap6({ id, subnet6 }: NewNetwork, view: View): void {

@@ -11,6 +11,7 @@ import { listVmAddresses } from "./vm-addresses.ts";
 import { findHeldAddress, type FloatingIp } from "../edge/nat.ts";
 import { sortedRows } from "../resource.ts";
 import { groupBySelectors, indexVms, mapSelectors, type VmSelector } from "../vm/selector.ts";
+import { reachesVdc } from "../vm/selector-reach.ts";
 
 export interface ResolvedRule extends RuleRef, Pick<FirewallRule, "protocol" | "ports"> {
   /** One CIDR block, or any number of addresses of both IP versions, in no order; null for any peer. */
@@ -84,7 +85,9 @@ export class PolicyResolver {
       const labeled = this.#selectVms({ vms: [], labels: { [label]: value } });
       this.#addresses.set(
         key,
-        this.#listAddresses(labeled.filter(({ definition }) => [vdc, DEFAULT_VDC].includes(getVdcName(definition)))),
+        this.#listAddresses(
+          labeled.filter(({ definition }) => reachesVdc("firewall peer", { named: [vdc, DEFAULT_VDC] }, getVdcName(definition))),
+        ),
       );
     }
     return this.#addresses.get(key)!;

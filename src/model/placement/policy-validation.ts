@@ -5,6 +5,8 @@ import { isValidName, NAME_RULE } from "../vm/validator.ts";
 import { validateLabels } from "../vm/validate.ts";
 import type { Policy } from "./policy.ts";
 import type { View } from "../view.ts";
+import { GRANT_ALL } from "../access/grant-list.ts";
+import { vdcExists } from "../access/vdc.ts";
 
 export const POLICY_LIMITS = { policies: 1_000, members: 1_000, targets: 1_000, weight: 1_000 } as const;
 
@@ -12,7 +14,7 @@ export const POLICY_LIMITS = { policies: 1_000, members: 1_000, targets: 1_000, 
 const ZONE_ROLES: readonly string[] = ["primary", "secondary"];
 
 /** Returns all violations, with field names as in the API's Policy. The caller checks that the policy's name is unique. */
-export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles" | "clouds">): Violation[] {
+export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles" | "clouds" | "vdcs">): Violation[] {
   const violations: Violation[] = [];
   const add = (field: string, message: string): void => void violations.push({ field, message });
   if (!isValidName(policy.name)) add("name", `expected ${NAME_RULE}`);
@@ -22,6 +24,7 @@ export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" 
     add("members", `expected at most ${POLICY_LIMITS.members} VMs, not ${policy.members.length}; select them by label instead`);
   for (const [i, id] of policy.members.entries()) if (!view.vms.has(id)) add(`members[${i}]`, `VM ${id} not found`);
   violations.push(...validateLabels(policy.memberLabels ?? {}, "member_labels"));
+  for (const vdc of policy.vdcs ?? []) if (vdc !== GRANT_ALL && !vdcExists(view, vdc)) add("vdcs", `vdc ${JSON.stringify(vdc)} not found`);
   validateTarget(policy, view, add);
   return violations;
 }

@@ -4,6 +4,9 @@ import { listClaims } from "../ha/claim.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm, VmDefinition } from "../vm/vm.ts";
+import { reachesVdc } from "../vm/selector-reach.ts";
+import { getVdcName } from "../access/vdc.ts";
+import { formatList } from "../../base/text/words.ts";
 
 /** Role of a zone in an active-active pair. */
 export type ZoneRole = "primary" | "secondary";
@@ -28,6 +31,8 @@ export const newPolicySchema = object({
   members: list(text),
   /** VMs with all these labels are members too. Absent or empty matches none. */
   memberLabels: optional(record(text)),
+  /** Whose VMs the labels select. Absent: those of `default`. Empty once all its vdcs have been deleted. */
+  vdcs: optional(list(text)),
   /** `must-not` and `prefer-not` are only for policies about nodes, and `must-not` for those about clouds. */
   strength: oneOf("must", "must-not", "prefer", "prefer-not"),
   /** Orders preferences: highest weight first, then lowest id. */
@@ -58,7 +63,11 @@ export function listVmPolicies(view: PolicyView, vmId: string, definition?: VmDe
 export function isPolicyMember(policy: Policy, vm: Pick<Vm, "id" | "definition">): boolean {
   let members = memberSets.get(policy);
   if (members === undefined) memberSets.set(policy, (members = { ids: new Set(policy.members), hasLabels: !isEmpty(policy.memberLabels) }));
-  return members.ids.has(vm.id) || (members.hasLabels && matchesLabels(vm.definition.labels, policy.memberLabels));
+  return members.ids.has(vm.id) || (members.hasLabels && isSelected(policy, vm.definition));
+}
+
+function isSelected({ memberLabels, vdcs }: Policy, definition: VmDefinition): boolean {
+  return matchesLabels(definition.labels, memberLabels) && reachesVdc("policies", { named: vdcs }, getVdcName(definition));
 }
 
 /** The scheduler asks about each pair of a VM and a policy, and rows never change. */
@@ -70,9 +79,18 @@ export function listPolicyMembers(view: Pick<View, "vms">, policy: Policy): stri
   if (isEmpty(policy.memberLabels)) return named;
   const known = new Set(named);
   const chosen: string[] = [];
-  for (const vm of view.vms.values()) if (!known.has(vm.id) && matchesLabels(vm.definition.labels, policy.memberLabels)) chosen.push(vm.id);
+  for (const vm of view.vms.values()) if (!known.has(vm.id) && isSelected(policy, vm.definition)) chosen.push(vm.id);
   // Sort them, because their order in the table may change with a restart.
   return [...named, ...chosen.sort()];
+}
+
+/** A warning if the policy's labels match VMs in vdcs that it does not name. */
+export function warnUnselectedVdcs(view: Pick<View, "vms">, policy: Policy): string[] {
+  const left = [...view.vms.values()].filter(
+    (vm) => matchesLabels(vm.definition.labels, policy.memberLabels) && !isPolicyMember(policy, vm),
+  );
+  const vdcs = [...new Set(left.map(({ definition }) => getVdcName(definition)))].toSorted();
+  return vdcs.length === 0 ? [] : [`VMs in vdc ${formatList(vdcs)} have these labels too; to include them, name their vdc in \`--vdcs\``];
 }
 
 /** True if the target names the node, or if the node carries the target's labels. */

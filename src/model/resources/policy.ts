@@ -43,6 +43,14 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       flag: "-l, --selector",
       example: "app=web",
     },
+    vdcs: {
+      type: "list",
+      allowsAll: true,
+      picks: "vdcs",
+      isGrant: true,
+      label: "Virtual datacenters",
+      help: "vdcs whose VMs the labels select, or * for all; defaults to the vdc default",
+    },
     rule: {
       type: "text",
       label: "Rule",
@@ -76,7 +84,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     weight: { type: "integer", label: "Weight", help: "when preferences conflict, the higher weight wins", default: "1" },
     enabled: { type: "boolean", label: "Enabled", help: "whether the scheduler follows the policy", default: "true" },
   },
-  advancedFields: ["nodeLabels", "zones", "weight", "enabled"],
+  advancedFields: ["vdcs", "nodeLabels", "zones", "weight", "enabled"],
   questions: {
     Type: {
       "Keep VMs apart": { sets: { place: "different-nodes" }, allows: ["zones"] },
@@ -94,7 +102,8 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     { label: "Members", cell: ({ members, memberLabels }) => formatSelector(members, memberLabels) },
     { label: "Weight", cell: ({ weight }) => String(weight ?? 1), numeric: true, wide: true },
   ],
-  details: ({ vms, violations }) => [
+  details: ({ vms, vdcs, violations }) => [
+    ["VDCs", vdcs.join(", ")],
     ["Matched VMs", vms.join(", ")],
     ...violations.map(({ vm, node, wish }): [string, string] => ["Violation", `${vm} is on ${node}, but ${wish}`]),
   ],
@@ -116,15 +125,17 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       context,
     );
     throwIfInvalid(violations);
-    return policy;
+    // An empty list in the row selects nothing, unlike one in a request.
+    return before?.vdcs !== undefined && !updated.has("vdcs") ? { ...policy, vdcs: before.vdcs } : policy;
   },
   toMessage(policy, view) {
-    const { strength: rule, memberLabels = {}, target, ...fields } = policy;
+    const { strength: rule, memberLabels = {}, vdcs = [], target, ...fields } = policy;
     const vmName = (vmId: string): string => view.vms.get(vmId)?.definition.name ?? vmId;
     return {
       ...fields,
       rule,
       memberLabels,
+      vdcs,
       members: policy.members.map(vmName),
       nodes: target.kind === "nodes" ? target.nodeIds.map((nodeId) => view.nodes.get(nodeId)?.name ?? nodeId) : [],
       nodeLabels: target.kind === "nodes" ? (target.labels ?? {}) : {},
@@ -192,6 +203,7 @@ export function parsePolicy(input: Policy__Output, context: SpecContext<Policy>)
     enabled,
     members,
     memberLabels: sortKeys(input.memberLabels),
+    ...(input.vdcs.length > 0 && { vdcs: [...new Set(input.vdcs)].toSorted() }),
     strength,
     weight,
     target,

@@ -12,6 +12,7 @@ import type { Vm } from "../vm/vm.ts";
 import { describeRunError } from "./run.ts";
 import type { Snapshot } from "../snapshot/snapshot.ts";
 import { isInHypervisor } from "../cloud/cloud.ts";
+import { reachesVdc } from "../vm/selector-reach.ts";
 
 export const SCHEDULE_ACTIONS = ["start", "stop", "snapshot", "scale"] as const;
 export type ScheduleAction = (typeof SCHEDULE_ACTIONS)[number];
@@ -99,7 +100,7 @@ export function selectScheduledVms(view: Pick<View, "services">, schedule: Sched
   const labels = Object.entries(schedule.labels);
   const service = findScheduledService(view, schedule);
   return ({ id, definition, desired, member, restoreTest }) =>
-    getVdcName(definition) === schedule.vdc &&
+    reachesVdc("schedules", { own: [schedule.vdc] }, getVdcName(definition)) &&
     !desired.deleted &&
     restoreTest === undefined &&
     ((service !== undefined && member?.serviceId === service.id) ||

@@ -8,7 +8,7 @@ import { POLICY } from "../resources/policy.ts";
 import { readDefinition, writeDefinition } from "../vm/definition-format.ts";
 
 /** The fields of load balancers and policies that the service sets itself. */
-export const OWN_FIELDS = new Set(["vdc", "vms", "labels", "members", "memberLabels"]);
+export const OWN_FIELDS = new Set(["vdc", "vms", "labels", "members", "memberLabels", "vdcs"]);
 
 /** For a part of the file that has a format of its own. */
 function nested(read: (plain: unknown) => { input: object; violations: Violation[] }, write: (value: never) => unknown): shape.FieldCodec {

@@ -126,6 +126,8 @@ const POLICY = {
   vms: { is: "names" },
   /** VMs with all these labels are members, too. */
   vmLabels: { is: "labels" },
+  /** Only those in these vdcs. Absent: in all. */
+  vdcs: { is: "names" },
   rule: { is: "choice", of: ["must", "must-not", "prefer", "prefer-not"], needed: true },
   /** One of these three says where: nodes (by name, by labels, or both), zones, place. */
   nodes: { is: "names" },

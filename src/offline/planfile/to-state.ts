@@ -12,6 +12,7 @@ import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { State } from "../../state/state.ts";
 import type { PlanCluster, PlanFileRequest, PlanNode, PlanPolicy, PlanVm } from "./schema.ts";
 import { DEFAULT_HYPERVISOR } from "../../model/vm/fields.ts";
+import { GRANT_ALL } from "../../model/access/grant-list.ts";
 
 const ARCH = "x86_64";
 
@@ -183,7 +184,7 @@ function policyRow(policy: PlanPolicy): Policy {
     name: policy.name,
     enabled: policy.enabled ?? true,
     members: policy.vms,
-    ...(policy.vmLabels === undefined ? {} : { memberLabels: policy.vmLabels }),
+    ...(policy.vmLabels === undefined ? {} : { memberLabels: policy.vmLabels, vdcs: policy.vdcs ?? [GRANT_ALL] }),
     strength: policy.rule,
     weight: policy.weight ?? 1,
     target:

@@ -1,5 +1,5 @@
 /** Commands for users, the identity provider and vdcs. */
-import { list, nullable, number, optional, text, wholeNumber } from "../../base/schema.ts";
+import { list, nullable, number, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { providerSchema } from "../../model/access/identity-provider.ts";
 import { grantChangesSchema, grantsSchema } from "../../model/access/rbac.ts";
 import { apiTokenSchema, totpSchema } from "../../model/access/user.ts";
@@ -14,7 +14,7 @@ export const USER_COMMANDS = {
   /** `passwordHash` is sealed. */
   "user.create": command({ id: text, name: text, description: text, grants: grantsSchema, passwordHash: optional(text), passwordVdcs }),
   /** Absent fields are unchanged. */
-  "user.set": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }),
+  "user.set": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema), asGuest: optional(oneOf(true)) }),
   "user.end-sessions": command({ userId: text }),
   /** Ends one session, which would otherwise last until `endsMs`. */
   "session.end": command({ id: text, endsMs: number }),

@@ -1,6 +1,6 @@
 /** Users, their roles and their API tokens. */
 import { alreadyExists, denied, exhausted, notFound, precondition } from "../../base/errors.ts";
-import { applyGrantChanges, hasRole, hasSameGrants, listVdcsWithRole } from "../../model/access/rbac.ts";
+import { applyGrantChanges, type GrantChanges, hasRole, hasSameGrants, listVdcsWithRole } from "../../model/access/rbac.ts";
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { hasFairShare } from "./fair-share.ts";
@@ -83,14 +83,16 @@ export function create(tx: Transaction, command: Command<"user.create">): Comman
   return { ids: [id] };
 }
 
-export function update(tx: Transaction, { userId, description, grants }: Command<"user.set">): CommandResult {
+export function update(tx: Transaction, { userId, description, grants, asGuest }: Command<"user.set">): CommandResult {
   const user = requireUser(tx, userId);
   requireVdcs(tx, grants ?? {});
-  const { description: previous = "", ...rest } = user;
+  const { description: previous = "", guestIn: _, ...rest } = user;
+  const guestIn = listGuestVdcs(user, grants ?? {}, asGuest === true);
   const text = description ?? previous;
   const after: User = {
     ...rest,
     ...(text === "" ? {} : { description: text }),
+    ...(guestIn.length > 0 && { guestIn }),
     grants: applyGrantChanges(user.grants, grants ?? {}),
     revision: tx.index,
   };
@@ -100,6 +102,17 @@ export function update(tx: Transaction, { userId, description, grants }: Command
   const change = hasSameGrants(user.grants, after.grants) ? msg("description-changed") : msg("changed-from-to", { from, to });
   tx.emit("user.changed", userId, user.name, change);
   return { ids: [userId] };
+}
+
+/** After the changes. A role is no longer a guest's once somebody who administers the user has granted it. */
+function listGuestVdcs({ grants, guestIn = [] }: User, changes: GrantChanges, asGuest: boolean): string[] {
+  const isGuest = (vdc: string): boolean =>
+    Object.hasOwn(changes.vdcs ?? {}, vdc)
+      ? asGuest && (guestIn.includes(vdc) || !Object.hasOwn(grants.vdcs ?? {}, vdc))
+      : guestIn.includes(vdc);
+  return Object.keys(applyGrantChanges(grants, changes).vdcs ?? {})
+    .filter(isGuest)
+    .toSorted();
 }
 
 /** How long the record outlives its session, because the clocks of the voters that check it can differ. */

@@ -4,6 +4,7 @@ import { recordKnownLengths } from "./from-4-to-8-lengths.ts";
 import { chainSteps, type Migration } from "./migration.ts";
 import { assignIds } from "./from-4-identity.ts";
 import { bindSources } from "./from-4-sources.ts";
+import { namePolicyVdcs } from "./from-4-policy-vdcs.ts";
 
 const PREFIXES = {
   cluster: "10",
@@ -74,5 +75,5 @@ export const FROM_4_TO_8: Migration = {
   from: 4,
   to: 8,
   prefixes: PREFIXES,
-  migrateTables: chainSteps(followRenamesInBackups, assignIds, bindSources, recordKnownLengths),
+  migrateTables: chainSteps(followRenamesInBackups, assignIds, bindSources, recordKnownLengths, namePolicyVdcs),
 };

@@ -29,7 +29,7 @@ import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
 import { addNameToFirewalls } from "../network/firewalls.ts";
 import { deriveDefinition } from "../../model/vm/inheritance.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
+import { describeOtherVm, getVdcName } from "../../model/access/vdc.ts";
 
 /** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
 export function collectDeletedVm(tx: Transaction, { after: vm }: Change<Vm>): void {
@@ -99,7 +99,8 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     .filter((other) => other !== definition.name);
   if (rivals.length > 0) {
     const hint = "delete that VM first, or leave this one in the trash";
-    throw precondition("mac-in-use", `its MAC address is now used by ${formatList(rivals)}`, hint);
+    const users = tx.rows("vms", (other) => rivals.includes(other.definition.name)).map((other) => describeOtherVm(other, definition));
+    throw precondition("mac-in-use", `its MAC address is now used by ${formatList(users)}`, hint);
   }
   const uuid = twin !== undefined && { smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) };
   const row = reassessHa(tx, { ...vm, definition: followNeededSources(tx, vm, { ...definition, ...uuid }) });

@@ -12,6 +12,7 @@ export interface Draft {
   name: string;
   /** Instead of an image. */
   template: string;
+  templateVdc?: string;
   /** Empty for a blank disk. */
   image: string;
   pool: string;
@@ -67,7 +68,7 @@ export function templateDefaults({ name, vdc, definition, disks }: Template__Out
     memoryGib: (definition?.memoryMib ?? 0) / 1024,
     diskGib: (disks[0]?.sizeBytes ?? 0) / 2 ** 30,
   };
-  return { template: name, image: "", network: "", vdc, ...size };
+  return { template: name, templateVdc: vdc, image: "", network: "", vdc, ...size };
 }
 
 /** Returns the values that change when an image is picked. An empty name stands for a blank disk. */
@@ -99,9 +100,14 @@ export function toRequest(draft: Draft): CreateVmRequest {
   return {
     definitions: [toDefinition(draft)],
     ...(draft.node !== "" && draft.target === "" && { node: draft.node }),
-    ...(draft.template !== "" && { template: draft.template }),
+    ...(draft.template !== "" && { template: nameTemplate(draft) }),
     ...(hasCloudInit(draft) && draft.password !== "" && { password: draft.password }),
   };
+}
+
+/** In another vdc, the API accepts a tenant's template only if its owner is named. */
+function nameTemplate({ template, templateVdc = "default", vdc }: Draft): string {
+  return templateVdc === "default" || templateVdc === vdc ? template : `${templateVdc}/${template}`;
 }
 
 function toContext({ user, sshKeys, userData }: Draft): NonNullable<VmDefinition["context"]> {

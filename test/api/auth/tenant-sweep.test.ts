@@ -337,6 +337,9 @@ async function sweepRequest(method: Method, valid: object, caller: RpcClient, is
     const tryText = async (text: string): Promise<string | null> => {
       const outcome = await attempt(method, withText(valid, path, text), caller);
       faults.push(...outcome.faults.map((fault) => `${method.name} with ${field}=${text.slice(0, 60)} ${fault}`));
+      // The request has named an object, which happens to have its vdc's name.
+      if (outcome.error?.includes(`vdc ${THEIRS}`) === true && !/vdcs?$|peer$|sharedWith$/i.test(field))
+        faults.push(`${method.name} with ${field}=${text.slice(0, 60)} names their vdc: ${outcome.error}`);
       return outcome.error;
     };
     const error = await tryText(THEIRS);

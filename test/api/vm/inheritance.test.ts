@@ -73,3 +73,20 @@ t.test("a clone gets neither the addresses nor the traffic of its original", asy
   t.same([nic!.allowedAddresses, read("copy").context?.hostname], [undefined, undefined]);
   t.equal(read("copy").labels["load-balancer"], "none", "also if the request leaves the vdc to be inherited");
 });
+
+t.test("a VM cannot be imported twice with one identity", async (t) => {
+  const { cluster } = await openTwoTenants(t);
+  const { store, nodeIds, server } = cluster;
+  const original = store.state.vms.get(store.state.vmIdByName.get(OURS)!)!;
+  const { mac } = original.definition.nics[0]!;
+  const importVm = (identity: Partial<VmDefinition>): Promise<unknown> => {
+    const disks = original.definition.disks.map(({ volumeId: _, ...disk }) => disk);
+    const definition = { ...original.definition, name: "again", vdc: "default", nics: [], disks, ...identity };
+    const source = { kind: "files" as const, files: [], index: 0, configuration: "" };
+    const vms = [{ id: server.newId(), definition, source, label: "again.ova", addresses: ["scsi0:0"] }];
+    return store.propose({ type: "vm.import", vms, nodeId: nodeIds[0]!, start: false }, { actor: "test" });
+  };
+  await t.rejects(importVm({ smbiosUuid: original.id }), /SMBIOS UUID .* already used by a VM of another vdc/);
+  await t.rejects(importVm({ nics: [{ bridge: "br0", mac, model: "virtio" }] }), /MAC address .* already used/);
+  await t.resolves(importVm({}));
+});

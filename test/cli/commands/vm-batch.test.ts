@@ -57,3 +57,24 @@ t.test("only the selected VMs are affected", async (t) => {
   t.match(await run("vm delete -l app=web tier=front --yes --wait"), { code: 0 });
   t.same(states(), { db: "running" });
 });
+
+t.test("labels select a tenant's VMs only if --vdc names the tenant", async (t) => {
+  await run("vdc create shop");
+  const vms = ["default", "shop"].map((vdc) => ({
+    kind: "vm",
+    name: `in-${vdc}`,
+    vdc,
+    cpus: 1,
+    memory: 64,
+    nics: [],
+    labels: { app: "mail" },
+  }));
+  cli.files.set("-", JSON.stringify(vms));
+  t.match(await run("apply -f - --wait"), { code: 0 });
+  const select = async (flags: string): Promise<string[]> => (await run(`vm stop ${flags}`)).err.match(/(?<=^VM )in-\w+/gm) ?? [];
+  t.same(await select("-l app=mail"), ["in-default"]);
+  t.match((await run("vm stop -l app=mail")).err, "warning: left out 1 VM in vdc shop");
+  t.same(await select("-l app=mail --vdc shop"), ["in-shop"]);
+  for (const flags of ["-l app=mail --vdc *", "--all"]) t.same(await select(flags), ["in-default", "in-shop"], flags);
+  t.match(await run("vm stop in-default --vdc shop"), { code: 2, err: /only be combined/ });
+});

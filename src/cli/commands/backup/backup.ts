@@ -122,7 +122,7 @@ async function create(
   const { io } = session;
   const { store = "", description = "", wait = false } = options;
   const hasDisks = ({ homeNode, definition }: Vm__Output): boolean => homeNode !== "" && definition?.disks.length !== 0;
-  const selected = await selectVms(session, names, options);
+  const selected = await selectVms(session, names, options, { user: "backup batch" });
   const vms = selected.filter((vm) => !isBySelector(options) || hasDisks(vm));
   for (const { name } of selected.filter((vm) => !vms.includes(vm))) io.err(`${name}: skipped, because it has no disks yet\n`);
   const started: { vm: string; backupId: string; taskId: string; warnings: string[] }[] = [];

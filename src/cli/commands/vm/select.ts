@@ -3,15 +3,18 @@ import { invalid } from "../../../base/errors.ts";
 import { ignore } from "../../../base/failures.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";
 import { parseKeyValue } from "../../../base/text/option-values.ts";
-import { formatCount } from "../../../base/text/words.ts";
+import { formatCount, formatList } from "../../../base/text/words.ts";
 import type { ReadInfo__Output } from "../../../gen/roost/v1/common.ts";
 import type { ListVmsRequest, Vm__Output } from "../../../gen/roost/v1/vm.ts";
-import type { VmState } from "../../../model/vm/vm.ts";
+import { DEFAULT_VDC, type VmState } from "../../../model/vm/vm.ts";
 import { findAll, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit, printError } from "../../exit.ts";
 import { confirm } from "../../input/confirm.ts";
 import { formatVmStatus } from "../../output/vm-status.ts";
+import { reachesVdc, type SelectorUser } from "../../../model/vm/selector-reach.ts";
+import { GRANT_ALL } from "../../../model/access/grant-list.ts";
+import { printWarnings } from "../../io.ts";
 
 /** A VM as returned by a read, which may be stale. */
 export interface FetchedVm extends Vm__Output {
@@ -60,6 +63,7 @@ export const SELECTOR = ["-l, --selector <key=value...>", "Select the VMs that h
 export interface Selection {
   selector?: string[];
   all?: boolean;
+  vdc?: string;
   yes?: boolean;
 }
 
@@ -68,7 +72,43 @@ export function addBatchCommand(vm: RoostCommand, verb: string): RoostCommand {
   return vm
     .command(`${verb} [vm...]`)
     .option(...SELECTOR)
-    .option("--all", "Select all VMs");
+    .option("--all", "Select all VMs")
+    .option("--vdc <vdc>", "With -l or --all, select the VMs of this vdc, or * for all");
+}
+
+export function getVdc({ definition }: Vm__Output): string {
+  return definition?.vdc || DEFAULT_VDC;
+}
+
+/** Returns a test of whether a VM's labels count. @param vdc the value of `--vdc` */
+export async function fetchReach(
+  session: Session,
+  user: SelectorUser,
+  vdc: string | undefined,
+  vms: readonly Vm__Output[],
+): Promise<(vm: Vm__Output) => boolean> {
+  const scope = { named: vdc === undefined ? undefined : [vdc], own: [DEFAULT_VDC] };
+  const isReached = (vm: Vm__Output): boolean => reachesVdc(user, scope, getVdc(vm));
+  if (vdc === undefined && !vms.every(isReached))
+    scope.own.push(...Object.keys((await session.call("UserService", "GetCaller", {})).grants?.vdcs ?? {}));
+  return isReached;
+}
+
+/** Leaves out the VMs that the labels do not reach, and says so unless `--vdc` has asked for that. */
+export async function narrowSelection(
+  session: Session,
+  user: SelectorUser,
+  vdc: string | undefined,
+  vms: Vm__Output[],
+): Promise<Vm__Output[]> {
+  const isReached = await fetchReach(session, user, vdc, vms);
+  const left = vdc === undefined ? vms.filter((vm) => !isReached(vm)) : [];
+  const vdcs = formatList([...new Set(left.map(getVdc))].toSorted());
+  if (left.length > 0)
+    printWarnings(session.io, [
+      `left out ${formatCount(left.length, "VM")} in vdc ${vdcs}; to select those, add \`--vdc NAME\` or \`--vdc '*'\``,
+    ]);
+  return vms.filter(isReached);
 }
 
 export function isBySelector({ selector, all }: Selection): boolean {
@@ -76,6 +116,8 @@ export function isBySelector({ selector, all }: Selection): boolean {
 }
 
 export interface SelectionRules {
+  /** Decides whose VMs `-l` selects. Defaults to `vm batch`. */
+  user?: SelectorUser;
   /** Rejects short ID prefixes. */
   destroys?: boolean;
   /** With `-l` or `--all`, VMs in other states are skipped. */
@@ -92,16 +134,19 @@ export async function selectVms(
   rules: SelectionRules = {},
 ): Promise<Vm__Output[]> {
   const { selector: labels = [], all = false, yes = false } = selection;
-  const { destroys = false, state, confirmVerb } = rules;
+  const { destroys = false, state, confirmVerb, user = "vm batch" } = rules;
   const ways = [names.length > 0, labels.length > 0, all].filter(Boolean).length;
   if (ways === 0) throw invalid("", "no VMs were specified", "name the VMs, or select them with `-l KEY=VALUE` or `--all`");
   if (ways > 1) throw invalid("", "VM names, `-l` and `--all` cannot be combined");
+  if (names.length > 0 && selection.vdc !== undefined) throw invalid("--vdc", "can only be combined with `-l` or `--all`");
   if (names.length > 0) return await resolveVms(session, names, destroys);
   for (const label of labels) parseKeyValue("--selector", label);
   const states: readonly string[] = [state ?? []].flat();
-  const vms = (await listAllVms(session, { labels })).filter(
+  const matching = (await listAllVms(session, { labels })).filter(
     (vm) => vm.desired !== "deleted" && (state === undefined || states.includes(vm.state)),
   );
+  // No tenant can influence what `--all` means.
+  const vms = await narrowSelection(session, user, selection.vdc ?? (all ? GRANT_ALL : undefined), matching);
   if (vms.length === 0) {
     const what = state === undefined ? "VMs" : `${states.join(" or ")} VMs`;
     printError(session.io, invalid("", all ? `no ${what} found` : `no ${what} match ${labels.join(" ")}`));

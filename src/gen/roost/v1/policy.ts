@@ -38,6 +38,8 @@ export interface Policy__Output {
   vms: string[];
   /** Up to 200 running members that violate the policy. */
   violations: PolicyViolation__Output[];
+  /** The vdcs whose VMs `member_labels` selects, or `*` for all. Empty: only `default`. */
+  vdcs: string[];
 }
 export type Policy = Sent<Policy__Output>;
 

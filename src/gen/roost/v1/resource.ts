@@ -1023,6 +1023,8 @@ export interface CreatePolicyRequest__Output {
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
+  /** The vdcs whose VMs `member_labels` selects, or `*` for all. Empty: only `default`. */
+  vdcs: string[];
   /** Required. One of: must, must-not, prefer, prefer-not. The negative rules need nodes, but `must-not` also applies to clouds. */
   rule: string;
   /** One of: same-node, different-nodes, or empty. */
@@ -1059,6 +1061,8 @@ export interface SetPolicyRequest__Output {
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
+  /** The vdcs whose VMs `member_labels` selects, or `*` for all. Empty: only `default`. */
+  vdcs: string[];
   /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes, but `must-not` also applies to clouds. */
   rule: string;
   /** One of: same-node, different-nodes, or empty. */

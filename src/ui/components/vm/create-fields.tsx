@@ -25,7 +25,7 @@ import { FieldError, Field } from "../form/fields.tsx";
 import { RadioGroup, NumberInput, RadioOption } from "../form/inputs.tsx";
 import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
 
-type TextKey = { [Key in keyof Draft]: Draft[Key] extends string ? Key : never }[keyof Draft];
+type TextKey = { [Key in keyof Draft]-?: Draft[Key] extends string ? Key : never }[keyof Draft];
 
 interface FieldsProps {
   draft: Draft;
