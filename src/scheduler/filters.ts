@@ -10,7 +10,6 @@ import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools, rejecti
 import type { PlacementContext, Rejection } from "../model/placement/constraints.ts";
 import { getSpaceLevel } from "../model/pool/pool.ts";
 import { findAttachedVolume } from "../model/volume/volume.ts";
-import { isWritten } from "../model/volume/written-disks.ts";
 import { isOwnDisk } from "../model/volume/own-disk.ts";
 import type { DiskDefinition, Vm } from "../model/vm/vm.ts";
 import {
@@ -93,8 +92,10 @@ const liveFilter: Filter = {
 /** Names of the pools in which starting the VM would create a disk. Failover and migration use disks that exist. */
 function poolsForNewDisks({ view, request }: FilterContext, vm: Vm): string[] {
   if (request.kind !== "start" || vm.state === "recovering") return [];
+  // The history of past decisions has no volumes.
+  const presumed = vm.homeNodeId === null ? "planned" : "ready";
   const isNew = (disk: DiskDefinition): boolean =>
-    isOwnDisk(disk) && !isWritten(vm, disk.target) && findAttachedVolume(view, vm.id, disk)?.state !== "ready";
+    isOwnDisk(disk) && (findAttachedVolume(view, vm.id, disk)?.state ?? presumed) !== "ready";
   return vm.definition.disks.filter(isNew).map(({ pool }) => pool);
 }
 

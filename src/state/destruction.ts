@@ -14,8 +14,8 @@ import { computeLossMs, type DiskReplica } from "../model/replica/replica.ts";
 import { isCopiedByMigration, listLocalDisks } from "../model/volume/disk-transfer.ts";
 import { isTpmState } from "../model/volume/nvram.ts";
 import { describeSnapshot } from "../model/snapshot/snapshot.ts";
-import { diskVolumeId, isInternalVolume, mayHoldData, type Volume, volumeName } from "../model/volume/volume.ts";
-import { listDataDisks } from "../model/volume/written-disks.ts";
+import { diskVolumeId, isInternalVolume, mayHoldData, type Volume, volumeName, isGivenUp } from "../model/volume/volume.ts";
+import { listDataDisks } from "../model/volume/data-disks.ts";
 import { isHypervisorJob } from "../model/task/definitions.ts";
 import { FINISHED_STATES, type HypervisorJob, type Task } from "../model/task/task.ts";
 import type { ResourceTable } from "../model/resources.ts";
@@ -43,6 +43,7 @@ import { getGuest, updateGuest } from "../model/vm/guest.ts";
 import { nodeName } from "../model/node/name.ts";
 import { savesOverSource } from "../model/volume/sources.ts";
 import { isOwnDisk } from "../model/volume/own-disk.ts";
+import { toVolumeRows } from "./volume/uses.ts";
 
 export interface Destruction {
   losses: Loss[];
@@ -260,10 +261,8 @@ function listInstanceLosses(tx: Transaction, { id, definition }: Vm): Loss[] {
 }
 
 function listChangeLosses(tx: Transaction, before: Vm, after: Vm): Loss[] {
-  const abandoned = listDisks(tx, before).filter(
-    (disk) => after.givenUp?.includes(disk.target) === true && hasTarget(listDataDisks(after.definition), disk),
-  );
-  const isNew = ({ target }: DiskDefinition): boolean => before.givenUp?.includes(target) !== true;
+  const isNew = (disk: DiskDefinition): boolean => isGivenUp(toVolumeRows(tx), after, disk) && !isGivenUp(tx.state, before, disk);
+  const abandoned = listDisks(tx, before).filter((disk) => hasTarget(listDataDisks(after.definition), disk));
   return [
     ...listRemovals(tx, before, listDataDisks(getWanted(after))),
     ...abandoned.filter(isNew).map((disk) => abandonDisk(tx, before, disk)),

@@ -30,6 +30,8 @@ import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
 import { keepNeededName, recordWriter, releaseSources } from "./volume/foreign-files.ts";
 import { revokeJoinTokens } from "./cluster/join-tokens.ts";
+import { keepNvramRows } from "./volume/nvram-rows.ts";
+import { markRunningWritten } from "./volume/content.ts";
 
 export const REACTIONS: Reactions = {
   tasks: {
@@ -44,6 +46,8 @@ export const REACTIONS: Reactions = {
   nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
+    keepNvramRows,
+    markRunningWritten,
     endDiskTransfers,
     recordSourceNodes,
     recordWriter,

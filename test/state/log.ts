@@ -25,6 +25,7 @@ import { listProse } from "../support/messages.ts";
 import { nodeRequestId, packResult } from "../../src/state/requests/deduplication.ts";
 import { changedObjects, type Position, type RowChange, State } from "../../src/state/state.ts";
 import { createPool, createToken } from "../support/cluster/commands.ts";
+import { listDataDisks } from "../../src/model/volume/data-disks.ts";
 
 export interface Said {
   origin?: string;
@@ -135,6 +136,16 @@ export class CommandLog {
     };
     const definition = { ...vm.definition, disks: [...vm.definition.disks, { ...disk, ...changes }] };
     this.state.write({ table: "vms", key: vmId, row: { ...vm, definition } });
+  }
+
+  /** What the rows of the VM's volumes say about their data, by target: the first generation that may have written, or `given up`. */
+  content(vmId: string): Record<string, number | "given up"> {
+    const disks = listDefinitions(this.vm(vmId)).flatMap(listDataDisks);
+    const entries = disks.map((disk) => {
+      const { writtenSince, isGivenUp } = findAttachedVolume(this.state, vmId, disk) ?? {};
+      return [disk.target, isGivenUp ? "given up" : writtenSince];
+    });
+    return Object.fromEntries(entries.filter(([, content]) => content !== undefined));
   }
 
   /** The volume of a disk that the VM has or is about to get. */

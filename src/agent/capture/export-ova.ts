@@ -4,7 +4,7 @@ import { pack } from "tar-stream";
 import { lstat } from "../../base/files/no-follow.ts";
 import { waitForDrain } from "../../base/async/drain.ts";
 import { type ExportedDisk, writeOvf } from "../../model/import/write-ovf.ts";
-import { isExportedDisk } from "../../model/volume/written-disks.ts";
+import { isExportedDisk } from "../../model/volume/data-disks.ts";
 import { getSystemUuid, type Vm } from "../../model/vm/vm.ts";
 import { readParts } from "../../storage/dir/atomic-files.ts";
 import { type ExportPart, exportDisk, runExport } from "../../storage/import/export.ts";

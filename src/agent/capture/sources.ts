@@ -1,7 +1,7 @@
 /** Finds the volumes that a capture reads. */
 import { notFound, precondition } from "../../base/errors.ts";
 import { isNvram, isUefiVariables, listNvramDisks } from "../../model/volume/nvram.ts";
-import { mustExist } from "../../model/volume/volume.ts";
+import { mustExist, isGivenUp } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
@@ -69,7 +69,7 @@ async function openSource(disk: DiskDefinition, pool: StoragePool, expected: Exp
 /** Follows `prepareDisks`, which recreates lost UEFI variables but no other volume. */
 async function wasCreated(view: View, vm: Vm, { disk, pool, name }: Pick<Source, "disk" | "pool" | "name">): Promise<boolean> {
   if (vm.claim !== null) return true;
-  if (vm.givenUp?.includes(disk.target) === true || isUefiVariables(disk)) return false;
+  if (isGivenUp(view, vm, disk) || isUefiVariables(disk)) return false;
   if (mustExist(view, vm, disk)) return true;
   return vm.generation > 0 && (await pool.marks.read(vmOwner(vm.id), vm.generation))?.volumes.includes(name) === true;
 }

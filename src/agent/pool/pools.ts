@@ -24,8 +24,7 @@ import {
   witnessError,
   namesSameLun,
 } from "../../model/pool/pool.ts";
-import { listRawFileNames } from "../../model/volume/expected-file.ts";
-import { isWritten } from "../../model/volume/written-disks.ts";
+import { listRawFileNames, findLastRun } from "../../model/volume/expected-file.ts";
 import type { View } from "../../model/view.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
@@ -40,6 +39,8 @@ import type { KnownPools } from "./known-pools.ts";
 import { describeMembers } from "./members.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
+import { isWritten } from "../../model/volume/volume.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
 
 /** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
 const NEW_POOL_MS = 60_000;
@@ -390,8 +391,11 @@ export class PoolManager {
   }
 
   #hasDisksIn({ name }: Pool): boolean {
-    const written = (vm: Vm): boolean => vm.homeNodeId === this.#nodeId && vm.definition.disks.some(({ target }) => isWritten(vm, target));
-    return [...this.#store.view().vms.values()].some((vm) => written(vm) && listRequiredPools(vm.definition).includes(name));
+    const view = this.#store.view();
+    const hasData = (vm: Vm): boolean =>
+      vm.definition.disks.some((disk) => (isOwnDisk(disk) ? isWritten(view, vm, disk) : findLastRun(vm) !== undefined));
+    const written = (vm: Vm): boolean => vm.homeNodeId === this.#nodeId && hasData(vm);
+    return [...view.vms.values()].some((vm) => written(vm) && listRequiredPools(vm.definition).includes(name));
   }
 
   /** Picks one of the reachable nodes that may use the pool, for work that only one node should do. */

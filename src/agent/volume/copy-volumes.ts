@@ -72,7 +72,7 @@ async function findMissing({ view, pools, job }: JobContext, { destination, disk
   return missing;
 }
 
-/** The UEFI and TPM state that this node can reach. It usually has no rows. */
+/** The UEFI and TPM state that this node can reach. */
 function listNvramFiles(view: View, vm: Vm, nodeId: string | null): Pick<Volume, "id" | "pool" | "file">[] {
   return listNvramDisks(vm.definition)
     .filter(({ pool }) => vm.homeNodeId === nodeId || !isLocalPool(view, pool))

@@ -22,7 +22,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { canTakeOver } from "../../model/volume/disk-move.ts";
 import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
-import { diskVolumeId, findAttachedVolume } from "../../model/volume/volume.ts";
+import { diskVolumeId, findAttachedVolume, isGivenUp } from "../../model/volume/volume.ts";
 import { listProblems } from "../../controllers/alert/sources.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { createScopedHaEvaluator } from "../messages/ha-verdicts.ts";
@@ -248,7 +248,7 @@ function checkDisks(subject: Subject, { atMs, seenBy }: DataInspection): Check {
   }
   if (vm.instance !== undefined) return skipped("in a cloud", "its disks are in a cloud");
   // The next start recreates those that were given up.
-  const kept = disks.filter((disk) => isOwnDisk(disk) && vm.givenUp?.includes(disk.target) !== true);
+  const kept = disks.filter((disk) => isOwnDisk(disk) && !isGivenUp(view, vm, disk));
   const volumes = kept.flatMap((disk) => findAttachedVolume(view, vm.id, disk) ?? []).filter(({ state }) => state === "ready");
   if (volumes.length === 0) return skipped("no data", "it has no disks with data yet");
   const nodeIds = volumes.flatMap(({ id }) => seenBy.get(id) ?? []);

@@ -3,7 +3,7 @@ import { precondition, unavailable } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
-import { isExportedDisk } from "../../model/volume/written-disks.ts";
+import { isExportedDisk } from "../../model/volume/data-disks.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { voterRequiredError } from "../../state/authorization.ts";

@@ -14,7 +14,7 @@ import { withBridges } from "../../model/network/network.ts";
 import { imageSources } from "../../model/image/image.ts";
 import { findPoolByName, preferredPool } from "../../model/pool/pool.ts";
 import { inheritVolumeIds } from "../../model/volume/volume.ts";
-import { listRemovedDisks } from "../../model/volume/written-disks.ts";
+import { listRemovedDisks } from "../../model/volume/data-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import { getVdcName } from "../../model/access/vdc.ts";

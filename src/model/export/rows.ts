@@ -54,7 +54,7 @@ const CLAIM: Exported<Claim> = {
 };
 
 const VM: Exported<Vm> = {
-  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId", "givenUp"),
+  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId"),
   ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
   ...forFields(VM_DEFINITION, "definition", "nextDefinition", "reservedDefinition"),
   plugging: { disks: DISK, nics: NIC },
@@ -69,7 +69,6 @@ const VM: Exported<Vm> = {
   migration: { phase: KEEP, claim: CLAIM, copies: keep("target", "copyId"), why: DROP, decided: DROP },
   memoryImage: { volumeId: KEEP, host: { ...keep("driver", "cpuModel", "cpuVendor"), cpu: CPU } },
   diskMove: { ...keep("taskId", "phase", "rescued"), copies: keep("target", "copyId") },
-  written: NAMES,
   diskTrouble: keep("cause", "disks"),
 };
 

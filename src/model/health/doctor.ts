@@ -11,14 +11,23 @@ import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram
 import { formatPoolSpace, getSpaceLevel, hasFiles, type Pool } from "../pool/pool.ts";
 import { isCopySinceRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
-import { findAttachedVolume, locateDisk, mustExist, volumeName, volumeNodeId, type Volume, listVmsWithTrashed } from "../volume/volume.ts";
+import {
+  findAttachedVolume,
+  locateDisk,
+  mustExist,
+  volumeName,
+  volumeNodeId,
+  type Volume,
+  listVmsWithTrashed,
+  diskVolumeId,
+} from "../volume/volume.ts";
 import { listOpenAlerts } from "./alert.ts";
 import { taskFindings } from "./tasks.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk, RESCUE_FIRST } from "../volume/detached-disks.ts";
-import { type DiskDefinition, listDefinitions, type Vm } from "../vm/vm.ts";
+import { type DiskDefinition, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings, hasInheritedVolumes } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
 import { awaitedSurveyFindings, describeNewerFile, heldTrashFindings, unsearchedPoolFindings } from "./recovery.ts";
@@ -28,7 +37,6 @@ import { type Finding, findingKey, findingSubject, type Subject } from "./findin
 import { emulationFindings } from "./guest-performance.ts";
 import { holdFindings } from "./retention.ts";
 import { mapSteps, type Steps } from "../../base/async/steps.ts";
-import { listOpenTasks } from "../task/conflicts.ts";
 import { type ListedFile, volumeFileFindings } from "./volume-files.ts";
 
 /** What was found on one node. */
@@ -401,13 +409,12 @@ function locateFile(view: View, poolId: string, nodeId: string | null): Required
 
 /** Undefined if the disk has no file yet, or the next start recreates it. */
 function findExpectedFile(view: View, vm: Vm, disk: DiskDefinition): string | undefined {
-  // UEFI and TPM state need not have a row.
   if (isNvram(disk)) return mustExist(view, vm, disk) ? locateDisk(view, vm.id, disk).file : undefined;
   const volume = findAttachedVolume(view, vm.id, disk);
   const hasRun = vm.claim !== null || vm.history.some(({ state }) => state === "running");
   // A VM that was restored, cloned or imported has data before its first start.
   if (!hasRun && !(volume?.state === "ready" && mustExist(view, vm, disk))) return undefined;
-  return volume?.state === "planned" || vm.givenUp?.includes(disk.target) === true ? undefined : volume?.file;
+  return volume?.state === "planned" || volume?.isGivenUp === true ? undefined : volume?.file;
 }
 
 /** What to do about a stopped VM's lost disk, from the newest data to none. */
@@ -497,10 +504,9 @@ export function locateKnownFiles(view: View): Map<string, (string | null)[]> {
   const add = (pool: string, file: string, nodeId: string | null): void =>
     void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);
   for (const volume of view.volumes.values()) add(volume.pool, volume.file, volumeNodeId(view, volume));
-  for (const vm of listVmsWithTrashed(view)) {
-    const arriving = listOpenTasks(view, vm.id).flatMap((task) => task.targetPool ?? []);
-    for (const nvram of listDefinitions(vm).flatMap(({ disks }) => listPossibleNvramDisks(disks)))
-      for (const pool of [nvram.pool, ...arriving]) add(pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
-  }
+  // Release 0.1.0 left the state of an earlier firmware without a row.
+  for (const vm of listVmsWithTrashed(view))
+    for (const nvram of listPossibleNvramDisks(vm.definition.disks))
+      if (!view.volumes.has(diskVolumeId(vm.id, nvram))) add(nvram.pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
   return known;
 }

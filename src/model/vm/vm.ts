@@ -461,10 +461,6 @@ interface VmOperations {
 interface VmDisks {
   /** The node of its last placement, which has its node-local volumes. It ties the VM only if it has any. Null if it was never placed. */
   homeNodeId: string | null;
-  /** Disks to which a guest may have written, by target, with the first generation that may have; see src/model/volume/written-disks.ts. */
-  written?: Record<string, number>;
-  /** Targets of disks whose data an operator wrote off, so that the next start may recreate them. */
-  givenUp?: string[];
 }
 
 /** Why its next start has to wait. */

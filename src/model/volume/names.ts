@@ -52,7 +52,7 @@ export function isReservedFileName(file: string): boolean {
   return GENERATED.test(file) || isLunFileName(file) || /^image-[a-z0-9.-]+$/.test(file);
 }
 
-/** UEFI and TPM state starts in a file that is named after its VM, and gets a row only when it is moved or restored. */
+/** UEFI and TPM state starts in a file that is named after its VM. */
 export function vmFileName(vmId: string, { target, format }: Pick<DiskDefinition, "target" | "format">): string {
   return `vm-${vmId}-${target}.${format}`;
 }
@@ -62,7 +62,7 @@ export function parseVmFileName(file: string): string | undefined {
   return /^vm-([0-9a-zA-Z-]+)-[a-z]+\.(?:raw|qcow2)$/.exec(file)?.[1];
 }
 
-/** The row's id for what has no `volumeId`: UEFI and TPM state, and a file that is used in place. */
+/** The ID of a VM's UEFI or TPM state, which no definition stores. */
 export function implicitVolumeId(vmId: string, target: string): string {
   return `${vmId}-${target}`;
 }

@@ -12,7 +12,7 @@ import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
 import { isSuccessorFile } from "./names.ts";
 import { diskVolumeId, findAttachedVolume } from "./volume.ts";
-import { listDataDisks } from "./written-disks.ts";
+import { listDataDisks } from "./data-disks.ts";
 import { isOmittedDisk } from "./own-disk.ts";
 
 /** Undefined until the node has searched its pools since the last recovery. */

@@ -3,9 +3,9 @@ import { getBackingPool } from "../pool/backing.ts";
 import { findPoolByName, type Pool } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
-import { formatLunPrefix, LUN_SUFFIX, vmFileName } from "./names.ts";
+import { formatLunPrefix, LUN_SUFFIX } from "./names.ts";
 import { listPossibleNvramDisks } from "./nvram.ts";
-import { diskVolumeId, type Volume, volumeNodeId, listVmsWithTrashed } from "./volume.ts";
+import { diskVolumeId, type Volume, volumeNodeId } from "./volume.ts";
 
 export const TAG_KEYS = ["role", "vm", "disk", "name"] as const;
 /** `name` is that of the volume, its image or its snapshot. */
@@ -28,14 +28,6 @@ export function listVolumeTags(view: View, pool: Pool, nodeId: string): Map<stri
     const { role = NONE, vm, disk = NONE, name = NONE } = describe();
     all.set(row.id === pool.id ? file : formatLunPrefix(poolName) + file + LUN_SUFFIX, { role, vm: vm || NONE, disk, name });
   };
-  // UEFI and TPM state may have no row.
-  for (const vm of listVmsWithTrashed(view))
-    for (const disk of listPossibleNvramDisks(vm.definition.disks))
-      add(disk.pool, vmFileName(vm.id, disk), vm.claim?.nodeId ?? vm.homeNodeId, () => ({
-        role: view.vms.has(vm.id) ? "disk" : "trash",
-        vm: vm.definition.name,
-        disk: disk.target,
-      }));
   for (const volume of view.volumes.values())
     if (volume.state === "ready" && !keepsOldTags(volume))
       add(volume.pool, volume.file, volumeNodeId(view, volume), () => describeVolume(view, volume));

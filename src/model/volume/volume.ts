@@ -5,11 +5,10 @@ import type { Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
-import { isNvram, isTpmState, NVRAM_TARGETS } from "./nvram.ts";
+import { isNvram, NVRAM_TARGETS, isUefiVariables } from "./nvram.ts";
 import type { Pool } from "../pool/pool.ts";
 import type { StoragePolicy } from "../pool/storage-policy.ts";
 import { parseVmFileName, implicitVolumeId, newVolumeFileName, vmFileName } from "./names.ts";
-import { isWritten } from "./written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "./own-disk.ts";
 import type { CanaryMark } from "../self-test/canaries.ts";
 
@@ -81,6 +80,10 @@ export interface Volume extends CanaryMark {
   isPublic?: true;
   /** The vdc of the last guest that could write to this file in place. From then on, it holds that vdc's data. */
   writerVdc?: string;
+  /** For an attached volume that may hold data: the first generation of its VM that may have written to it. 0: it came with data. */
+  writtenSince?: number;
+  /** An operator has written off its data, so the next start may create its file again. */
+  isGivenUp?: true;
   /** `roost doctor --fix` gave this row to an existing file, whose tags may be the only record of what it is. */
   wasOrphan?: true;
   /** Rises each time that the existing volume is attached to a VM. Absent: 1. Nodes with an older row are refused by the volume's mark. */
@@ -203,7 +206,7 @@ export function diskVolumeId(vmId: string, { volumeId, target }: DiskDefinition)
   return volumeId ?? implicitVolumeId(vmId, target);
 }
 
-/** Returns nothing for a file that is used in place, for UEFI and TPM state in its original file, and if the volume no longer belongs to this VM. */
+/** Returns nothing for a file that is used in place, and if the volume no longer belongs to this VM. */
 export function findAttachedVolume({ volumes }: VolumeRows, vmId: string, disk: DiskDefinition): Volume | undefined {
   const volume = volumes.get(diskVolumeId(vmId, disk));
   return volume?.vmId === vmId ? volume : undefined;
@@ -240,14 +243,23 @@ export function toDiskSize(fileBytes: number | null): number | null {
   return fileBytes && Math.ceil(fileBytes / 512) * 512;
 }
 
+/** True if a guest may have written to the own disk, or it came with data (state/volume/content.ts). */
+export function isWritten(rows: VolumeRows, vm: Pick<Vm, "id">, disk: DiskDefinition): boolean {
+  return findAttachedVolume(rows, vm.id, disk)?.writtenSince !== undefined;
+}
+
+export function isGivenUp(rows: VolumeRows, vm: Pick<Vm, "id">, disk: DiskDefinition): boolean {
+  return findAttachedVolume(rows, vm.id, disk)?.isGivenUp === true;
+}
+
 /** True if the disk's file may hold the only copy of some data, so that a missing file must not be replaced with a new one. */
-export function mayHoldData(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
-  return isWritten(vm, disk.target) || findAttachedVolume(view, vm.id, disk)?.role.kind === "standalone";
+export function mayHoldData(rows: VolumeRows, vm: Vm, disk: DiskDefinition): boolean {
+  return isWritten(rows, vm, disk) || findAttachedVolume(rows, vm.id, disk)?.role.kind === "standalone";
 }
 
 /** True if a missing file of this disk means that data is lost. Whatever reads or moves a VM's files must then fail, instead of skipping it. */
-export function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
-  return (!isNvram(disk) || isTpmState(disk)) && mayHoldData(view, vm, disk) && vm.givenUp?.includes(disk.target) !== true;
+export function mustExist(rows: VolumeRows, vm: Vm, disk: DiskDefinition): boolean {
+  return !isUefiVariables(disk) && mayHoldData(rows, vm, disk) && !isGivenUp(rows, vm, disk);
 }
 
 /** Definition files need not name volumes: an own disk without a `volumeId` keeps the volume that its target has, and its policy. */
@@ -300,9 +312,10 @@ export function volumeNodeId(view: Pick<View, "vms" | "trash" | "pools" | "poolI
 
 /** True unless the disk is a copy that certainly was made. A row is `ready` as soon as a node may have made it, so only a guest's use proves it. */
 export function needsSource({ volumes }: VolumeRows, vm: Vm, disk: DiskDefinition): boolean {
+  const { writtenSince, state } = volumes.get(diskVolumeId(vm.id, disk)) ?? {};
   // If its first start is undone, the copy is deleted again.
-  const isFirstStart = (vm.state === "prolog" || vm.state === "boot") && vm.written?.[disk.target] === vm.claim?.generation;
-  return !isOwnDisk(disk) || !isWritten(vm, disk.target) || isFirstStart || volumes.get(diskVolumeId(vm.id, disk))?.state === "planned";
+  const isFirstStart = (vm.state === "prolog" || vm.state === "boot") && writtenSince === vm.claim?.generation;
+  return !isOwnDisk(disk) || writtenSince === undefined || isFirstStart || state === "planned";
 }
 
 /** Includes VMs in the trash, because they can be restored. */

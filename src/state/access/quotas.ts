@@ -7,7 +7,7 @@ import { formatBytes } from "../../base/units.ts";
 import { listExceededQuotas, UsageByVdc, type Vdc, getVdcName, type VdcUsage, ZERO_USAGE } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
-import { findOwnerId, needsSource, parseCaptureSource, type Volume } from "../../model/volume/volume.ts";
+import { findOwnerId, needsSource, parseCaptureSource, type Volume, isInternalVolume } from "../../model/volume/volume.ts";
 import { findSourceSize } from "../task/vm-volumes.ts";
 import { Table } from "../table.ts";
 import type { Transaction } from "../transaction.ts";
@@ -51,7 +51,7 @@ function requireVmAllowed(tx: Transaction, vm: Vm): void {
 
 function requireKnownSize(tx: Transaction, volume: Volume): void {
   const { id, vmId, sizeBytes, vdc, source } = volume;
-  if (isCanary(volume)) return;
+  if (isCanary(volume) || (vmId !== null && isInternalVolume(volume))) return;
   if (tx.state.volumes.has(id) || sizeBytes !== null || tx.get("vdcs", vdc)?.quota.diskBytes === undefined) return;
   if (vmId !== null) throw unknownSizeError(formatText(source), vdc);
   const captured = volume.role.kind === "imported" && volume.copy !== true ? parseCaptureSource(source) : null;

@@ -5,6 +5,7 @@ import { chainSteps, type Migration } from "./migration.ts";
 import { assignIds } from "./from-4-identity.ts";
 import { bindSources } from "./from-4-sources.ts";
 import { namePolicyVdcs } from "./from-4-policy-vdcs.ts";
+import { moveContentToVolumes } from "./from-4-content.ts";
 
 const PREFIXES = {
   cluster: "10",
@@ -75,5 +76,5 @@ export const FROM_4_TO_8: Migration = {
   from: 4,
   to: 8,
   prefixes: PREFIXES,
-  migrateTables: chainSteps(followRenamesInBackups, assignIds, bindSources, recordKnownLengths, namePolicyVdcs),
+  migrateTables: chainSteps(followRenamesInBackups, assignIds, bindSources, moveContentToVolumes, recordKnownLengths, namePolicyVdcs),
 };

@@ -6,7 +6,6 @@ import { withMovedDisks } from "../../model/volume/disk-transfer.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
 import type { Volume } from "../../model/volume/volume.ts";
-import { isWritten, markAbandoned } from "../../model/volume/written-disks.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -22,6 +21,9 @@ import { renewDiskSource } from "../volume/sources.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { UseIndex } from "../volume/uses.ts";
 import { toCopyUse } from "../../model/volume/uses.ts";
+import { isWritten } from "../../model/volume/volume.ts";
+import { listDataDisks } from "../../model/volume/data-disks.ts";
+import { GIVEN_UP, HAS_DATA } from "../volume/content.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
 export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"vm.fail-over">): CommandResult {
@@ -98,7 +100,13 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
     };
     const { backing: _, ...unbacked } = old;
     const next = { ...unbacked, pool, file, format, sizeBytes, nodeId: null };
-    swapFile(tx, { ...old, nodeId: vm.homeNodeId }, next, planKeptDisk(tx, vm, disk.target, old));
+    swapFile(
+      tx,
+      { ...old, nodeId: vm.homeNodeId },
+      next,
+      planKeptDisk(tx, vm, disk.target, old),
+      copies.has(disk.target) ? HAS_DATA : GIVEN_UP,
+    );
   }
   const moved = withMovedDisks(vm.definition, new Map([...copies].map(([target, { pool }]) => [target, pool])));
   const disks = moved.disks.map((disk) => {
@@ -106,12 +114,8 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
     const copy = copies.get(disk.target);
     return { ...disk, format: copy?.format ?? disk.format, sizeBytes: disk.sizeBytes && Math.max(disk.sizeBytes, copy?.sizeBytes ?? 0) };
   });
-  // A disk that was given up has its data again.
-  const regained = (vm.givenUp ?? []).filter((target) => copies.has(target));
-  const written = { ...vm.written, ...Object.fromEntries(regained.map((target) => [target, 0])) };
-  const restored = regained.length === 0 ? vm : { ...vm, written, givenUp: vm.givenUp!.filter((target) => !copies.has(target)) };
   tx.putVm({
-    ...(missing.length === 0 ? restored : markAbandoned(restored, missing)),
+    ...vm,
     definition: { ...moved, disks },
     rewoundAtMs: tx.atMs,
     homeNodeId: point.nodeId,
@@ -123,7 +127,9 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
   tx.put("diskReplicas", vm.id, null);
   const from = tx.requireNode(vm.homeNodeId ?? "");
   const to = tx.requireNode(point.nodeId);
-  const recreated = missing.filter((target) => !isNvram({ target }) || isWritten(vm, target));
+  const recreated = listDataDisks(vm.definition)
+    .filter((disk) => missing.includes(disk.target) && (!isNvram(disk) || isWritten(tx.state, vm, disk)))
+    .map(({ target }) => target);
   const parts = [
     msg("switched-to-replica", { node: to.name, lossMs }),
     ...(recreated.length === 0 ? [] : [msg("disks-without-replica", { disks: listNames(recreated) })]),

@@ -7,7 +7,7 @@ import { type DiskReplica, isSameSource, type ReplicaDisk, type RecoveryPoint } 
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { successorFileName } from "../../model/volume/names.ts";
-import { diskVolumeId, type Volume, volumeReference } from "../../model/volume/volume.ts";
+import { diskVolumeId, type Volume, volumeReference, isGivenUp } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { canRunAgain } from "../../model/vm/trash.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -28,6 +28,7 @@ import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { msg } from "../../model/messages/message.ts";
 import { isStopTask } from "../../model/task/flow.ts";
 import { canExpire } from "../../model/ha/proof.ts";
+import { toVolumeRows } from "../volume/uses.ts";
 
 type SyncedDisk = RecoveryPoint["disks"][number];
 
@@ -275,15 +276,11 @@ function protectPoint(tx: Transaction, vm: Vm, sources: readonly DiskDefinition[
     return row.disks.some((known) => known.target === disk.target && !isSameSource(known, wanted));
   });
   const wasInDoubt = failure !== undefined || isCutOffFromDisks(tx, tx.state.vms.get(vm.id) ?? vm, row);
-  const isGivenUp = sources.some(({ target }) => vm.givenUp?.includes(target) === true && !wasGivenUp(tx, vm.id, target));
-  if (point !== null && (sourceLost !== undefined || isGivenUp || (isReplaced && wasInDoubt))) row.point = { ...point, isOnlyCopy: true };
-  if (isGivenUp) delete row.failover;
+  const hasGivenUp = sources.some((disk) => isGivenUp(toVolumeRows(tx), vm, disk) && !isGivenUp(tx.state, vm, disk));
+  if (point !== null && (sourceLost !== undefined || hasGivenUp || (isReplaced && wasInDoubt))) row.point = { ...point, isOnlyCopy: true };
+  if (hasGivenUp) delete row.failover;
   const hasRunSince = vm.state === "running" && vm.generation > (sourceLost?.generation ?? 0);
   if (isReplaced || hasRunSince) delete row.sourceLost;
-}
-
-function wasGivenUp(tx: Transaction, vmId: string, target: string): boolean {
-  return tx.state.vms.get(vmId)?.givenUp?.includes(target) ?? true;
 }
 
 /**

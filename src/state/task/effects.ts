@@ -4,7 +4,7 @@ import { type Job, POOL_STALLED, type Task } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm/vm.ts";
 import { forgetVm } from "../placement/policies.ts";
 import { onHotplugDispatched } from "../vm/hotplug.ts";
-import { isPermanentError, onStartUndone } from "../vm/disks.ts";
+import { isPermanentError } from "../vm/disks.ts";
 import { type ReleaseOutcome, releaseVm } from "../vm/transitions.ts";
 import { scheduleRetry, markDiskLocked, markVmRunning, recordFailoverStarted } from "../vm/reports.ts";
 import { releaseLeases } from "../network/release.ts";
@@ -17,6 +17,7 @@ import { releaseProof } from "../../model/ha/claim.ts";
 import { joinMessages, type Message, msg, quote } from "../../model/messages/message.ts";
 import { markSourceLost } from "../replica/lost-source.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
+import { unmarkWritten } from "../volume/content.ts";
 
 export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boolean): void {
   const vm = tx.get("vms", task.object.id);
@@ -138,12 +139,12 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
   const place = findPlaceJob(task);
   if (place === undefined || !canUndoJob(task, place)) return;
   const ended = updateTask(tx, task, { kind: "released" });
-  const before = tx.requireVm(task.object.id);
-  const { claim } = before;
+  const vm = tx.requireVm(task.object.id);
+  const { claim } = vm;
   if (claim === null) return;
   // A rollback leaves this job done if the guest has run (reduce.ts).
   const keepsDisks = ended.jobs.some(({ name, state }) => name === "configure" && state === "done");
-  const vm = keepsDisks ? before : onStartUndone(before, claim);
+  if (!keepsDisks) unmarkWritten(tx, vm, claim.generation);
   setVolumesPrepared(tx, vm, keepsDisks);
   const { error } = ended;
   const what = quote(error?.message ?? "");

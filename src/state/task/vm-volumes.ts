@@ -3,7 +3,6 @@ import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { NVRAM_TARGETS } from "../../model/volume/nvram.ts";
 import { deriveVolumeId, implicitVolumeId } from "../../model/volume/names.ts";
 import { diskVolumeId, volumeName, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/volume/volume.ts";
-import { isWritten } from "../../model/volume/written-disks.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Change } from "../settle.ts";
@@ -88,15 +87,15 @@ export function setVolumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): 
   for (const disk of vm.definition.disks) {
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
     if (volume === undefined || volume.vmId !== vm.id || volume.role.kind === "standalone") continue;
-    const state = areThere || isWritten(vm, disk.target) || canFailoverRegain(tx, vm, disk, volume) ? "ready" : "planned";
+    const state = areThere || volume.writtenSince !== undefined || canFailoverRegain(tx, vm, volume) ? "ready" : "planned";
     if (state !== volume.state) tx.put("volumes", volume.id, { ...volume, state, revision: tx.index });
   }
 }
 
 /** True for a disk that was given up, and that the replica still has. A failover would pass over its volume if that were only planned. */
-function canFailoverRegain(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): boolean {
+function canFailoverRegain(tx: Transaction, vm: Vm, volume: Volume): boolean {
   const synced = tx.get("diskReplicas", vm.id)?.point?.disks ?? [];
-  return volume.state === "ready" && vm.givenUp?.includes(target) === true && synced.some(({ sourceId }) => sourceId === volume.id);
+  return volume.state === "ready" && volume.isGivenUp === true && synced.some(({ sourceId }) => sourceId === volume.id);
 }
 
 /** Removes a deleted VM's volumes. */

@@ -1,7 +1,7 @@
 /** Tracks whether a guest may have written to a VM's disks, and which data an operator wrote off. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { describeDiskIoError } from "../../model/volume/io-errors.ts";
-import { listDataDisks, markAbandoned, unmarkWritten, markWritten } from "../../model/volume/written-disks.ts";
+import { listDataDisks } from "../../model/volume/data-disks.ts";
 import type { StoredError } from "../../model/task/task.ts";
 import { findAttachedVolume } from "../../model/volume/volume.ts";
 import type { Claim, DiskDefinition, Vm } from "../../model/vm/vm.ts";
@@ -15,15 +15,11 @@ import { msg } from "../../model/messages/message.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { renewDiskSource } from "../volume/sources.ts";
 import { requireNotSuspended } from "./suspended.ts";
+import { giveUp, markWritten } from "../volume/content.ts";
 
 /** A node is about to start a guest of this VM. */
 export function onStartBegun(tx: Transaction, vm: Vm): void {
-  if (vm.claim !== null) tx.putVm(markWritten(vm, vm.claim.generation));
-}
-
-/** The start was undone, and nothing of it ran. */
-export function onStartUndone(vm: Vm, claim: Claim): Vm {
-  return unmarkWritten(vm, claim.generation);
+  if (vm.claim !== null) markWritten(tx, vm, vm.claim.generation);
 }
 
 /** No node could start the VM until an operator restores, replaces or chooses the disk, so the start is not retried. */
@@ -62,7 +58,12 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
     requireKnownSize(tx, vm, disk);
     return requireRenewedSource(tx, vm, disk);
   });
-  tx.putVm({ ...markAbandoned(vm, targets), definition: { ...vm.definition, disks }, retryAtMs: 0 });
+  giveUp(
+    tx,
+    vm,
+    listDataDisks(vm.definition).filter(({ target }) => targets.includes(target)),
+  );
+  tx.putVm({ ...vm, definition: { ...vm.definition, disks }, retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, msg("disks-given-up", { disks: targets }));
   return { ids: [vm.id] };
 }

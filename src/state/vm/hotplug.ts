@@ -4,7 +4,6 @@
  */
 import { invalid } from "../../base/errors.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
-import { initWritten, markWritten, unmarkWritten } from "../../model/volume/written-disks.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import { applyLimits, findHotAdd, HOT_ADD_FIELDS, listHotplugKeys } from "../../model/vm/hardware.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
@@ -22,6 +21,7 @@ import { redefineVm } from "./transitions.ts";
 import { pick } from "../../base/pick.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { markWritten, unmarkWritten } from "../volume/content.ts";
 
 /** Queues a reconfigure if the running VM's devices differ from its definition. Returns the task ids. */
 export function requestHotplug(tx: Transaction, vm: Vm): string[] {
@@ -68,7 +68,7 @@ function possibleDevices({ definition, plugging = definition }: Vm): Devices {
 /** The node has created the new disks and is about to attach them. */
 export function onHotplugStarted(tx: Transaction, vm: Vm): void {
   const disks = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])];
-  if (vm.claim !== null) tx.putVm(markWritten(vm, vm.claim.generation, disks));
+  if (vm.claim !== null) markWritten(tx, vm, vm.claim.generation, disks);
 }
 
 /** @param left targets and MAC addresses of devices that stayed as they were, and `cpus` or `memory` if those did */
@@ -82,13 +82,12 @@ export function onHotplugDone(tx: Transaction, vmId: string, left: readonly stri
   for (const field of HOT_ADD_FIELDS) if (!left.includes(toYamlKey(field))) definition[field] = vm.plugging[field] ?? definition[field];
   const isWhole = diffDefinitions(definition, wanted).length === 0;
   // The guest never had a new disk that was left, and the disk may not even have been created.
-  const unused = left.filter((target) => !disks.some((disk) => disk.target === target && isOwnDisk(disk)));
-  // The job has reattached or removed every detached device that it did not leave.
-  const row = withDeviceList(
-    unmarkWritten(vm, vm.claim?.generation ?? vm.generation, unused),
-    "detachedDevices",
-    getGuest(vm).detachedDevices?.filter((name) => left.includes(name)) ?? [],
+  const unused = vm.plugging.disks.filter(
+    ({ target }) => left.includes(target) && !disks.some((disk) => disk.target === target && isOwnDisk(disk)),
   );
+  unmarkWritten(tx, vm, vm.claim?.generation ?? vm.generation, unused);
+  // The job has reattached or removed every detached device that it did not leave.
+  const row = withDeviceList(vm, "detachedDevices", getGuest(vm).detachedDevices?.filter((name) => left.includes(name)) ?? []);
   tx.putVm(redefineVm(tx, row, isWhole ? { definition } : { definition, nextDefinition: wanted }));
 }
 
@@ -149,7 +148,6 @@ export function recordDevices(tx: Transaction, command: Command<"vm.devices">): 
     tx.putVm(row);
     return { ids: [vm.id] };
   }
-  row = initWritten(row);
   tx.putVm(row);
   const wanted = listDevices(vm.nextDefinition ?? vm.definition);
   for (const name of lost) {

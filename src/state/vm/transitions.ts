@@ -6,7 +6,6 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import { chooseNode } from "../../model/node/choose.ts";
 import { listPersistentPools, listRequiredPools } from "../../model/placement/constraints.ts";
 import type { Proof } from "../../model/ha/proof.ts";
-import { listDataDisks, forgetDisks } from "../../model/volume/written-disks.ts";
 import { type Claim, listDefinitions, type VmSpec, type Vm, isFailingOver } from "../../model/vm/vm.ts";
 import { releaseLeases } from "../network/release.ts";
 import { onClaimEnded } from "../task/claim-ended.ts";
@@ -170,12 +169,7 @@ export function redefineVm(tx: Transaction, vm: Vm, shape: VmSpec): Vm {
   const row: Vm = { ...rest, ...shape };
   releaseLeases(tx, vm, listDefinitions(row));
   forgetVolumes(tx, vm, row);
-  const own = (one: Vm): string[] => listDefinitions(one).flatMap((definition) => listDataDisks(definition).map(({ target }) => target));
-  const kept = forgetDisks(
-    row,
-    own(vm).filter((target) => !own(row).includes(target)),
-  );
-  return reassessHa(tx, kept);
+  return reassessHa(tx, row);
 }
 
 /**

@@ -10,7 +10,6 @@ import { checkCapacity, checkPlacement, listRequiredPools } from "../../model/pl
 import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { diskVolumeId, inheritVolumeIds } from "../../model/volume/volume.ts";
-import { initWritten } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type DiskDefinition, getVmSize, type VmSpec, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -19,7 +18,7 @@ import { updateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { addVolumes, resizeVolumes } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { requireNoDiskMove, requireNamesFree } from "../volume/disk-move.ts";
+import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { onVmRenamed } from "../network/firewalls.ts";
 import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
@@ -60,7 +59,6 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   if (local !== undefined)
     throw precondition("vm-state", `VM ${name} is migrating, and ${local} is local to a node`, "wait for the migration to finish");
   requireImageKept(tx, vm, wanted);
-  requireNamesFree(tx, vm, wanted);
   if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
   requireMachineLimitsKept(vm, wanted);
   requireHotAddFits(tx, vm, wanted);
@@ -74,7 +72,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
     ...(isWhole ? {} : { nextDefinition: wanted }),
     ...(vm.plugging === undefined ? {} : { plugging: vm.plugging }),
   };
-  const row = redefineVm(tx, { ...initWritten(bound), definitionRevision: tx.index }, shape);
+  const row = redefineVm(tx, { ...bound, definitionRevision: tx.index }, shape);
   tx.putVm(row);
   // New disks are created when they are attached.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });

@@ -29,6 +29,7 @@ import { toAttachment } from "../../model/volume/uses.ts";
 import { findTaskUsing } from "../task/volumes.ts";
 import { takeFromTrash } from "./volumes.ts";
 import { checkSave } from "../../model/volume/save.ts";
+import { HAS_DATA, withContent } from "./content.ts";
 
 /**
  * Resolves the sources of `requested`, and gives each own disk a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
@@ -52,7 +53,7 @@ export function bindDisks(tx: Transaction, before: Vm, requested: VmDefinition, 
     const current = present.find(({ target }) => target === disk.target);
     if (current !== undefined && current.volumeId !== volume.id)
       throw invalid(field, `a different volume is already attached as ${disk.target}`, "choose another target, or remove that disk first");
-    if (current === undefined) vm = attach(tx, vm, disk, volume);
+    if (current === undefined) vm = attach(tx, vm, volume);
     if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
     return withVolumePolicy(disk, volume, `disks[${i}].policy`);
   });
@@ -129,21 +130,19 @@ export function findReattachable(tx: Transaction, vm: Vm, { volumeId = "" }: Pic
   return findObstacle(tx, vm, volume) === null ? volume : undefined;
 }
 
-export function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {
+export function attach(tx: Transaction, vm: Vm, volume: Volume): Vm {
   const obstacle = findObstacle(tx, vm, volume);
   if (obstacle !== null)
     throw precondition("volume-not-attachable", `cannot attach volume ${volumeName(volume)}: ${obstacle.why}`, obstacle.hint);
   const { isPublic: _isPublic, writerVdc: _writerVdc, ...row } = takeFromTrash(tx, volume);
   tx.put("volumes", row.id, {
-    ...row,
+    ...withContent(row, HAS_DATA),
     vmId: vm.id,
     role: { kind: "standalone" },
     generation: (row.generation ?? 1) + 1,
     revision: tx.index,
   });
-  // An earlier disk with this target may have been written off. That must not let a start replace this volume with an empty one.
-  const givenUp = vm.givenUp === undefined ? {} : { givenUp: vm.givenUp.filter((other) => other !== target) };
-  return { ...vm, ...givenUp, homeNodeId: volume.nodeId ?? vm.homeNodeId };
+  return { ...vm, homeNodeId: volume.nodeId ?? vm.homeNodeId };
 }
 
 export function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; hint: string } | null {

@@ -12,7 +12,6 @@ import {
 import type { CopyConsistency, CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
-import { initWritten } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import { type DiskDefinition, getSystemUuid, listDefinitions, type Vm } from "../../model/vm/vm.ts";
@@ -26,12 +25,13 @@ import { redefineVm } from "../vm/transitions.ts";
 import { tryStart } from "../vm/vm.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
 import { listNames, type Message, msg, type Text } from "../../model/messages/message.ts";
-import { discardVolume, getDiskVolume, swapFile } from "./copy-rows.ts";
+import { discardVolume, swapFile } from "./copy-rows.ts";
 import { attach, findReattachable } from "./attachments.ts";
 import { withDisks } from "./copy-into-vm.ts";
 import { releaseLeases } from "../network/release.ts";
 import { advanceSwitch, cancelRestart } from "./switch.ts";
 import { findTwin } from "../backup/restore-identity.ts";
+import { HAS_DATA } from "./content.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -144,7 +144,7 @@ function completeVolume(tx: Transaction, task: Task, { volume, replaces }: Copie
   if (old === undefined) return tx.emit("volume.created", volume.id, volumeName(volume), msg("copied-from", { source: volume.source }));
   const undo = saveReplacedVolume(tx, task, old, task.object.name);
   tx.put("volumes", volume.id, null);
-  swapFile(tx, old, volume, null);
+  swapFile(tx, old, volume, null, HAS_DATA);
   tx.emit("volume.changed", old.id, task.object.name, msg("content-replaced", { source: volume.source, undo }));
 }
 
@@ -176,7 +176,7 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     const definedBytes = disks.find(({ volumeId }) => volumeId === old.id)?.sizeBytes ?? 0;
     const sizeBytes = definedBytes > (volume.sizeBytes ?? 0) ? definedBytes : volume.sizeBytes;
     tx.put("volumes", volume.id, null);
-    swapFile(tx, { ...old, ...generation, vmId: vm.id, state: "ready" }, { ...volume, nodeId: place, sizeBytes }, null);
+    swapFile(tx, { ...old, ...generation, vmId: vm.id, state: "ready" }, { ...volume, nodeId: place, sizeBytes }, null, HAS_DATA);
   }
   const { reservedDefinition: _reserved, ...current } = vm;
   const { hardware: _hardware, layout: _layout, instanceId: _instanceId, ...bare } = current;
@@ -191,12 +191,8 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     definition.smbiosUuid = getSystemUuid(vm);
   // The node that an earlier start named may not have the new disks.
   const desired = vm.desired.power === "on" ? { ...vm.desired, nodeId: vm.definedOn ?? null } : vm.desired;
-  const redefined = redefineVm(tx, { ...initWritten(rebuilt), desired, homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
-  // A missing copy must never be replaced with an empty disk.
-  const targets = copied.flatMap(({ target }) => target ?? []);
-  const written = { ...redefined.written, ...Object.fromEntries(targets.map((target) => [target, 0])) };
-  const givenUp = redefined.givenUp?.filter((target) => !targets.includes(target)) ?? [];
-  const row: Vm = { ...redefined, written, givenUp, rewoundAtMs: tx.atMs };
+  const redefined = redefineVm(tx, { ...rebuilt, desired, homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
+  const row: Vm = { ...redefined, rewoundAtMs: tx.atMs };
   tx.putVm(row.state === "failed" ? tx.transitionVm(row, "stopped", msg("disks-replaced", { task: task.id })) : row);
   addVolumes(tx, row);
   tx.emit("vm.disk", vm.id, definition.name, msg("disks-copied", { source: copied[0]?.volume.source ?? "", undo }));
@@ -215,7 +211,7 @@ function reattachVolumes(
     if (!reattached.includes(disk.target)) return true;
     const volume = findReattachable(tx, { ...vm, homeNodeId: nodeId }, disk);
     if (volume?.pool !== disk.pool) return false;
-    vm = { ...attach(tx, vm, disk, volume), homeNodeId: before.homeNodeId };
+    vm = { ...attach(tx, vm, volume), homeNodeId: before.homeNodeId };
     return true;
   });
   return { vm, disks };
@@ -255,9 +251,8 @@ function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly 
   });
 }
 
-/** UEFI and TPM state has a row only once its file has been replaced. */
 function findDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume | undefined {
-  return isNvram(disk) && vm.homeNodeId !== null ? getDiskVolume(tx, vm, disk) : tx.get("volumes", diskVolumeId(vm.id, disk));
+  return tx.get("volumes", diskVolumeId(vm.id, disk));
 }
 
 /** Gives the volume's current file a row in the snapshot, unless it is missing or gone with its node. */

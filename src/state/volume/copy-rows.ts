@@ -15,10 +15,10 @@ import { type Message, msg } from "../../model/messages/message.ts";
 import { startDeletion } from "../task/volumes.ts";
 import { invalid } from "../../base/errors.ts";
 import { findInPlaceFile, isOwnDisk } from "../../model/volume/own-disk.ts";
-import { initWritten } from "../../model/volume/written-disks.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
 import { findDiskVolume } from "../../model/volume/expected-file.ts";
+import { type Content, HAS_DATA, withContent } from "./content.ts";
 
 /** The fields of a volume that describe its file, and not its identity or its owner. */
 type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs" | "writerVdc">;
@@ -26,10 +26,11 @@ type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeByte
 /**
  * The one way in which a volume gets other data: it keeps its id, name and owner, and takes another file. No file is ever overwritten.
  * @param keeper the row that takes the previous file. Null if there is no such file, or if it has a row already.
+ * @param content what the new file holds. For a copy of the present data, that is the volume itself.
  */
-export function swapFile(tx: Transaction, volume: Volume, file: VolumeFile, keeper: Volume | null): void {
+export function swapFile(tx: Transaction, volume: Volume, file: VolumeFile, keeper: Volume | null, content: Content): void {
   if (keeper !== null) putWithFile(tx, keeper, volume);
-  putWithFile(tx, volume, file);
+  putWithFile(tx, withContent(volume, content), file);
 }
 
 function putWithFile(tx: Transaction, volume: Volume, from: VolumeFile): void {
@@ -44,12 +45,11 @@ function putWithFile(tx: Transaction, volume: Volume, from: VolumeFile): void {
   tx.put("volumes", row.id, { ...row, pool, file, nodeId, format, sizeBytes, ...optional, revision: tx.index });
 }
 
-/** The row of one of the VM's files. One is synthesized for firmware and TPM state, and for a file that is used in place. */
+/** The row of one of the VM's files. A file that is used in place is described as if it were the VM's own. */
 export function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
   const id = diskVolumeId(vm.id, disk);
   const row = tx.get("volumes", id);
-  // The VM's definition decides where its firmware and TPM state is. The row of state that was unused during a move still has the old pool.
-  if (row?.vmId === vm.id) return { ...row, pool: isNvram(disk) ? disk.pool : row.pool, revision: tx.index };
+  if (row?.vmId === vm.id) return row;
   const { pool, format } = disk;
   const inPlace = findInPlaceFile(disk);
   const { sizeBytes } = (inPlace && findDiskVolume(tx.state, vm, disk)) ?? disk;
@@ -94,10 +94,16 @@ function hasDiskQuota(tx: Transaction, { vdc }: Volume): boolean {
 export function takeOverCopy(tx: Transaction, vm: Vm, target: string, copy: Volume, sizeBytes: number | null): Vm {
   // A quota that refused this command would leave the guest paused.
   const counted = hasDiskQuota(tx, copy) ? copy : { ...copy, sizeBytes };
-  tx.put("volumes", copy.id, { ...counted, role: { kind: "disk" }, vmId: vm.id, nodeId: null, state: "ready", revision: tx.index });
+  tx.put("volumes", copy.id, {
+    ...withContent(counted, HAS_DATA),
+    role: { kind: "disk" },
+    vmId: vm.id,
+    nodeId: null,
+    state: "ready",
+    revision: tx.index,
+  });
   const disks = vm.definition.disks.map((disk) => (disk.target === target ? { ...disk, volumeId: copy.id, sizeBytes } : disk));
-  const givenUp = vm.givenUp && { givenUp: vm.givenUp.filter((other) => other !== target) };
-  return { ...vm, ...givenUp, definition: { ...vm.definition, disks }, written: { ...initWritten(vm).written, [target]: 0 } };
+  return { ...vm, definition: { ...vm.definition, disks } };
 }
 
 /** A file that the VM no longer uses in place becomes a volume of its vdc, unless it is an image or was one already. */

@@ -1,14 +1,13 @@
 /** Checks a request to move a VM's disks to another pool, and chooses the node that copies them. disk-transfer.ts carries it out. */
 import { exhausted, invalid, precondition, type RoostError } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { canRescue, canTakeOver, formatDiskMoveCommand, listDisksToMove } from "../../model/volume/disk-move.ts";
-import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
+import { isNvram } from "../../model/volume/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/pool/pool.ts";
-import { diskFileName, diskVolumeId, listAttachedVolumes, locateDisk, volumeReference } from "../../model/volume/volume.ts";
+import { diskVolumeId, listAttachedVolumes, locateDisk } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import type { Claim, DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -52,7 +51,7 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   requireHypervisorSupport(tx.state, vm, "capture");
   requirePoolSupport(tx, vm, pool);
   if (vm.claim !== null) return moveLive(tx, vm, vm.claim, pool, command);
-  const disks = listDisksToMove(definition, pool.name, targets);
+  const disks = listStoredDisksToMove(tx, vm, pool, targets);
   if (disks.length === 0) return { ids: [vm.id] };
   if (vm.desired.power === "on") throw unsettledError(vm);
   if (vm.migration !== undefined) {
@@ -70,6 +69,12 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     return { ids: [vm.id] };
   }
   return { ids: [vm.id], taskIds: [startStoppedMove(tx, vm, chooseCopyNode(tx, vm, pool, disks), pool, disks).id] };
+}
+
+function listStoredDisksToMove(tx: Transaction, vm: Vm, pool: Pool, targets: readonly string[] | undefined): DiskDefinition[] {
+  return listDisksToMove(vm.definition, pool.name, targets).filter(
+    (disk) => !isNvram(disk) || tx.state.volumes.has(diskVolumeId(vm.id, disk)),
+  );
 }
 
 /** The VM could not start again from a pool that none of its hypervisor's nodes can use. */
@@ -109,7 +114,7 @@ function moveLive(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, command: Co
   const chosen = all.filter((disk) => command.disks?.includes(disk.target) ?? isOwnDisk(disk));
   const disks = chosen.filter((disk) => !isOwnDisk(disk) || disk.pool !== pool.name || command.detached?.includes(disk.target) === true);
   if (disks.length === 0) {
-    if (listDisksToMove(vm.definition, pool.name, command.disks).length === 0) return { ids: [vm.id] };
+    if (listStoredDisksToMove(tx, vm, pool, command.disks).length === 0) return { ids: [vm.id] };
     const migrate = findLocalPool(tx.state, vm.definition) === null ? "" : `migrate the VM with \`roost vm migrate ${name}\`, or `;
     throw precondition(
       "firmware-state-open",
@@ -200,37 +205,6 @@ export function requireNoDiskMove(tx: Transaction, vm: Vm): void {
   if (copy === undefined) return;
   const hint = `wait with \`roost task watch ${copy.id}\`, or cancel with \`roost task cancel ${copy.id}\``;
   throw precondition("disks-not-ready", `VM ${definition.name} is waiting for its disks (${copy.action}, ${copy.id})`, hint);
-}
-
-/**
- * UEFI and TPM state is named after its VM. If a move left one in the trash, a new file must not take that name: the VM would use the old data,
- * and the trash would later delete it.
- */
-export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }: Vm, wanted: VmDefinition): void {
-  const files = (of: VmDefinition): { reference: string; volumeId: string }[] =>
-    [...of.disks, ...listNvramDisks(of)].filter(isOwnDisk).flatMap((disk) => {
-      const file = disk.volumeId === undefined ? diskFileName(tx.state, id, disk) : tx.get("volumes", disk.volumeId)?.file;
-      return file === undefined ? [] : { reference: volumeReference({ pool: disk.pool, file }), volumeId: diskVolumeId(id, disk) };
-    });
-  const has = new Set(files(definition).map(({ reference }) => reference));
-  const needed = files(wanted);
-  const twice = needed.find(({ reference }, i) => needed.findIndex((other) => other.reference === reference) < i);
-  if (twice !== undefined) {
-    const hint = `first detach one of them with \`roost vm set ${definition.name} --remove-disk DISK\``;
-    throw precondition("file-name-clash", `two disks of VM ${definition.name} would be stored as ${twice.reference}`, hint);
-  }
-  const taken = needed
-    .flatMap(({ reference, volumeId }) =>
-      has.has(reference) ? [] : tx.state.volumes.find("byFile", reference).filter((other) => other.id !== volumeId),
-    )
-    .filter(({ nodeId }) => nodeId === null || nodeId === homeNodeId);
-  if (taken.length === 0) return;
-  const names = taken.map(volumeReference);
-  throw precondition(
-    "old-files-in-the-way",
-    `the target file names for VM ${definition.name} are already used by its old disk files: ${formatList(names)}`,
-    `if you no longer need their data, run \`roost volume delete ${names.join(" ")} --now --wait\``,
-  );
 }
 
 /** The node that makes the copies. If one of the pools is local to a node, only the VM's home can. */

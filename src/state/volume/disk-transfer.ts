@@ -105,8 +105,6 @@ export function startColdMigration(tx: Transaction, vm: Vm, home: Node, node: No
   }
   const copies = addMigrationCopies(tx, vm, node.id);
   const sources = listLocalDisks(tx.state, vm).map((disk) => getDiskVolume(tx, vm, disk));
-  // Another node can only read files that have a row.
-  for (const source of sources) tx.put("volumes", source.id, source);
   const uses = [...toCopyUses(copies), ...sources.map(({ id }): ResourceUse => ({ kind: "volume", id, access: "shared" }))];
   const task = enqueue(tx, { action: "cold-migrate", vm, cause: msg("to-node", { node: node.name }), targetNodeId: node.id, uses });
   tx.putVm({ ...vm, diskMove: { taskId: task.id, generation: null, phase: "copying", copies } });
@@ -133,7 +131,7 @@ export function switchToCopies(tx: Transaction, vm: Vm, copies: readonly DiskTra
     const isRescued = vm.diskMove?.rescued?.includes(disk.target) === true;
     const trashed: Volume | null = isRescued ? null : { ...copy, source: old.source, state: "ready", removed };
     if (trashed === null) tx.put("volumes", copy.id, null);
-    swapFile(tx, old, { ...copy, sizeBytes: old.sizeBytes, nodeId: null }, trashed);
+    swapFile(tx, old, { ...copy, sizeBytes: old.sizeBytes, nodeId: null }, trashed, old);
   }
   return moved;
 }
@@ -165,7 +163,7 @@ export function reassignDisks(tx: Transaction, vm: Vm, disks: readonly DiskDefin
     const format = chooseFormat(pool, volume.format);
     // The trash may have a file of its present name in that pool.
     const file = successorFileName(volume.id, newVolumeId(tx, `${volume.id}-file`), format ?? disk.format);
-    swapFile(tx, volume, { ...volume, pool: pool.name, file, format, nodeId: null }, null);
+    swapFile(tx, volume, { ...volume, pool: pool.name, file, format, nodeId: null }, null, volume);
   }
   return withDiskPools(tx, vm, new Map(disks.map(({ target }) => [target, pool.name])));
 }

@@ -3,7 +3,6 @@ import { precondition } from "../../base/errors.ts";
 import { findJob } from "../../model/task/flow.ts";
 import { checkSave, findSaveNodeId, formatSaveHint, listFileRows } from "../../model/volume/save.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
-import { isWritten } from "../../model/volume/written-disks.ts";
 import type { Change } from "../settle.ts";
 import { diskVolumeId, mayHoldData, type Volume, type VolumeMetadata } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -52,17 +51,12 @@ function requireReachable(tx: Transaction, nodeId: string, { definition }: Vm, t
 
 /** Remembers where each disk was copied from its source, which is the only node on which a save may overwrite a file with that name. */
 export function recordSourceNodes(tx: Transaction, { before, after }: Change<Vm>): void {
-  if (before === undefined || after === undefined || (before.homeNodeId === after.homeNodeId && before.written === after.written)) return;
+  if (before === undefined || after === undefined || before.homeNodeId === after.homeNodeId || before.homeNodeId === null) return;
   for (const disk of after.definition.disks) {
     const volume = tx.get("volumes", diskVolumeId(after.id, disk));
     const sourcePool = findPoolByName(tx.state, splitReference(disk.source ?? "")?.pool ?? "");
-    if (volume?.vmId !== after.id || sourcePool?.shared !== false) continue;
-    const { sourceNodeId: recorded, ...row } = volume;
-    const leftNodeId = before.homeNodeId === after.homeNodeId ? null : before.homeNodeId;
-    // A disk that has been given up is copied again, wherever the VM starts next.
-    if (recorded !== undefined && !isWritten(after, disk.target)) tx.put("volumes", row.id, { ...row, revision: tx.index });
-    else if (recorded === undefined && leftNodeId !== null && isWritten(before, disk.target))
-      tx.put("volumes", row.id, { ...row, sourceNodeId: leftNodeId, revision: tx.index });
+    if (volume?.vmId !== after.id || sourcePool?.shared !== false || volume.writtenSince === undefined) continue;
+    if (volume.sourceNodeId === undefined) tx.put("volumes", volume.id, { ...volume, sourceNodeId: before.homeNodeId, revision: tx.index });
   }
 }
 

@@ -3,7 +3,7 @@ import { invalid, precondition } from "../../base/errors.ts";
 import { listLocalDisks, withMovedDisks } from "../../model/volume/disk-transfer.ts";
 import { isTpmState } from "../../model/volume/nvram.ts";
 import { findAttachedVolume, toDiskSize, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
-import { listDataDisks } from "../../model/volume/written-disks.ts";
+import { listDataDisks } from "../../model/volume/data-disks.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { requireValidityKept } from "../../model/vm/validate.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -12,11 +12,12 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
 import { redefineVm } from "../vm/transitions.ts";
-import { getDiskVolume, swapFile } from "./copy-rows.ts";
+import { swapFile } from "./copy-rows.ts";
 import { findObstacle } from "./attachments.ts";
 import { isNameTaken } from "./volumes.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { HAS_DATA } from "./content.ts";
 
 /** Leaves room for the rest of the name. */
 const MAX_NAME_PREFIX = 40;
@@ -24,7 +25,7 @@ const MAX_NAME_PREFIX = 40;
 export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume): CommandResult {
   const { name } = vm.definition;
   const disk = listDataDisks(vm.definition).find((one) => one.target === target);
-  const old = disk && (isTpmState(disk) ? getDiskVolume(tx, vm, disk) : findAttachedVolume(tx.state, vm.id, disk));
+  const old = disk && findAttachedVolume(tx.state, vm.id, disk);
   if (old?.state !== "ready" || old.backing !== undefined)
     throw invalid(
       "instead_of",
@@ -47,7 +48,13 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
   const previous = isNameTaken(tx, old.vdc, keptName) ? `${keptName}-${tx.index % 10_000}` : keptName;
   const sizeBytes = isTpmState({ target }) ? volume.sizeBytes : toDiskSize(volume.sizeBytes);
   const file = { ...volume, sizeBytes, nodeId: old.role.kind === "standalone" ? volume.nodeId : null };
-  swapFile(tx, { ...old, nodeId: volumeNodeId(tx.state, old) }, file, { ...volume, name: previous, vdc: old.vdc, lastVmId: vm.id });
+  swapFile(
+    tx,
+    { ...old, nodeId: volumeNodeId(tx.state, old) },
+    file,
+    { ...volume, name: previous, vdc: old.vdc, lastVmId: vm.id },
+    HAS_DATA,
+  );
   const moved = withMovedDisks(vm.definition, new Map([[target, file.pool]]));
   const changed = moved.disks.map((one) => {
     const { policy: _, ...rest } = one;
@@ -57,10 +64,7 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
   });
   requireValidityKept(vm.definition, { ...moved, disks: changed });
   const place = { homeNodeId: volume.nodeId ?? vm.homeNodeId, definitionRevision: tx.index, retryAtMs: 0, rewoundAtMs: tx.atMs };
-  const redefined = redefineVm(tx, { ...vm, ...place }, { definition: { ...moved, disks: changed } });
-  // A missing file must never be replaced with an empty disk.
-  const givenUp = (vm.givenUp ?? []).filter((other) => other !== target);
-  const result: Vm = { ...redefined, written: { ...redefined.written, [target]: 0 }, givenUp };
+  const result = redefineVm(tx, { ...vm, ...place }, { definition: { ...moved, disks: changed } });
   tx.putVm(result.state === "failed" ? tx.transitionVm(result, "stopped", msg("disk-replaced", { target })) : result);
   tx.emit("vm.disk", vm.id, name, msg("disk-swapped", { target, volume: volumeName(volume), previous }));
   return { ids: [volume.id] };

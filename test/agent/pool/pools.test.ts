@@ -12,11 +12,11 @@ import { createVolumeTagger } from "../../../src/agent/pool/tagger.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import { DirPool } from "../../../src/storage/dir/pool.ts";
 import type { PoolStatus } from "../../../src/model/node/node.ts";
-import { markWritten } from "../../../src/model/volume/written-disks.ts";
 import { diskIn } from "../../state/log.ts";
 import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
 import { testPool, testVm } from "../../support/cluster/builders.ts";
 import { createPool } from "../../support/cluster/commands.ts";
+import type { Volume } from "../../../src/model/volume/volume.ts";
 
 /** `allowed`: folders of the host in which pools may be. */
 const effects = async (folder: string, allowed = [dirname(folder)]) => ({
@@ -106,14 +106,12 @@ t.test("a shared pool with an image is not marked again, also if only one node h
   t.match(await pools.statuses(), [{ available: false, problem: /no marker/ }]);
 });
 
-t.test("the format of a disk that is used in place comes from the VM's record", async (t) => {
+t.test("the format of a disk that is used in place comes from its volume's row", async (t) => {
   const { store, nodeIds } = await testCluster(1);
   const root = t.testdir({ share: { "one.img": Buffer.alloc(1_024), "two.img": Buffer.alloc(1_024) } });
   const path = join(root, "share");
   await store.propose(createPool({ id: "p", name: "shared", path, shared: true }), { actor: "test" });
   const pool = (await new PoolManager(nodeIds[0] ?? "", store, await effects(join(root, "data"))).current()).get("shared")!;
-  const vm = testVm("one", { disks: [{ ...diskIn("shared"), source: "shared/one.img", clone: false, format: "raw", sizeBytes: null }] });
-  store.state.write({ table: "vms", key: vm.id, row: vm });
   // A qcow2 header whose backing file is two.img: the name is at offset 72 and has 7 bytes.
   const header = Buffer.alloc(1_024);
   header.write("QFI\xfb\0\0\0\x02", "latin1");
@@ -122,9 +120,20 @@ t.test("the format of a disk that is used in place comes from the VM's record", 
   header.write("two.img", 72);
   await writeFile(join(path, "one.img"), header);
   const attach = (name: string) => pool.attach(name, { format: "raw", exclusive: true });
-  await t.resolves(attach("two.img"), "the neighbour starts");
   await t.rejects(attach("one.img"), { message: /is in qcow2 format, not raw/ }, "before the first start, the definition is what is wrong");
-  store.state.write({ table: "vms", key: vm.id, row: markWritten(vm, 1) });
+  const measured = { reference: "shared/one.img", format: "raw", lengthBytes: 1_024 };
+  const row = {
+    id: "one",
+    pool: "shared",
+    file: "one.img",
+    role: { kind: "in-place" },
+    nodeId: null,
+    vmId: null,
+    state: "ready",
+    measured,
+  };
+  store.state.write({ table: "volumes", key: row.id, row: row as Volume });
+  await t.resolves(attach("two.img"), "the neighbour starts");
   await t.resolves(attach("one.img"), "afterwards the guest may have written the header");
 });
 
@@ -322,6 +331,7 @@ t.test("each volume is tagged with its VM and role, also after a rename", async 
     store.state.write({ table: "volumes", key: id, row: row as Volume });
   };
   addVolume("now", { vmId: vm.id });
+  addVolume("web-nvram", { vmId: vm.id, file: "vm-web-nvram.raw" });
   addVolume("then", { role: { kind: "standalone" }, removed: { vm: "old", atMs: 0 } });
   addVolume("far", { role: { kind: "standalone" }, pool: "luns", name: "data" });
   const deps = { nodeId, store, listPools: () => pools.listMaintained(), ready: Promise.resolve(), clock: systemClock, log: silentLogger };

@@ -13,7 +13,7 @@ import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import { diskIn } from "../../state/log.ts";
 import { poolRow } from "../../storage/support.ts";
-import { testView, testVm } from "../../support/cluster/builders.ts";
+import { testView, testVm, testVolumes } from "../../support/cluster/builders.ts";
 import { VolumeTransfers } from "../../../src/agent/transfer/volumes.ts";
 
 const REFUSAL = /is an empty file/;
@@ -50,7 +50,7 @@ for (const name of ["copy-volumes", "copy-image", "resize-volume"])
 t.test("the image or the TPM state of a VM", async (t) => {
   const toVm = (id: string, definition: Partial<VmDefinition>): Vm => {
     const claim = { nodeId: "a", generation: 2, deadline: true, sinceMs: 0 };
-    return { ...testVm(id, definition, {}), generation: 2, claim, written: { tpm: 1 } };
+    return { ...testVm(id, definition, {}), generation: 2, claim };
   };
   await writeFile(path, "");
   const rows = { volumes: new Map() };
@@ -58,15 +58,19 @@ t.test("the image or the TPM state of a VM", async (t) => {
   await t.rejects(prepareDisks(rows, toVm("web", { disks: [{ ...disk, source: "p/old.raw", clone: true }] }), pools), REFUSAL);
   const vm = toVm("vault", { disks: [disk], tpm: true });
   await writeFile(join(directory, vmFileName(vm.id, listNvramDisks(vm.definition)[0]!)), "");
-  await t.rejects(prepareDisks(rows, vm, pools), REFUSAL);
+  await writeFile(join(directory, vmFileName(vm.id, disk)), "x".repeat(4_096));
+  await t.rejects(prepareDisks(testVolumes(vm, { writtenSince: 1 }), vm, pools), REFUSAL);
 });
 
 t.test("a VM's own file", async (t) => {
   const disk = { ...diskIn("p"), format: "raw", source: "p/image.raw", clone: true, sizeBytes: null } as const;
   const diskMove = { taskId: "t1", generation: null, phase: "copying" as const, copies: [{ target: "vda", copyId: "copy" }] };
-  const vm: Vm = { ...testVm("db", { disks: [disk] }, {}), claim: null, homeNodeId: "a", written: { vda: 1 }, diskMove };
+  const vm: Vm = { ...testVm("db", { disks: [disk] }, {}), claim: null, homeNodeId: "a", diskMove };
   const copy = { pool: "p", file: "moved.raw", state: "making" };
-  const view = { vms: new Map([[vm.id, vm]]), volumes: new Map([["copy", copy]]) } as unknown as View;
+  const view = {
+    vms: new Map([[vm.id, vm]]),
+    volumes: new Map<string, object>([["copy", copy], ...testVolumes(vm, { writtenSince: 1 }).volumes]),
+  } as unknown as View;
   const nvram = listNvramDisks({ ...vm.definition, firmware: "uefi" });
   for (const one of [disk, ...nvram]) await writeFile(join(directory, vmFileName(vm.id, one)), "");
   const context = { task: { id: "t1", object: { id: vm.id }, params: {} }, view: () => view, pools, confirmAttempt: async () => {} };
@@ -79,6 +83,6 @@ t.test("a VM's own file", async (t) => {
 
   await writeFile(join(directory, "image.raw"), "x".repeat(512));
   const claim = { nodeId: "a", generation: 2, deadline: true, sinceMs: 0 };
-  await prepareDisks(view, { ...testVm("db", { disks: [disk] }, {}), generation: 2, claim, givenUp: ["vda"] }, pools);
+  await prepareDisks(testVolumes(vm, { isGivenUp: true }), { ...testVm("db", { disks: [disk] }, {}), generation: 2, claim }, pools);
   t.equal(await readFile(join(directory, vmFileName(vm.id, disk)), "utf8"), "x".repeat(512), "a disk that was given up is created again");
 });

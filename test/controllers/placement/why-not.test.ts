@@ -10,6 +10,7 @@ import { planPlacements } from "../../../src/scheduler/plan.ts";
 import type { State } from "../../../src/state/state.ts";
 import { cloneSchedulerState } from "../../../src/state/history.ts";
 import { MIXED_CLUSTER as CLUSTER } from "../../support/cluster/mixed-cluster.ts";
+import { testVolumes } from "../../support/cluster/builders.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1_812);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 60);
@@ -53,14 +54,14 @@ t.test("a full pool takes no new disks, and does not hold back VMs whose disks e
   state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools } } });
   const vm = state.vms.get(request.vms[0]!)!;
   const disks = vm.definition.disks.map((disk) => ({ ...disk, source: null }));
-  const fresh: Vm = { ...vm, definition: { ...vm.definition, disks }, written: {} };
+  const fresh: Vm = { ...vm, definition: { ...vm.definition, disks }, homeNodeId: null };
   state.write({ table: "vms", key: vm.id, row: fresh });
   t.match(planPlacements(state, request, "s").rejections, [
     { reasons: [{ code: "pool-full", detail: "n1: pool fast is too full for new disks" }] },
   ]);
   t.match(explainWhyNot(state, vm.id, null), [{ fits: false, possible: true, changes: [{ text: /^free up space on n1 \(pool fast/ }] }]);
   t.same(planPlacements(state, { ...request, kind: "recover" }, "s").rejections, [], "failover");
-  state.write({ table: "vms", key: vm.id, row: { ...fresh, written: { [disks[0]!.target]: 1 } } });
+  for (const [key, row] of testVolumes(fresh).volumes) state.write({ table: "volumes", key, row });
   t.same(planPlacements(state, request, "s").rejections, [], "restart");
 });
 

@@ -1,13 +1,13 @@
 import t from "tap";
 import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
-import { buildVmVolumes } from "../../../src/model/volume/volume.ts";
+import { buildVmVolumes, type Volume } from "../../../src/model/volume/volume.ts";
 import { clockFindings, medianOffsetMs } from "../../../src/model/health/clock-skew.ts";
 import type { Alert } from "../../../src/model/health/alert.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { quote } from "../../../src/model/messages/message.ts";
 import { diskIn } from "../../state/log.ts";
-import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
+import { testNode, testPool, testView, testVm, testVolumes } from "../../support/cluster/builders.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
 
 function inspection(nodeId: string, changes: Partial<Inspection> = {}): Inspection {
@@ -30,7 +30,11 @@ const nodes = [testNode("n1", {}), testNode("n2", {})];
 const shared = testPool("images", true);
 const local = testPool("local", false);
 
-function codes(vms: Vm[], inspections: Inspection[], rows = vms.flatMap((vm) => buildVmVolumes(vm, 0, 0))): string[] {
+function listRows(vm: Vm, content: Partial<Volume> = vm.history.length > 0 ? { writtenSince: 1 } : {}): Volume[] {
+  return [...testVolumes(vm, content).volumes.values()];
+}
+
+function codes(vms: Vm[], inspections: Inspection[], rows = vms.flatMap((vm) => listRows(vm))): string[] {
   const view = { ...testView(nodes, vms, [shared, local]), volumes: new Map(rows.map((row) => [row.id, row])) };
   return finishSteps(diagnose(view, inspections)).map(({ code, where, subject }) => `${code}: ${where}: ${subject}`);
 }
@@ -92,7 +96,11 @@ t.test("orphaned and lost volumes are found, but not in a pool that could not be
   t.same(codes([stopped], [inspection("n1", { volumes: [volume("p-images")] })]), [], "a stopped VM keeps its disks");
   t.same(codes([{ ...stopped, history: [] }], [inspection("n1")]), [], "one that never ran has none");
   t.match(codes([stopped], [inspection("n1")]), [/^lost-volume/]);
-  t.same(codes([{ ...stopped, givenUp: ["vda"] }], [inspection("n1")]), [], "a disk that was given up is recreated at the next start");
+  t.same(
+    codes([stopped], [inspection("n1")], listRows(stopped, { isGivenUp: true })),
+    [],
+    "a disk that was given up is recreated at the next start",
+  );
   const name = volume("p-images").name;
   t.same(codes([], [inspection("n1", { volumes: [volume("p-images")] }), inspection("n2", { volumes: [volume("p-images")] })]), [
     `orphan-volume: pool images: volume ${name}`,
@@ -108,9 +116,12 @@ t.test("orphaned and lost volumes are found, but not in a pool that could not be
 
 t.test("a lost disk is found while its VM cannot start, and before the first start of a copy", async (t) => {
   for (const state of ["stopped", "pending", "recovering", "failed"] as const) {
-    const find = (changes: Partial<Vm>) => codes([withDisk("images", { state, claim: null, ...changes })], [inspection("n1")]);
+    const find = (changes: Partial<Vm>, content?: Partial<Volume>) => {
+      const vm = withDisk("images", { state, claim: null, ...changes });
+      return codes([vm], [inspection("n1")], listRows(vm, content));
+    };
     t.same(find({}), [`lost-volume: pool images: vm ${ID}`], state);
-    t.same(find({ history: [], written: { vda: 0 } }), [`lost-volume: pool images: vm ${ID}`], state);
+    t.same(find({ history: [] }, { writtenSince: 0 }), [`lost-volume: pool images: vm ${ID}`], state);
     t.same(find({ history: [] }), [], state);
   }
 });

@@ -21,7 +21,6 @@ import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 import { Cluster, disk, GIB, HA, NODE, POOLS } from "./cluster.ts";
-import { markWritten } from "../../../src/model/volume/written-disks.ts";
 
 const MINUTE_MS = 60_000;
 const failOver = (acceptLoss = false): Command => ({ type: "vm.fail-over", vmId: "v", acceptLoss });
@@ -241,7 +240,7 @@ t.test("added and removed disks", async (t) => {
   log.ok(failOver(true));
   log.ok(cluster.promotion(), { origin: "n3" });
   t.notOk(cluster.listFiles().includes(uncommitted), "a file that no sync has committed is never used");
-  t.ok(log.vm("v").givenUp?.includes("vdc"));
+  t.match(log.content("v"), { vdc: "given up" });
   t.same(cluster.listCopies(), ["n3 deleting"], "the copy of vdb is in the trash instead");
 });
 
@@ -574,7 +573,7 @@ for (const [vdc, writes, source] of [
       log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
       log.place("v", "n2");
       log.done("v", "power-on");
-      log.state.write({ table: "vms", key: "v", row: markWritten(log.vm("v"), log.vm("v").generation) });
+      log.state.write({ table: "volumes", key: log.volume("v", "vdc").id, row: { ...log.volume("v", "vdc"), writtenSince: 1 } });
       const file = log.state.volumes.find("byFile", "shared/base.raw")[0]!;
       if (writes) log.create("db", { vdc, disks: [{ ...copy, pool: "shared", sizeBytes: null, clone: false }] }, "off");
       else log.state.write({ table: "volumes", key: file.id, row: { ...file, writerVdc: vdc } });

@@ -1,7 +1,6 @@
 /** What rows remember of disks: whose data may be the only copy, and what it takes to give them up. */
 import t from "tap";
 import { isDispatched } from "../../../src/model/task/task.ts";
-import { isWritten } from "../../../src/model/volume/written-disks.ts";
 import { mentions } from "../../support/messages.ts";
 import { CommandLog, diskIn, expiry, pool } from "../log.ts";
 
@@ -25,13 +24,13 @@ function begin(log: CommandLog): void {
 t.test("a disk counts as written once a start begins, unless that start is undone", (t) => {
   const log = cluster();
   log.place("v", "n1");
-  t.notOk(isWritten(log.vm("v"), "vda"));
+  t.same(log.content("v"), {});
   begin(log);
   const first = log.vm("v").generation;
-  t.same(log.vm("v").written, { vda: first }, "its own disk; a source used in place is nobody's to make");
+  t.same(log.content("v"), { vda: first }, "its own disk; a source used in place is nobody's to make");
   log.fails("v");
   while (log.vm("v").claim !== null) log.done("v", log.sent("v"));
-  t.same(log.vm("v").written, {}, "undone: the volume was taken back, and the next start makes another");
+  t.same(log.content("v"), {}, "undone: the volume was taken back, and the next start makes another");
 
   log.nowMs += 60_000;
   log.place("v", "n1");
@@ -39,12 +38,12 @@ t.test("a disk counts as written once a start begins, unless that start is undon
   log.suspect("n1");
   log.expire("n1");
   const second = log.vm("v").generation;
-  t.same(log.vm("v").written, { vda: second }, "its node died during the start: the guest may have run");
+  t.same(log.content("v"), { vda: second }, "its node died during the start: the guest may have run");
   log.place("v", "n2");
   begin(log);
   log.fails("v");
   while (log.vm("v").claim !== null) log.done("v", log.sent("v"));
-  t.same(log.vm("v").written, { vda: second }, "an undone start takes nothing from the ones before");
+  t.same(log.content("v"), { vda: second }, "an undone start takes nothing from the ones before");
   t.same(log.replayed(7).vms.get("v"), log.vm("v"));
   t.end();
 });
@@ -75,12 +74,11 @@ t.test("a lost disk stops the retries at once, and can be replaced with a new on
     violations: [{ message: "VM v does not own a disk named vdb" }],
   });
   log.ok(replace);
-  t.match(log.vm("v"), { givenUp: ["vda"], written: {} });
+  t.same(log.content("v"), { vda: "given up" });
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   log.place("v", "n2");
-  t.same(log.vm("v").givenUp, ["vda"], "until a start gets as far as a guest");
+  t.same(log.content("v"), { vda: "given up" }, "until a start gets as far as a guest");
   begin(log);
-  t.equal(log.vm("v").givenUp, undefined);
-  t.same(log.vm("v").written, { vda: log.vm("v").generation });
+  t.same(log.content("v"), { vda: log.vm("v").generation });
   t.end();
 });

@@ -190,7 +190,8 @@ t.test("disks are added to and removed from a running VM, and removed ones go to
   );
   t.match(log.refused(deleteResource("pool", "p-shared")), { kind: "precondition" });
   plug(log, "v");
-  t.match(log.vm("v"), { definition: { disks: [disk, more, other] }, written: { vda: Number, vdb: Number } });
+  t.match(log.vm("v"), { definition: { disks: [disk, more, other] } });
+  t.match(log.content("v"), { vda: Number, vdb: Number });
   t.notOk("nextDefinition" in log.vm("v") || "plugging" in log.vm("v"));
   t.same([log.state.volumes.find("byFile", "shared/a.iso").length, log.state.volumes.find("byFile", "shared/b.iso").length], [0, 1]);
 
@@ -202,7 +203,7 @@ t.test("disks are added to and removed from a running VM, and removed ones go to
   log.done("v", "power-off");
   const removed = { vmId: null, state: "ready", removed: { vm: "v", atMs: Number }, vdc: "default" };
   t.match(log.state.volumes.get(id), removed);
-  t.notOk(Object.hasOwn(log.vm("v").written ?? {}, "vdb"));
+  t.notOk(Object.hasOwn(log.content("v"), "vdb"));
   t.equal(log.state.vdcUsage("default").diskBytes, 2 * GIB, "what is in the trash counts");
 
   // Its data are there for whoever wants them back, and then nothing deletes them.
@@ -450,7 +451,7 @@ t.test("what waits for a restart keeps its place, and a new disk does not count 
   log.ok(to(log, "v", { disks: [{ ...disk, serial: "root" }, vdb!, vdc!] }));
   plug(log, "v", ["vda", "vdc"]);
   t.match(log.vm("v").definition.disks, [{ target: "vda" }, { target: "vdb" }]);
-  t.same(Object.keys(log.vm("v").written!), ["vda", "vdb"]);
+  t.same(Object.keys(log.content("v")), ["vda", "vdb"]);
 });
 
 t.test("a copy that waits to replace a file used in place does not count as written", async (t) => {
@@ -459,7 +460,7 @@ t.test("a copy that waits to replace a file used in place does not count as writ
   log.running("v", "n1", { disks: [disk, inPlace] });
   log.ok(to(log, "v", { disks: [disk, { ...inPlace, clone: true }] }));
   plug(log, "v", ["vdb"]);
-  t.same(Object.keys(log.vm("v").written!), ["vda"]);
+  t.same(Object.keys(log.content("v")), ["vda"]);
 });
 
 t.test("a VM does not migrate away from a local file that it gets at its next start", async (t) => {

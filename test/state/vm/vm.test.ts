@@ -460,7 +460,7 @@ t.test("a start that is cancelled long after its guest began to run keeps the di
       jobs: [{ state: "undone" }, { name: "configure", state: disks }, { state: "undone" }],
     });
     t.match(log.vm("v"), { state: "stopped", claim: null });
-    const known = [log.volume("v").state, log.vm("v").written?.["vda"] !== undefined];
+    const known = [log.volume("v").state, log.volume("v").writtenSince !== undefined];
     t.same(known, disks === "done" ? ["ready", true] : ["planned", false], "the state knows whether the disk has data");
   }
   t.end();

@@ -130,7 +130,7 @@ t.test("a failed start does not make an attached volume replaceable", async (t) 
   runOnce(log, "w", [vda, vdb]);
   log.ok(setDisks(log, "w", [vda]));
   log.ok(setDisks(log, "w", [vda, diskOn(keepVolume(log))]));
-  t.same(log.vm("w").givenUp, []);
+  t.notOk(Object.values(log.content("w")).includes("given up"));
   log.ok({ type: "vm.desire", vmId: "w", action: "start", nodeId: null });
   log.place("w", "n1");
   log.done("w", "configure");

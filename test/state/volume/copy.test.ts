@@ -43,7 +43,8 @@ t.test("a rollback replaces disks, UEFI state and configuration at once, and can
   t.same([vmFiles(log), log.vm("v").definition.cpus], [before, 2], "nothing changes during the copy");
   for (const command of [desire("start"), desire("delete"), rollback("s1")]) t.match(log.refused(command), { code: "disks-not-ready" });
   answer(log, id);
-  t.match(log.vm("v"), { state: "stopped", definition: { name: "renamed", cpus: 1 }, nextDefinition: undefined, written: { vda: 0 } });
+  t.match(log.vm("v"), { state: "stopped", definition: { name: "renamed", cpus: 1 }, nextDefinition: undefined });
+  t.same(log.content("v"), { vda: 0 });
   t.equal(log.volume("v").id, volumeId, "the volume keeps its id");
   t.equal(new Set([...vmFiles(log), ...before, ...snapshotFiles(log, "s1")]).size, 2 + 3 + 2, "no file is shared");
 
@@ -275,7 +276,8 @@ t.test("a clone holds its name while it is copied, and disappears if the copy fa
   t.equal(log.state.vms.has("copy"), false);
 
   run(log, clone(log, "copy"));
-  t.match(log.vm("copy"), { state: "pending", homeNodeId: "n2", underHa: false, written: { vda: 0 } });
+  t.match(log.vm("copy"), { state: "pending", homeNodeId: "n2", underHa: false });
+  t.same(log.content("copy"), { vda: 0 });
   t.not(log.volume("copy").id, log.volume("v").id);
   t.match(log.volume("copy"), { vmId: "copy", state: "ready", nodeId: null, vdc: "shop" });
 });

@@ -213,7 +213,8 @@ t.test("a file that is used in place is taken over, and the original stays priva
   t.same(log.vm("v").definition, before.definition, "not without a copy");
   log.ok(takeOver("local"));
   copy(log);
-  t.match(log.vm("v"), { definition: { disks: [{ source: null, clone: true, sizeBytes: 4_096 }] }, written: { vda: 0 } });
+  t.match(log.vm("v"), { definition: { disks: [{ source: null, clone: true, sizeBytes: 4_096 }] } });
+  t.same(log.content("v"), { vda: 0 });
   t.same(volumes(log), ["local/old.raw ready n2", "local/vol-ID.raw ready v"]);
   t.notOk([...log.state.volumes.values()].some(isUnowned));
   t.ok(findContinuedDisk(log.state, before, log.volume("v").file), "a restored state recognizes the copy");

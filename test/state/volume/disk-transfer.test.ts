@@ -213,7 +213,7 @@ t.test("a live migration copies local disks, even if the quota is used up", asyn
   const nvram = (): string => diskFileName(log.state, "v", listNvramDisks(log.vm("v").definition)[0]!);
   const before = nvram();
   const task = start(log, migrate(log, "n3"));
-  t.strictSame(files(log), { "n2 in use": 2, "n3 making": 3 });
+  t.strictSame(files(log), { "n2 in use": 3, "n3 making": 3 });
   log.report("v", { kind: "handed-over", generation: log.vm("v").generation });
   t.strictSame(files(log), { "n3 in use": 3, "n2 trash": 3 }, "the old files stay until the guest runs on the new ones");
   t.not(nvram(), before);

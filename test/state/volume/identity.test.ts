@@ -6,6 +6,7 @@ import type { Volume } from "../../../src/model/volume/volume.ts";
 import { previewDestruction } from "../../../src/state/apply.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
+import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { type CommandLog, diskIn } from "../log.ts";
 import { change, cluster, rollback, run, snapshot, stop } from "./copy-steps.ts";
 
@@ -165,3 +166,22 @@ t.test(
     t.notOk(log.state.volumes.has(volumeId));
   },
 );
+
+t.test("UEFI and TPM state has its rows from the start, and a TPM that returns has its file", async (t) => {
+  const log = cluster("shared", { firmware: "uefi", tpm: true });
+  const listState = (vmId: string): Volume[] => [...log.state.volumes.values()].filter(({ id }) => id.startsWith(`${vmId}-`));
+  log.create("new", { vdc: "shop", firmware: "uefi", disks: [diskIn("shared")] }, "off");
+  t.match(listState("new"), [{ file: "vm-new-nvram.raw", state: "planned" }]);
+  t.match(listState("v"), [
+    { file: "vm-v-nvram.raw", state: "ready" },
+    { file: "vm-v-tpm.raw", writtenSince: Number },
+  ]);
+  stop(log);
+  const { tpm: _, ...definition } = log.vm("v").definition;
+  const removal: Command = { type: "vm.set", vmId: "v", definition };
+  log.ok(removal, { acceptedLosses: acceptAllLosses(log.state, removal) });
+  change(log, { tpm: true });
+  t.match(listState("v")[1], { file: "vm-v-tpm.raw", isGivenUp: true, writtenSince: undefined });
+  for (const source of ["shared/vm-v-tpm.raw", "shared/vm-v-nvram.raw"])
+    t.throws(() => log.create("thief", { vdc: "shop", disks: [inPlace(source)] }, "off"), /UEFI or TPM state/);
+});

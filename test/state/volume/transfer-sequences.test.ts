@@ -84,17 +84,6 @@ t.test("TPM state follows a cold migration even if the VM has no UEFI variables 
   t.same([findTpm(log).pool, findAttachedVolume(log.state, "v", findTpm(log))?.pool], ["shared", "shared"]);
 });
 
-t.test("a cold migration reads TPM state from the pool in which the VM uses it", async (t) => {
-  const log = cluster("local", { tpm: true });
-  stop(log);
-  run(log, rehome("n3"), { copied: ["vda", "tpm"] });
-  // As after a live move during which the VM had no TPM.
-  const row = findAttachedVolume(log.state, "v", findTpm(log))!;
-  log.state.write({ table: "volumes", key: row.id, row: { ...row, pool: "shared" } });
-  log.ok(rehome("n1"));
-  t.equal(log.state.volumes.get(row.id)?.pool, "local");
-});
-
 t.test("TPM state does not move to a file name that the trash is about to delete", async (t) => {
   const log = cluster("local", { tpm: true });
   stop(log);

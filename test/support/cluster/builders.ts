@@ -8,6 +8,8 @@ import type { View } from "../../../src/model/view.ts";
 import type { Vm, VmDefinition, VmState } from "../../../src/model/vm/vm.ts";
 import { quote } from "../../../src/model/messages/message.ts";
 import { State } from "../../../src/state/state.ts";
+import { buildVmVolumes, type Volume } from "../../../src/model/volume/volume.ts";
+import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 
 export interface TestNodeOptions extends Partial<NodeInfo> {
   state?: NodeState;
@@ -142,4 +144,11 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
     nodeIdByName: new Map(nodes.map((node) => [node.name, node.id])),
     poolIdByName: new Map(pools.map((pool) => [pool.name, pool.id])),
   };
+}
+
+/** The rows of the VM's own disks and of its UEFI and TPM state, each with these changes. */
+export function testVolumes(vm: Vm, changes: Partial<Volume> = {}): { volumes: Map<string, Volume> } {
+  const disks = [...vm.definition.disks, ...listNvramDisks(vm.definition)];
+  const rows = buildVmVolumes({ ...vm, definition: { ...vm.definition, disks } }, 0, 0);
+  return { volumes: new Map(rows.map((row) => [row.id, { ...row, state: "ready", ...changes }])) };
 }

@@ -28,9 +28,17 @@ import {
 } from "../../../model/volume/nvram.ts";
 import { getPoolDriver } from "../../../model/pool/drivers.ts";
 import { getCacheMode, getSpaceLevel, hasFiles } from "../../../model/pool/pool.ts";
-import { diskFileName, findAttachedVolume, mayHoldData, type Volume, mustExist, volumeReference } from "../../../model/volume/volume.ts";
+import {
+  diskFileName,
+  findAttachedVolume,
+  mayHoldData,
+  type Volume,
+  mustExist,
+  volumeReference,
+  isGivenUp,
+  isWritten,
+} from "../../../model/volume/volume.ts";
 import { isGeneratedFileName } from "../../../model/volume/names.ts";
-import { isWritten } from "../../../model/volume/written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "../../../model/volume/own-disk.ts";
 import type { View } from "../../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
@@ -122,7 +130,7 @@ interface DiskPlan {
  */
 export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
   const inUse = vm.definition.disks
-    .filter((disk) => !isOwnDisk(disk) || isWritten(vm, disk.target))
+    .filter((disk) => !isOwnDisk(disk) || isWritten(view, vm, disk))
     .map((disk) => pools.get(diskPoolName(disk)));
   return await prepareVolumes(view, vm, pools, options).catch((error: unknown) => rethrowAsWait(error, inUse));
 }
@@ -173,11 +181,10 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
       continue;
     }
     if (arriving) throw notFound(`volume in pool ${step.pool.pool.name}`, step.name);
-    const { target } = step.disk;
     const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || mayHoldData(view, vm, step.disk);
     // With empty NVRAM, OVMF falls back to the default boot path, so the guest still boots.
     const isExpendable = isUefiVariables(step.disk) || (step.disk.type === "swap" && vm.memoryImage === undefined);
-    if (wasThere && !isExpendable && vm.givenUp?.includes(target) !== true) throw diskLostError(vm, step);
+    if (wasThere && !isExpendable && !isGivenUp(view, vm, step.disk)) throw diskLostError(vm, step);
     missing.add(step);
   }
 
@@ -249,7 +256,8 @@ function toAttachment(disk: DiskDefinition, source: DiskAttachment["source"], ca
 export async function rollbackPrepare(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
   const generation = claimGeneration(vm);
   const owner = vmOwner(vm.id);
-  const isNew = (disk: DiskDefinition): boolean => isOwnDisk(disk) && (vm.written?.[disk.target] ?? generation) >= generation;
+  const isNew = (disk: DiskDefinition): boolean =>
+    isOwnDisk(disk) && (findAttachedVolume(view, vm.id, disk)?.writtenSince ?? generation) >= generation;
   const disks: DiskDefinition[] = [];
   // Waiting for a pool that has failed would hold the claim, and with it a forced stop or a failover to a replica.
   for (const [name, inPool] of Map.groupBy(vm.definition.disks, diskPoolName))
@@ -449,10 +457,11 @@ function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, a
 }
 
 /** True for a damaged file without data that anyone needs. It is deleted, and created again. */
-function isReplaceable({ givenUp = [], memoryImage }: Vm, { disk, pool, expected }: DiskPlan, { sizeBytes }: VolumeInfo): boolean {
+function isReplaceable({ memoryImage }: Vm, { disk, pool, expected }: DiskPlan, { sizeBytes }: VolumeInfo): boolean {
   if (!hasFiles(pool.pool)) return false;
-  if (disk.type === "swap" && memoryImage === undefined) return sizeBytes < (expected.measured?.lengthBytes ?? 1);
-  return sizeBytes === 0 && disk.format === "raw" && (isUefiVariables(disk) || givenUp.includes(disk.target));
+  if (isUefiVariables(disk) || (disk.type === "swap" && memoryImage === undefined))
+    return sizeBytes < (expected.measured?.lengthBytes ?? 1);
+  return sizeBytes === 0 && disk.format === "raw" && expected.volume?.isGivenUp === true;
 }
 
 /** A disk that was attached or copied may have neither a size nor a source. If it has been given up, it gets the size that its volume had. */

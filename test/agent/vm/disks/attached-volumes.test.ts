@@ -10,7 +10,7 @@ import type { Vm } from "../../../../src/model/vm/vm.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
 import { diskIn } from "../../../state/log.ts";
 import { errorOf, faultOf, poolRow } from "../../../storage/support.ts";
-import { testVm } from "../../../support/cluster/builders.ts";
+import { testVm, testVolumes } from "../../../support/cluster/builders.ts";
 import { DiskLostError } from "../../../../src/agent/vm/disks/errors.ts";
 
 function vm(id: string, generation: number): Vm {
@@ -44,17 +44,16 @@ t.test("a volume that moved to another VM keeps its file, and a node with the ol
   t.type(await errorOf(prepareDisks(current, vm("second", 3), b)), DiskLostError, "a missing file is not replaced with an empty one");
   await writeFile(path, "");
   await t.rejects(prepareDisks(current, vm("second", 4), b), { message: /is an empty file/ }, "nor does one grow into a blank disk");
-  await t.resolves(prepareDisks(current, { ...vm("second", 5), givenUp: ["vda"] }, b));
+  await t.resolves(prepareDisks(rows({ ...current.volumes.get("data"), isGivenUp: true }), vm("second", 5), b));
 });
 
 t.test("a VM waits for a network pool that is down, instead of failing to start", async (t) => {
   const dir = await openPool(poolRow(t.testdir()), { nodeId: "a", mayInitialise: true });
   const marks = { add: () => Promise.reject(unavailable("injected", "no quorum")) };
-  const prepare = (kind: string, written: Record<string, number>): Promise<unknown> => {
+  const prepare = (kind: string, content: Partial<Volume>): Promise<unknown> => {
     const pools = new Map([["p", Object.create(dir, { pool: { value: { ...dir.pool, kind } }, marks: { value: marks } }) as typeof dir]]);
-    const row = testVm("web", { disks: [{ ...diskIn("p"), sizeBytes: 4_096 }] }, {});
-    return errorOf(prepareDisks({ volumes: new Map() }, { ...vm("web", 2), definition: row.definition, written }, pools));
+    return errorOf(prepareDisks(testVolumes(vm("web", 2), content), vm("web", 2), pools));
   };
-  t.ok((await prepare("rbd", { vda: 1 })) instanceof PoolStalledError);
+  t.ok((await prepare("rbd", { writtenSince: 1 })) instanceof PoolStalledError);
   t.notOk((await prepare("rbd", {})) instanceof PoolStalledError, "a first start fails as usual");
 });

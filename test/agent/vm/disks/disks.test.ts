@@ -10,12 +10,12 @@ import { conflict, unavailable } from "../../../../src/base/errors.ts";
 import { hasSwtpm } from "../../../../src/hypervisor/process/tpm.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../../src/hypervisor/firmware.ts";
 import type { BootDefinition, DiskDefinition, Firmware, Vm } from "../../../../src/model/vm/vm.ts";
-import { quote } from "../../../../src/model/messages/message.ts";
 import { errorWith } from "../../../support/messages.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
 import type { StoragePool } from "../../../../src/storage/pool.ts";
 import { errorOf, faultOf, poolRow } from "../../../storage/support.ts";
 import { DiskLostError } from "../../../../src/agent/vm/disks/errors.ts";
+import { testVolumes } from "../../../support/cluster/builders.ts";
 
 const ID = "0b5c1f0e-0000-4000-8000-000000000001";
 const KIB = 1024;
@@ -322,22 +322,17 @@ await t.test("a lost volume is not recreated", async (t) => {
 await t.test("a disk counts as lost even if its mark is gone too, and only an operator can have it recreated", async (t) => {
   const { folder, a } = await twoNodes(t);
   const raw = join(folder, `vm-${ID}-vda.raw`);
-  const written = { ...vm(1, [disk()]), written: { vda: 1 } };
-  t.ok((await errorOf(prepareDisks(NO_ROWS, written, a))) instanceof DiskLostError, "nothing in the pool tells of it");
-  const before = { state: "running" as const, atMs: 0, nodeId: "a", generation: 1, why: quote("") };
-  t.ok(
-    (await errorOf(prepareDisks(NO_ROWS, { ...vm(2, [disk()]), history: [before] }, a))) instanceof DiskLostError,
-    "a VM that has only its history, as an adopted one does",
-  );
+  const written = testVolumes(vm(1, [disk()]), { writtenSince: 1 });
+  t.ok((await errorOf(prepareDisks(written, vm(1, [disk()]), a))) instanceof DiskLostError, "nothing in the pool tells of it");
 
   await prepareDisks(NO_ROWS, vm(3, [disk()]), a);
   await rm(raw);
-  const givenUp = { ...vm(4, [disk()]), written: {}, givenUp: ["vda"] };
-  await prepareDisks(NO_ROWS, givenUp, a);
+  const givenUp = testVolumes(vm(4, [disk()]), { isGivenUp: true });
+  await prepareDisks(givenUp, vm(4, [disk()]), a);
   t.equal(await readFile(raw, "utf8"), "b".repeat(4 * KIB), "made anew from its source");
-  await rollbackPrepare(NO_ROWS, givenUp, a);
+  await rollbackPrepare(givenUp, vm(4, [disk()]), a);
   t.notOk((await ours(folder)).includes(`vm-${ID}-vda.raw`));
-  await prepareDisks(NO_ROWS, { ...vm(5, [disk()]), written: {} }, a);
+  await prepareDisks(NO_ROWS, vm(5, [disk()]), a);
 });
 
 await t.test("a rollback keeps a disk that was written to or replaced after the start created it", async (t) => {
@@ -349,8 +344,12 @@ await t.test("a rollback keeps a disk that was written to or replaced after the 
   t.equal(await readFile(raw, "utf8"), "w".repeat(4 * KIB), "its guest ran, though nobody knows");
   await rm(raw);
   t.ok((await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), a))) instanceof DiskLostError, "and is remembered");
-  const withoutImage = { ...vm(2, [disk({ source: "p/gone.raw" })]), written: { vda: 1 } };
-  t.ok((await errorOf(prepareDisks(NO_ROWS, withoutImage, (await twoNodes(t)).a))) instanceof DiskLostError, "also if its image is gone");
+  const withoutImage = vm(2, [disk({ source: "p/gone.raw" })]);
+  t.ok(
+    (await errorOf(prepareDisks(testVolumes(withoutImage, { writtenSince: 1 }), withoutImage, (await twoNodes(t)).a))) instanceof
+      DiskLostError,
+    "also if its image is gone",
+  );
 
   await writeFile(raw, Buffer.alloc(4 * KIB, "r"));
   await rollbackPrepare(NO_ROWS, vm(2, [disk()]), a);
