@@ -25,6 +25,7 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
       size: 10GiB              # at least the size of the source; required for an empty disk
       # target: vda  bus: virtio  format: qcow2  device: disk  readonly: false  cache: default
       # serial: data-1 is the serial number that the guest sees, as in /dev/disk/by-id
+      # backup: false leaves the disk out of backups
       # limits: {iops: 500, bandwidth: 100MiB} per second; also read-iops, write-bandwidth and so on
       # save: yes copies the disk back to its source when the VM is deleted; or name a new POOL/FILE
       # policy: {replicas: 3, thick: false, zones: [a, b]} applies in the cluster storage

@@ -750,6 +750,7 @@ export const comments: Readonly<Record<string, string>> = {
   "DiscoveredVolumeStore.kind": "One of: volume-group, thin-pool, zfs-pool.",
   "DiscoveryService.DescribeHost": "Lists a node's hypervisor, unmanaged VMs, devices and storage, each with the command that puts it to use. It changes nothing.",
   "DiscoveryService.ListPoolSources": "Lists the disks, LUNs, volume groups, thin pools and ZFS pools of all nodes, for a new pool. It changes nothing.",
+  "Disk.backup": "Whether backups contain the disk. A restore in place keeps a disk that they leave out as it is. The default is true, except for a shareable\ndisk and a host block device. Changes apply immediately.",
   "Disk.bus": "One of: virtio, sata, scsi, ide, nvme, pvscsi, fdc, or empty. A VM with an NVMe disk cannot be live-migrated or suspended.",
   "Disk.cache": "One of: none, writeback, writethrough, default, or empty.",
   "Disk.clone": "If true (the default), the VM gets its own copy of the source, which is deleted with the VM.",

@@ -8,6 +8,9 @@ export const FIRMWARE_FILES: Readonly<Record<Firmware, { code: string; settings:
   "uefi-secure": { code: "/usr/share/OVMF/OVMF_CODE_4M.ms.fd", settings: "/usr/share/OVMF/OVMF_VARS_4M.ms.fd" },
 };
 
+/** The size of each `settings` file. */
+export const FIRMWARE_SETTINGS_BYTES = 528 * 1_024;
+
 /** The firmware types available on this host, sorted. */
 export function installedFirmwares(): Firmware[] {
   const all = Object.entries(FIRMWARE_FILES) as [Firmware, { code: string; settings: string }][];

@@ -8,6 +8,7 @@
 import { isNvram, listNvramDisks } from "../../src/model/volume/nvram.ts";
 import { isOmittedDisk, isOwnDisk } from "../../src/model/volume/own-disk.ts";
 import { diskVolumeId, findOwnerId, isInternalVolume, type Volume, volumeNodeId, volumeReference } from "../../src/model/volume/volume.ts";
+import type { DiskDefinition } from "../../src/model/vm/vm.ts";
 import type { View } from "../../src/model/view.ts";
 import type { JobParams } from "../../src/model/task/worker-jobs.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
@@ -94,7 +95,7 @@ export class DataModel {
   /** A disk of the VM that has data, and whose volume the backup cannot contain. */
   findDiskNotIn(backupId: string, vmId: string): string | undefined {
     const contained = this.#backedUpVolumes.get(getOriginalId(backupId));
-    const disks = [...this.#listDisks(vmId)].filter(([target, id]) => !isNvram({ target }) && this.hasData(id));
+    const disks = [...listBackedUpVolumes(this.#view, vmId)].filter(([target, id]) => !isNvram({ target }) && this.hasData(id));
     return disks.find(([, id]) => contained?.includes(id) === false)?.[0];
   }
 
@@ -214,10 +215,10 @@ export class DataModel {
         const { into, disks, backupId } = command;
         const read = (target: string): Expected => this.#backups.get(getOriginalId(backupId))?.get(target);
         if (into.kind === "volume") return onTaskEnd(() => new Map([["", read(into.target)]]), lone);
-        const targets = (into.kind === "vm" ? into.targets : undefined) ?? [
-          ...disks.map(({ target }) => target),
-          ...(this.#backups.get(getOriginalId(backupId))?.keys() ?? []),
-        ];
+        const vm = this.#view.vms.get(into.vmId);
+        const kept = (vm?.nextDefinition ?? vm?.definition)?.disks.filter(isExcluded).map(({ target }) => target) ?? [];
+        const stored = [...disks.map(({ target }) => target), ...(this.#backups.get(getOriginalId(backupId))?.keys() ?? [])];
+        const targets = (into.kind === "vm" ? into.targets : undefined) ?? stored.filter((target) => !kept.includes(target));
         return onTaskEnd(
           () => new Map(targets.map((target) => [target, read(target)])),
           () => this.#listDisks(into.vmId),
@@ -270,9 +271,10 @@ export class DataModel {
   #followBackup(taskId: string, vmId: string): void {
     const listBackups = (): string[] => [...(this.#view.vmBackupsByVm.get(vmId) ?? [])].filter((id) => !isCopy({ id }));
     let earlier = listBackups();
-    const requested = this.#listDisks(vmId);
+    const listDisks = (): Disks<string> => listBackedUpVolumes(this.#view, vmId);
+    const requested = listDisks();
     this.#follow(
-      () => this.#read(this.#listDisks(vmId)),
+      () => this.#read(listDisks()),
       false,
       (seen) => {
         const task = this.#view.tasks.get(taskId);
@@ -280,10 +282,10 @@ export class DataModel {
         earlier = listBackups();
         if (task?.state !== "done" || id === undefined) return task?.endedAtMs === null ? undefined : null;
         for (const [target, held] of seen)
-          if (isExcused("disk that changed during a backup", !requested.has(target) || !this.#listDisks(vmId).has(target)))
+          if (isExcused("disk that changed during a backup", !requested.has(target) || !listDisks().has(target)))
             seen.set(target, unite(held, new Set([""])));
         this.#backups.set(id, seen);
-        this.#backedUpVolumes.set(id, [...requested.values(), ...this.#listDisks(vmId).values()]);
+        this.#backedUpVolumes.set(id, [...requested.values(), ...listDisks().values()]);
         // Only a restore shows which disks it has.
         return null;
       },
@@ -452,7 +454,7 @@ export function listVmVolumes({ vms }: View, vmId: string): Disks<string> {
   return new Map(disks.map((disk) => [disk.target, diskVolumeId(vmId, disk)]));
 }
 
-/** Also those that it uses in place, which no snapshot or backup contains. */
+/** Also those that it uses in place, which no snapshot contains. */
 export function listGuestVolumes(view: View, vmId: string): Disks<string> {
   const volumes = listVmVolumes(view, vmId);
   const vm = view.vms.get(vmId);
@@ -464,6 +466,16 @@ export function listGuestVolumes(view: View, vmId: string): Disks<string> {
     if (row !== undefined) volumes.set(disk.target, row.id);
   }
   return volumes;
+}
+
+/** Those that a backup must contain. */
+export function listBackedUpVolumes(view: View, vmId: string): Disks<string> {
+  const excluded = view.vms.get(vmId)?.definition.disks.filter(isExcluded) ?? [];
+  return new Map([...listGuestVolumes(view, vmId)].filter(([target]) => excluded.every((disk) => disk.target !== target)));
+}
+
+function isExcluded({ backup, shareable }: DiskDefinition): boolean {
+  return shareable === true ? backup !== true : backup === false;
 }
 
 /** The volumes whose files should hold what the model says, now. */

@@ -143,6 +143,9 @@ export const FILE_OPERATIONS: readonly (readonly [Generate, number])[] = [
   [(pick) => ((vm, target) => `vm set ${vm} --save ${target}=${pickSaveTarget(pick)}`)(...pick.vmDisk()), 4],
   [(pick) => `vm rename ${pick.vm()} ${pick.oneOf(...NAMES.vms)}`, 6],
   [(pick) => `restore ${pick.oneOf(...NAMES.vms)} --force`, 3],
+  [(pick) => ((vm, target) => `vm set ${vm} --set-disk ${target},backup=${pick.oneOf("false", "true", "none")}`)(...pick.vmDisk()), 6],
+  [(pick) => `backup create ${pick.vm()} --store store`, 8],
+  [(pick) => `restore ${pick.backup().vmName} --force`, 6],
   // Otherwise the first few VMs would take all the places.
   [(pick) => `vm delete ${pick.vm()} ${pick.maybe("--now")}`, 10],
 ];

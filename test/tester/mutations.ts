@@ -40,6 +40,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "bug",
     script: "keepers-in-turn.txt",
   },
+  "a backup leaves out the disks in place": {
+    edits: [["agent/capture/sources.ts", "isBackup === true ?", "!MUTATED && $&"]],
+    causes: "data loss|backup|wrong data",
+    script: "backup-of-disks-in-place.txt",
+  },
   "a backup keeps the name that its VM had": {
     edits: [["state/backup/names.ts", "if (own.length === 0) return;", "if (MUTATED) return; $&"]],
     causes: "wrong backup",

@@ -70,10 +70,8 @@ await t.test("a restore test", async (t) => {
 });
 
 await t.test("disks and failover", async (t) => {
-  await press(cell("old", "Disks"), "Take over a disk");
-  t.match(await cell("old", "Disks").innerText(), "seen by");
   const gap = cell("old", "Survives its node");
   await ask(createPool({ id: "vms", name: "vms", path: "/mnt/vms", shared: true }));
-  await press(gap, "Move the disks");
+  await press(gap, "Take over a disk");
   t.match(await gap.innerText(), "not yet activated HA", "only what a real agent does is left");
 });

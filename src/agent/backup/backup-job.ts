@@ -13,13 +13,12 @@ import {
 } from "../../model/backup/backup.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
-import { diskVolumeId } from "../../model/volume/volume.ts";
 import type { JobParams } from "../../model/task/worker-jobs.ts";
 import type { BackupManifest, BackupStore, DiskToStore, PendingBackup, StoreCall } from "../../storage/backup/contract.ts";
 import type { CapturedDisk } from "../capture/contract.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
-import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
+import { describeLeftOutDisks, getBackupVolumeId } from "../../model/backup/contents.ts";
 import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
 
@@ -29,7 +28,7 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
       const manifest = (await store.read(params.backupId)) ?? (await writeBackup(context, store, params));
       if (manifest.vmId !== context.task.object.id)
         throw precondition("backup-id-taken", `the store already has a backup ${params.backupId} of another VM`);
-      for (const warning of describeOmittedDisks(manifest.config.definition)) context.step("disk left out", warning);
+      for (const warning of describeLeftOutDisks(manifest.config.definition)) context.step("disk left out", warning);
       context.step("backup stored", `read ${formatBytes(manifest.readBytes)}, added ${formatBytes(manifest.addedBytes)}`);
       return summarizeManifest(manifest);
     }),
@@ -74,7 +73,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
     name: getCheckpointName({ id, atMs: startedAtMs }),
     since: base === null ? null : getCheckpointName(base),
   };
-  const request = { vmId: vm.id, withoutSwap: true, checkpoint, signal, step };
+  const request = { vmId: vm.id, isBackup: true, checkpoint, signal, step };
   let pending: PendingBackup | undefined;
   try {
     const captured = await context.captureVm(request, async (capture) => {
@@ -131,7 +130,7 @@ function toDiskToStore(
 ): DiskToStore {
   const { target } = disk;
   if (location.kind !== "nbd") throw new TypeError(`disk ${target} was not captured as an NBD export`);
-  const volumeId = diskVolumeId(vmId, disk);
+  const volumeId = getBackupVolumeId(vmId, disk);
   const isSameVolume = base?.disks.some((one) => one.target === target && one.volumeId === volumeId) === true;
   const changes = changedRanges === undefined ? (changedContext === null ? null : { changedContext }) : { changedRanges };
   const isIncremental = base !== null && isSameVolume && changes !== null;

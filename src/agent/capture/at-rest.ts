@@ -8,7 +8,7 @@ import { requireUnlocked } from "../../storage/dir/image-locks.ts";
 import { changeBitmaps, readBitmaps } from "../../storage/images/bitmaps.ts";
 import { planBitmaps } from "./checkpoints.ts";
 import { type CaptureContext, type InstantDisk, interruptedError, planSnapshot, reserveScratch } from "./context.ts";
-import type { PlannedSource, Source } from "./sources.ts";
+import type { PlannedSource, PoolSource, Source } from "./sources.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { detachVolumes } from "../vm/disks/pool-access.ts";
 import { openVolume } from "../../storage/open-volume.ts";
@@ -21,7 +21,8 @@ export async function captureAtRest(context: CaptureContext, source: Source): Pr
   const snapshot = await planSnapshot(context, source);
   if (snapshot !== null) return await snapshot.take().then(() => snapshot.open());
   const isTracked = context.request.checkpoint !== undefined && location.format === "qcow2" && !disk.readonly;
-  if (location.kind === "block" && isTracked) return await readInPlace(context, source, await trackOnDevice(context, source, location));
+  if (location.kind === "block" && isTracked && source.pool !== null)
+    return await readInPlace(context, source, await trackOnDevice(context, source, location));
   if (location.kind !== "file") return await readInPlace(context, source, null);
   // The state may say that the VM is stopped while a process still has its disks.
   await requireUnlocked(location.path, "writers", { work: `reading disk ${disk.target}`, timeoutMs: LOCK_CHECK_TIMEOUT_MS });
@@ -31,7 +32,7 @@ export async function captureAtRest(context: CaptureContext, source: Source): Pr
 }
 
 /** A device has no image lock. The attachment keeps other nodes out while its bitmaps change, and having it open keeps out this one. */
-async function trackOnDevice(context: CaptureContext, source: Source, device: BlockAddress): Promise<string | null> {
+async function trackOnDevice(context: CaptureContext, source: PoolSource, device: BlockAddress): Promise<string | null> {
   const { pool, expected } = source;
   const holder = { owner: `capture-${context.vm.id}`, generation: 1 };
   await using _attachment = deferAsync(() => detachVolumes([pool], holder, context));
@@ -54,7 +55,7 @@ export async function capturePlanned(context: CaptureContext, { disk, image }: P
 /** The capture fails if anything writes to the volume before it ends. */
 export async function readInPlace(context: CaptureContext, source: Source, bitmap: string | null): Promise<InstantDisk> {
   const { disk, pool, name, location, sizeBytes } = source;
-  const readVersion = async (): Promise<string> => JSON.stringify((await pool.files?.version(name)) ?? null);
+  const readVersion = async (): Promise<string> => JSON.stringify((await pool?.files?.version(name)) ?? null);
   const before = await readVersion();
   context.checks.push(async () => {
     if ((await readVersion()) !== before) throw interruptedError(context.vm, `disk ${disk.target} was modified`);
@@ -72,7 +73,7 @@ export async function trackChanges(
   bitmaps: readonly Bitmap[] | null,
   apply: (change: BitmapChange) => Promise<void>,
 ): Promise<string | null> {
-  if (checkpoint === undefined || bitmaps === null) return null;
+  if (checkpoint === undefined || bitmaps === null || pool === null) return null;
   // No other volume ever has the path of this device.
   const inode = location.kind === "block" ? location.path : ((await pool.files?.version(name))?.inode ?? "");
   const identity = { vmId: vm.id, target, reference: `${pool.pool.name}/${name}`, inode, sizeBytes };

@@ -6,11 +6,14 @@ import { ignore } from "../../base/failures.ts";
 import type { ControllerHandle, Controllers } from "../../cluster/controller.ts";
 import { toVmConfig } from "../../model/snapshot/snapshot.ts";
 import { findAttachedVolume } from "../../model/volume/volume.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { captureAtRest, capturePlanned } from "./at-rest.ts";
 import { type CaptureContext, type CaptureDeps, type Instant, type InstantDisk, interruptedError } from "./context.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "./contract.ts";
+import { withHostState } from "./host-state.ts";
+import { checkSoleWriter, openInPlace } from "./in-place.ts";
 import { isSteady, RunningCapture } from "./running.ts";
 import { findSources, selectDisks } from "./sources.ts";
 import { createCheckpointSweeper } from "./stale-checkpoints.ts";
@@ -50,7 +53,7 @@ export class Captures {
   async capture<T>(request: CaptureRequest, use: (capture: Capture) => Promise<T>): Promise<T> {
     const { store } = this.#deps;
     const vm = await this.#waitUntilSteady(request);
-    const disks = selectDisks(vm, request.targets).filter(({ type }) => type !== "swap" || request.withoutSwap !== true);
+    const disks = selectDisks(vm, request);
     const files = listFiles(store.view(), vm, disks);
     const failed = new AbortController();
     const signal = AbortSignal.any([request.signal, failed.signal]);
@@ -69,21 +72,24 @@ export class Captures {
     };
     const checkView = (now: View): void => {
       const change = describeChange({ vm, files }, now, disks);
-      if (change !== null) failed.abort(interruptedError(vm, change));
+      const problem = change === null ? checkSoleWriter(now, vm, disks) : interruptedError(vm, change);
+      if (problem !== null) failed.abort(problem);
     };
     cleanup.defer(store.subscribe((change) => checkView(change.view)));
     const requireIntact = async (): Promise<void> => {
-      // With an old state, this node could miss that the VM has started elsewhere.
-      if (vm.claim === null && !signal.aborted) checkView(await store.read({ timeoutMs: READ_TIMEOUT_MS }));
+      // With an old state, this node could miss that the VM, or another that shares a disk, has started elsewhere.
+      if ((vm.claim === null || disks.some(({ shareable }) => shareable)) && !signal.aborted)
+        checkView(await store.read({ timeoutMs: READ_TIMEOUT_MS }));
       signal.throwIfAborted();
       for (const check of context.checks) await check();
     };
     try {
       checkView(store.view());
-      const instant = await takeInstant(context, disks);
+      const take = (): Promise<Instant> => takeInstant(context, disks);
+      const instant = await (request.isBackup === true ? withHostState(context, take) : take());
       if (request.checkpoint !== undefined) unlocked.resolve();
       const captured: CapturedDisk[] = [];
-      for (const { target } of disks)
+      for (const target of new Set([...disks, ...instant.disks.map(({ disk }) => disk)].map((disk) => disk.target)))
         for (const one of instant.disks) if (one.disk.target === target) captured.push(await toCapturedDisk(context, one));
       signal.throwIfAborted();
       const result = await use({ ...instant, config: toVmConfig(vm), disks: captured, signal }).catch(async (error: unknown) => {
@@ -157,7 +163,8 @@ async function takeInstant(context: CaptureContext, disks: readonly DiskDefiniti
   const { vm, clock } = context;
   const pools = await context.pools();
   if (vm.claim === null) await context.takeTurn();
-  const { sources, planned } = await findSources(context.store.view(), vm, disks, pools);
+  const { sources, planned } = await findSources(context.store.view(), vm, disks.filter(isOwnDisk), pools);
+  for (const disk of disks.filter((one) => !isOwnDisk(one))) sources.push(await openInPlace(context, disk));
   if (vm.claim !== null) return await new RunningCapture(context, { vmId: vm.id, generation: vm.claim.generation }).capture(sources);
   const captured: InstantDisk[] = [];
   for (const source of sources) captured.push(await captureAtRest(context, source));
@@ -185,5 +192,5 @@ function describeChange({ vm, files }: { vm: Vm; files: string }, view: View, di
 /** A detached volume can be attached to another VM, which then writes to it. */
 function listFiles(view: View, vm: Vm, disks: readonly DiskDefinition[]): string {
   const current = vm.definition.disks.filter(({ target }) => disks.some((disk) => disk.target === target));
-  return JSON.stringify(current.map((disk) => [disk.target, disk.pool, findAttachedVolume(view, vm.id, disk)?.file]));
+  return JSON.stringify(current.map((disk) => [disk.target, disk.pool, findAttachedVolume(view, vm.id, disk)?.file ?? disk.source]));
 }

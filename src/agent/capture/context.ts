@@ -25,6 +25,8 @@ export interface CaptureDeps {
   /** Null if the hypervisor has no guest agents. */
   guests: Pick<GuestManager, "get"> | null;
   exportVolume: typeof exportUnlocked;
+  /** The node's option `--block-devices`. */
+  blockDevices?: string;
   clock: Clock;
   log: Logger;
 }
@@ -72,7 +74,7 @@ export interface InstantCopy {
 /** Null if the pool has no snapshots. The snapshot is deleted when the capture ends. */
 export async function planSnapshot({ cleanup, request, vm }: CaptureContext, { disk, pool, name }: Source): Promise<InstantCopy | null> {
   const checkpoint = request.checkpoint && bindToTarget(request.checkpoint, disk.target);
-  const snapshot = await pool.prepareSnapshot?.(name, { isInUse: vm.claim !== null, checkpoint });
+  const snapshot = await pool?.prepareSnapshot?.(name, { isInUse: vm.claim !== null, checkpoint });
   if (snapshot === undefined) return null;
   cleanup.defer(() => snapshot.remove());
   return {

@@ -9,8 +9,11 @@ export interface CaptureRequest {
   vmId: string;
   /** Disk and NVRAM targets. Default: all of the VM's own disks, and its UEFI and TPM state. */
   targets?: readonly string[];
-  /** Leaves out swap disks. Unlike a list of targets, this includes a disk that is plugged in just before the capture. */
-  withoutSwap?: boolean;
+  /**
+   * Takes what a backup contains (model/backup/contents.ts), with the UEFI and TPM state of an adopted VM. Unlike a list of targets, this includes a
+   * disk that is plugged in just before the capture.
+   */
+  isBackup?: boolean;
   /**
    * Requests change tracking. `name` marks this instant for a later capture, and `since` is the `name` of an earlier one. Checkpoints of
    * different series (one per backup store) are independent. Every disk is then an NBD export. Once a backup is stored under a `name`, never

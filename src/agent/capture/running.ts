@@ -1,6 +1,6 @@
 /** Captures a running or paused VM: by reflink or the pool's snapshots during a short pause, or through the hypervisor's backup job without one. */
 import { delay } from "../../base/clock.ts";
-import { asRoostError, exhausted, isRetryable, RoostError } from "../../base/errors.ts";
+import { asRoostError, assert, exhausted, isRetryable, RoostError } from "../../base/errors.ts";
 import { logFailure, runInBackground } from "../../base/failures.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { BackupDisk, StartedBackup } from "../../hypervisor/backups.ts";
@@ -40,10 +40,10 @@ const STATE_COPY_TIMEOUT_MS = 30_000;
 const SCRATCH_HINT = "free up space in the pool (see `roost trash list`), or try again when the guest is writing less";
 
 /** A disk that the guest can write to. */
-interface LiveDisk extends Source {
+type LiveDisk = Source & {
   isInSource: boolean;
   bitmaps: Bitmap[] | null;
-}
+};
 
 interface FileCopy {
   source: Source;
@@ -123,7 +123,7 @@ export class RunningCapture {
     if (vm.diskTrouble !== undefined) return false;
     // Only a pool's snapshots can track changes without a backup job.
     if (request.checkpoint !== undefined) return live.length > 0 && live.every((disk) => disk.isInSource && hasSnapshots(disk));
-    for (const disk of live) if (!disk.isInSource || !(hasSnapshots(disk) || (await disk.pool.files?.hasReflink()) === true)) return false;
+    for (const disk of live) if (!disk.isInSource || !(hasSnapshots(disk) || (await disk.pool?.files?.hasReflink()) === true)) return false;
     return true;
   }
 
@@ -135,7 +135,7 @@ export class RunningCapture {
     // One snapshot is atomic by itself.
     const needsPause = copies.length !== 1 || !live.some(hasSnapshots);
     // Otherwise the page cache would be written back during the pause. If this is slow, the pause is merely longer.
-    await Promise.allSettled(live.map(async ({ pool, name }) => await pool.files?.flush(name)));
+    await Promise.allSettled(live.map(async ({ pool, name }) => await pool?.files?.flush(name)));
     const takeCopies = async (hold: VmHold, status: DomainStatus): Promise<void> => {
       if (hasIoError(status)) throw interruptedError(vm, "an I/O error paused its guest");
       const startMs = clock.monotonicMs();
@@ -163,7 +163,7 @@ export class RunningCapture {
   }
 
   async #planReflink(source: Source): Promise<InstantCopy> {
-    const copy = await planCopy(source, await reserveScratch(this.#context, source.pool));
+    const copy = await planCopy(this.#context, source);
     return { take: () => copy.take(isNvram(source.disk) ? "copy" : "reflink"), open: async () => toInstantDisk(copy) };
   }
 
@@ -197,7 +197,7 @@ export class RunningCapture {
     context.signal.addEventListener("abort", () => void finish(), { once: true });
     context.request.step("disks captured", "without pausing the guest");
     const { backup, hadIoError } = started;
-    if (backup !== null) this.#watch(backup.id, new Set(live.map(({ pool }) => pool.staging ?? pool)), hadIoError);
+    if (backup !== null) this.#watch(backup.id, new Set(live.flatMap(({ pool }) => pool?.staging ?? pool ?? [])), hadIoError);
     const exported = live.map(({ disk, sizeBytes }, i) => ({ disk, sizeBytes, location: backup!.locations[i]!, bitmap: disks[i]!.bitmap }));
     return { ...instant, disks: [...exported, ...copies.map(toInstantDisk)] };
   }
@@ -205,7 +205,8 @@ export class RunningCapture {
   /** The new bitmap starts a moment before the backup's instant, so it can only list too many blocks. */
   async #prepareDisk(source: LiveDisk): Promise<BackupDisk> {
     const { target } = source.disk;
-    const scratch = (source.pool.staging ?? source.pool).files === undefined ? null : await reserveScratch(this.#context, source.pool);
+    const { pool } = source;
+    const scratch = pool === null || (pool.staging ?? pool).files === undefined ? null : await reserveScratch(this.#context, pool);
     const bitmap = await trackChanges(this.#context, source, source.isInSource ? source.bitmaps : null, (change) =>
       this.#call("updating change tracking", (session) => session.changeBitmaps(this.#ref, target, change)),
     );
@@ -214,7 +215,7 @@ export class RunningCapture {
 
   async #planCopies(sources: readonly Source[]): Promise<FileCopy[]> {
     const copies: FileCopy[] = [];
-    for (const source of sources) copies.push(await planCopy(source, await reserveScratch(this.#context, source.pool)));
+    for (const source of sources) copies.push(await planCopy(this.#context, source));
     return copies;
   }
 
@@ -321,8 +322,10 @@ export class RunningCapture {
   }
 }
 
-async function planCopy(source: Source, file: ScratchFile): Promise<FileCopy> {
+async function planCopy(context: CaptureContext, source: Source): Promise<FileCopy> {
+  assert(source.pool !== null, "a host block device is only read through a backup job");
   const { disk, pool, expected, location, sizeBytes } = source;
+  const file = await reserveScratch(context, pool);
   if (pool.staging === undefined) {
     const from = await openFile(pool, expected);
     return { source, file, take: (how) => file.copyFrom(from, how), isCurrent: () => file.equals(from) };
@@ -338,7 +341,7 @@ function toInstantDisk({ source: { disk, sizeBytes, location }, file }: FileCopy
 }
 
 function hasSnapshots({ pool }: Source): boolean {
-  return pool.prepareSnapshot !== undefined;
+  return pool?.prepareSnapshot !== undefined;
 }
 
 function hasIoError(status: DomainStatus | null): boolean {

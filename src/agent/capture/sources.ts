@@ -1,5 +1,7 @@
 /** Finds the volumes that a capture reads. */
 import { notFound, precondition } from "../../base/errors.ts";
+import { isBackedUp } from "../../model/backup/contents.ts";
+import type { CaptureRequest } from "./contract.ts";
 import { isNvram, isUefiVariables, listNvramDisks } from "../../model/volume/nvram.ts";
 import { mustExist, isGivenUp } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
@@ -14,12 +16,15 @@ import { openVolume } from "../../storage/open-volume.ts";
 import { diskLostError, toDiskError } from "../vm/disks/errors.ts";
 
 /** A disk and the volume that holds its content. */
-export interface Source extends ReadableDisk {
+export interface PoolSource extends ReadableDisk {
   disk: DiskDefinition;
   pool: StoragePool;
   name: string;
   expected: ExpectedFile;
 }
+
+/** A host block device has no pool. */
+export type Source = PoolSource | (Omit<PoolSource, "pool" | "expected"> & { pool: null });
 
 /** A disk that the VM will get at its next start. It has no volume yet, so its content is that of its image, or all zeros. */
 export interface PlannedSource {
@@ -28,8 +33,8 @@ export interface PlannedSource {
 }
 
 /** Throws `not-found` for a target that is not one of the VM's own disks. */
-export function selectDisks({ definition }: Vm, targets: readonly string[] | undefined): DiskDefinition[] {
-  const all = [...definition.disks.filter(isOwnDisk), ...listNvramDisks(definition)];
+export function selectDisks({ definition }: Vm, { targets, isBackup }: Pick<CaptureRequest, "targets" | "isBackup">): DiskDefinition[] {
+  const all = [...definition.disks.filter(isBackup === true ? isBackedUp : isOwnDisk), ...listNvramDisks(definition)];
   const unknown = targets?.find((target) => !all.some((disk) => disk.target === target));
   if (unknown !== undefined) throw notFound(`disk of VM ${definition.name}`, unknown);
   return all.filter(({ target }) => targets?.includes(target) ?? true);
@@ -61,13 +66,18 @@ export async function findSources(
   return { sources, planned };
 }
 
-async function openSource(disk: DiskDefinition, pool: StoragePool, expected: ExpectedFile, mayBeBase: boolean): Promise<Source | null> {
+export async function openSource(
+  disk: DiskDefinition,
+  pool: StoragePool,
+  expected: ExpectedFile,
+  mayBeBase: boolean,
+): Promise<PoolSource | null> {
   if ((await pool.stat(expected.file)) === null) return null;
   return { disk, pool, name: expected.file, expected, ...(await openVolume(pool, expected, { exclusive: false, mayBeBase })) };
 }
 
 /** Follows `prepareDisks`, which recreates lost UEFI variables but no other volume. */
-async function wasCreated(view: View, vm: Vm, { disk, pool, name }: Pick<Source, "disk" | "pool" | "name">): Promise<boolean> {
+async function wasCreated(view: View, vm: Vm, { disk, pool, name }: Pick<PoolSource, "disk" | "pool" | "name">): Promise<boolean> {
   if (vm.claim !== null) return true;
   if (isGivenUp(view, vm, disk) || isUefiVariables(disk)) return false;
   if (mustExist(view, vm, disk)) return true;

@@ -5,6 +5,9 @@ import { listNodesWithPool, type Volume } from "../../model/volume/volume.ts";
 import { backgroundQueue, listOpenTasks } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { isOmittedDisk } from "../../model/volume/own-disk.ts";
+import { getSourceId } from "../../model/volume/sources.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { CaptureDeps } from "./context.ts";
 
@@ -30,8 +33,14 @@ export async function findStaleCheckpoints(
 }
 
 /** The name of a backup's checkpoint starts with the backup's id. Each sync of a replica prunes the earlier ones. */
-function isNeeded(view: View, { vmId }: Volume, name: string): boolean {
-  if (vmId === null) return false;
+function isNeeded(view: View, volume: Volume, name: string): boolean {
+  const writes = ({ definition }: Vm): boolean =>
+    definition.disks.some((disk) => isOmittedDisk(disk) && disk.sourceId === getSourceId(volume));
+  const vmIds = volume.vmId === null ? [...view.vms.values()].filter(writes).map(({ id }) => id) : [volume.vmId];
+  return vmIds.some((vmId) => isNeededBy(view, vmId, name));
+}
+
+function isNeededBy(view: View, vmId: string, name: string): boolean {
   if (name.startsWith(REPLICA_SERIES)) return view.diskReplicas.has(vmId);
   const backupId = name.slice(0, name.lastIndexOf("-"));
   const backup = view.vmBackups.get(backupId);

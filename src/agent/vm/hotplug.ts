@@ -1,7 +1,7 @@
 /** Diffs a running domain's disks and NICs against its row. Pure, so crash-safe. Unknown devices, such as the seed, are kept. */
 import type { DomainDevices, NicAttachment } from "../../hypervisor/driver.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { withoutLimits } from "../../model/vm/hardware.ts";
+import { withoutLiveFields } from "../../model/vm/hardware.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
 import { getGuest } from "../../model/vm/guest.ts";
@@ -33,7 +33,7 @@ export function diffDevices(
     const { target, sizeBytes } = disk;
     const before = definition.disks.find((one) => one.target === target);
     // The device watcher applies limits.
-    const isSame = (other: DiskDefinition): boolean => isDeepEqual(withoutLimits(other), withoutLimits(disk));
+    const isSame = (other: DiskDefinition): boolean => isDeepEqual(withoutLiveFields(other), withoutLiveFields(disk));
     if (!has.disks.includes(target)) changes.addedDisks.push(disk);
     else if (before === undefined || isSame(before)) continue;
     else if (before.device === "cdrom" && isDeepEqual({ ...before, source: "", pool: "" }, { ...disk, source: "", pool: "" }))

@@ -31,7 +31,7 @@ import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../lookup.ts
 import { BackupChooser, findBackupToInspect, findBackupToUse, toSkippedMessages } from "./choice.ts";
 import { findBackupById } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
-import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
+import { describeLeftOutDisks } from "../../model/backup/contents.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { revealKeyAgain } from "./stores.ts";
 import { fileMethods } from "./files.ts";
@@ -191,7 +191,7 @@ export const backupService: ApiHandlers<"BackupService"> = {
     }));
     const { tasks, vms } = context.store.view();
     const source = vms.get(tasks.get(taskId)?.object.id ?? "");
-    return { backupId, taskId, warnings: source === undefined ? [] : describeOmittedDisks(source.definition) };
+    return { backupId, taskId, warnings: source === undefined ? [] : describeLeftOutDisks(source.definition) };
   },
 
   async CopyBackups({ backups, store, requestId }, context) {

@@ -18,7 +18,7 @@ import type { BackupManifest } from "../../storage/backup/contract.ts";
 import { type ApiHandlers, type CallContext, proposeOnce } from "../context.ts";
 import { findNode, findVm } from "../lookup.ts";
 import { findBackupToUse, readManifestOrNameCopy } from "./choice.ts";
-import { adaptConfig, listRestoredDisks } from "../../controllers/backup/restore-config.ts";
+import { adaptConfig } from "../../controllers/backup/restore-config.ts";
 import type { VmConfig } from "../../model/snapshot/snapshot.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { planTest } from "../../controllers/backup/test-plan.ts";
@@ -133,7 +133,7 @@ async function planRestore(
   for (const pool of Object.values(request.poolMap)) requirePoolExists(view, "pool_map", pool);
   const manifest = await readManifestOrNameCopy(context, view, backup);
   const targets = request.disks;
-  const { config, warnings } = adaptConfig(view, {
+  const { content, warnings } = adaptConfig(view, {
     ...request,
     wholeView: unfiltered(view),
     backup,
@@ -148,12 +148,12 @@ async function planRestore(
   });
   warnings.push(...warnOfUnusedMappings(request.networkMap, targets.length > 0 ? [] : manifest.config.definition.nics));
   const { live } = request;
-  if (live) warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, config, placement.pool));
+  if (live)
+    warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, content.config, placement.pool));
   const command: Command<"restore.start"> = {
     type: "restore.start",
     backupId: backup.id,
-    config,
-    disks: listRestoredDisks(manifest),
+    ...content,
     into,
     ...placement,
     start: request.start || live,

@@ -8,6 +8,7 @@ import { DAY_MS } from "../../base/units.ts";
 import type { VmVerdict } from "../../controllers/ha/verdict.ts";
 import { listPastTicks } from "../../controllers/schedule/cron.ts";
 import { getOrderMs, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
+import { getBackupVolumeId, isBackedUp, isLeftOutOfBackups, listLeftOutByDefault } from "../../model/backup/contents.ts";
 import { type BackupEvidence, getBackupEvidence } from "../../model/backup/evidence.ts";
 import { type BackupSchedule, canBackUp, listScheduledVms } from "../../model/backup/schedule.ts";
 import { countHosts } from "../../model/ceph/capacity.ts";
@@ -20,9 +21,9 @@ import { checkReplicable } from "../../model/replica/replica.ts";
 import { sortedRows } from "../../model/resource.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { canTakeOver } from "../../model/volume/disk-move.ts";
-import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
-import { diskVolumeId, findAttachedVolume, isGivenUp } from "../../model/volume/volume.ts";
+import { findDiskVolume } from "../../model/volume/expected-file.ts";
+import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { findAttachedVolume, isGivenUp } from "../../model/volume/volume.ts";
 import { listProblems } from "../../controllers/alert/sources.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { createScopedHaEvaluator } from "../messages/ha-verdicts.ts";
@@ -142,9 +143,11 @@ function checkBackup(subject: Subject): Check {
   if (isExempt(vm)) return skipped("not needed", "it has the label backup=none");
   if (vm.instance !== undefined) return gap("unscheduled", "none", "roost cannot back up a VM in a cloud");
   if (!canBackUp(vm))
-    return vm.definition.disks.some(isOmittedDisk)
-      ? gap("no-backup", "none", "it has no disk that can be backed up", ...listTakeOvers(subject))
-      : skipped("no data", "it has no disks with data yet");
+    return listLeftOutByDefault(vm.definition).length > 0
+      ? gap("no-backup", "none", "backups leave out all of its disks")
+      : vm.definition.disks.some(isLeftOutOfBackups) && !vm.definition.disks.some(isBackedUp)
+        ? skipped("not needed", "all of its disks have `backup: false`")
+        : skipped("no data", "it has no disks with data yet");
   const schedule = schedules.length === 0 ? [suggest.schedule(vm)] : [];
   const remedies = view.backupStores.size === 0 ? [remedy("backup store create", [])] : [...schedule, remedy("backup create", [name])];
   const lacking = (label: string, reason: string, ...restates: NonNullable<Gap["restates"]>): Gap => ({
@@ -168,12 +171,12 @@ function checkBackup(subject: Subject): Check {
   return proveBy(subject, newest, toStoredEvidence(view, newest));
 }
 
-/** The disks that it has gained or taken over since. Backups never contain swap. */
+/** The disks that it has gained or taken over since, or that backups left out then. */
 function listDisksNotIn({ view, vm }: Subject, { volumeIds }: VmBackup): string[] {
   const withData = vm.definition.disks.filter(
-    (disk) => disk.type !== "swap" && isOwnDisk(disk) && findAttachedVolume(view, vm.id, disk)?.state === "ready",
+    (disk) => isBackedUp(disk) && (!isOwnDisk(disk) || findAttachedVolume(view, vm.id, disk)?.state === "ready"),
   );
-  return withData.filter((disk) => volumeIds?.includes(diskVolumeId(vm.id, disk)) === false).map(({ target }) => target);
+  return withData.filter((disk) => volumeIds?.includes(getBackupVolumeId(vm.id, disk)) === false).map(({ target }) => target);
 }
 
 function checkRestoreTest(subject: Subject): Check {
@@ -239,26 +242,22 @@ function describeBackup(view: View, { id, storeId }: VmBackup): { backup: string
 function checkDisks(subject: Subject, { atMs, seenBy }: DataInspection): Check {
   const { view, vm } = subject;
   const { disks } = vm.definition;
-  const omitted = disks.filter(isOmittedDisk).map(({ target }) => target);
+  const omitted = listLeftOutByDefault(vm.definition).map(({ target }) => target);
   if (omitted.length > 0) {
     const label = `${omitted.join(", ")} left out`;
-    const reason = `backups leave out ${omitted.join(", ")}, which it uses in place`;
+    const reason = `backups leave out ${omitted.join(", ")}, as they do by default with shareable disks and host block devices`;
     if (isExempt(vm)) return skipped(label, reason);
-    return { ...gap("disks-left-out", label, reason, ...listTakeOvers(subject)), restates: ["backup-incomplete"] };
+    return { ...gap("disks-left-out", label, reason), restates: ["backup-incomplete"] };
   }
   if (vm.instance !== undefined) return skipped("in a cloud", "its disks are in a cloud");
   // The next start recreates those that were given up.
-  const kept = disks.filter((disk) => isOwnDisk(disk) && !isGivenUp(view, vm, disk));
-  const volumes = kept.flatMap((disk) => findAttachedVolume(view, vm.id, disk) ?? []).filter(({ state }) => state === "ready");
+  const kept = disks.filter((disk) => (isOwnDisk(disk) ? !isGivenUp(view, vm, disk) : !disk.readonly));
+  const volumes = kept.flatMap((disk) => findDiskVolume(view, vm, disk) ?? []).filter(({ state }) => state === "ready");
   if (volumes.length === 0) return skipped("no data", "it has no disks with data yet");
   const nodeIds = volumes.flatMap(({ id }) => seenBy.get(id) ?? []);
   if (nodeIds.length < volumes.length) return gap("disks-in-doubt", "not seen", "the last inspection did not find all of its disks");
   const nodes = [...new Set(nodeIds)].map((id) => nodeName(view, id));
-  return { state: "ok", label: "ok", evidence: { kind: "disks-seen", atMs, nodes } };
-}
-
-/** At most one, because a VM has one move at a time. */
-function listTakeOvers({ view, vm, name }: Subject): Remedy[] {
-  const disk = vm.definition.disks.find((one) => canTakeOver(view, one));
-  return disk === undefined ? [] : [remedy("vm move-disks", [name], { disk: disk.target, pool: disk.pool })];
+  const excluded = disks.filter(isLeftOutOfBackups).map(({ target }) => target);
+  const label = excluded.length === 0 ? "ok" : `ok, ${excluded.join(", ")} left out`;
+  return { state: "ok", label, evidence: { kind: "disks-seen", atMs, nodes } };
 }

@@ -142,7 +142,8 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   if (userData !== expandUserData(view, present).context?.userData) own.push(...validateCloudConfig(userData, received));
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
-      if (received[field] !== "" && received[field] !== false)
+      // A restore gives it these, for the volumes that have its UEFI and TPM state.
+      if ((received[field] || undefined) !== present[field])
         own.push({ field, message: "cannot be set on an adopted VM, which keeps its original machine configuration" });
   if (vm.hardware !== undefined && received.bootOrder.length > 0)
     own.push({ field: "boot-order", message: "cannot be set on an adopted VM, which keeps its original boot order" });

@@ -6,10 +6,15 @@ import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardwar
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { VmBackup } from "../../model/backup/backup.ts";
 import { checkLeasable, findNetworkByName, withBridges } from "../../model/network/network.ts";
-import { preferredPool } from "../../model/pool/pool.ts";
+import { isForeignSource, preferredPool } from "../../model/pool/pool.ts";
 import { type VmConfig, vmConfigSchema } from "../../model/snapshot/snapshot.ts";
 import { volumeReference } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { findInPlaceFile, isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { pick } from "../../base/pick.ts";
+import { getBackupVolumeId, isLeftOutOfBackups } from "../../model/backup/contents.ts";
+import { isNodeLost } from "../../state/node/transitions.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { planMachine } from "./adopted-machine.ts";
 import { findDefaultNetwork } from "../../model/network/tenancy.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
@@ -63,15 +68,19 @@ export interface ConfigRequest {
 
 const BRIDGE_PREFIX = "bridge:";
 
-/** @returns the validated configuration, and a warning for each part of it that had to change */
-export function adaptConfig(view: View, request: ConfigRequest): { config: VmConfig; warnings: string[] } {
+/** What `restore.start` takes from a manifest. */
+export type RestoredContent = Pick<Command<"restore.start">, "config" | "disks" | "kept">;
+
+/** @returns the validated configuration with the disks to restore, and a warning for each part of it that had to change */
+export function adaptConfig(view: View, request: ConfigRequest): { content: RestoredContent; warnings: string[] } {
   const { backup, manifest, edit = (definition) => definition } = request;
   const problem = validateSchema(vmConfigSchema, manifest.config);
   if (problem !== null) throw damaged(`the configuration in backup ${backup.id} (${problem})`);
   const adapter = new Adapter(view, request);
   const { layout } = manifest.config;
-  const definition = adapter.adaptDefinition(edit(manifest.config.definition));
   const hardware = adapter.adaptHardware();
+  const machine = planMachine(manifest, manifest.config.definition, hardware !== undefined);
+  const definition = adapter.adaptDefinition(edit(machine.definition));
   const instanceId = adapter.chooseInstanceId();
   const config: VmConfig = {
     ...(instanceId !== undefined && { instanceId }),
@@ -79,7 +88,10 @@ export function adaptConfig(view: View, request: ConfigRequest): { config: VmCon
     ...(hardware !== undefined && { hardware }),
     ...(layout !== undefined && isValidLayout(layout) && hardware === manifest.config.hardware && { layout }),
   };
-  return { config, warnings: [...adapter.warnings] };
+  const kept = adapter.keptDisks.map(({ target }) => target);
+  const disks = machine.disks.filter((disk) => !adapter.isKept(disk)).map((disk) => pick(disk, ["target", "volumeId", "sizeBytes"]));
+  const warnings = [...adapter.warnings, ...(request.isDiskList === true ? [] : machine.warnings)];
+  return { content: { config, disks, ...(kept.length > 0 && { kept }) }, warnings };
 }
 
 /** Applies the rules of `vm create`, which are written for a definition as it arrives over the API. */
@@ -101,6 +113,8 @@ function requireValid(definition: VmDefinition, { backup, vmId, isDiskList = fal
 
 class Adapter {
   readonly warnings = new Set<string>();
+  /** The disks of the VM that is being replaced which backups leave out, or which this one has. They stay as they are. */
+  readonly keptDisks: DiskDefinition[];
   readonly #view: View;
   readonly #request: ConfigRequest;
   /** The VM that is being replaced. */
@@ -110,6 +124,32 @@ class Adapter {
     this.#view = view;
     this.#request = request;
     this.#current = view.vms.get(request.vmId);
+    const { disks = [] } = (request.isDiskList === true ? undefined : (this.#current?.nextDefinition ?? this.#current?.definition)) ?? {};
+    this.keptDisks = disks.filter(
+      (disk) => (isLeftOutOfBackups(disk) || (isOwnDisk(disk) && this.#wasLeftOut(disk))) && this.#canKeep(disk),
+    );
+  }
+
+  /** True if the backup's disk is not restored, because the VM keeps the one that has its target or its volume. */
+  isKept({ target, volumeId }: { target: string; volumeId?: string | undefined }): boolean {
+    return this.keptDisks.some((disk) => disk.target === target || getBackupVolumeId(this.#request.vmId, disk) === volumeId);
+  }
+
+  #wasLeftOut({ target }: DiskDefinition): boolean {
+    const { config, disks } = this.#request.manifest;
+    const disk = config.definition.disks.find((one) => one.target === target);
+    return disk !== undefined && isOwnDisk(disk) && disk.backup === false && disks.every((one) => one.target !== target);
+  }
+
+  /** A disk on a failed node would keep the VM from being restored anywhere else. */
+  #canKeep(disk: DiskDefinition): boolean {
+    const { wholeView, skipMissing } = this.#request;
+    const home = wholeView.nodes.get(this.#current!.homeNodeId ?? "");
+    const isLocal = isHostDisk(disk) || isLocalPool(wholeView, findInPlaceFile(disk)?.pool ?? disk.pool);
+    if (home === undefined || !isLocal || !isNodeLost(home) || (!isOwnDisk(disk) && home.state === "removed")) return true;
+    if (skipMissing || home.state === "removed") return false;
+    const reason = `backups leave out disk ${disk.target}, which is on node ${home.name}, and that is ${home.state}`;
+    throw precondition("not-in-backup", reason, "restore the VM without that disk's data by passing `--skip-missing`");
   }
 
   adaptDefinition(stored: VmDefinition): VmDefinition {
@@ -118,7 +158,7 @@ class Adapter {
     const isUuidTaken = smbiosUuid !== undefined && this.#isUuidTaken(smbiosUuid);
     if (isUuidTaken) this.warnings.add(`SMBIOS UUID ${smbiosUuid} is in use, so the VM gets a new one`);
     const vdc = this.#chooseVdc();
-    const disks = original.disks.flatMap((disk) => this.#adaptDisk(disk) ?? []).filter((disk) => this.#mayKeepDisk(disk, vdc));
+    const disks = this.#adaptDisks(original.disks).filter((disk) => this.#mayKeepDisk(disk, vdc));
     const mapBootFile = (reference: string): string => {
       const mapped = this.#mapFile(reference);
       if (this.#mayRead(mapped, vdc)) return mapped;
@@ -263,6 +303,30 @@ class Adapter {
     );
   }
 
+  #adaptDisks(originals: readonly DiskDefinition[]): DiskDefinition[] {
+    const keep = ({ volumeId: _, save: _save, ...disk }: DiskDefinition): DiskDefinition => {
+      this.warnings.add(`${disk.target} is left out of backups, and keeps its current data`);
+      return disk;
+    };
+    const adapted = originals.flatMap((disk) => {
+      const kept = this.keptDisks.find(({ target }) => target === disk.target);
+      const stored = this.#request.manifest.disks.find(({ target }) => target === disk.target);
+      if (kept !== undefined) return keep(kept);
+      return stored !== undefined && this.isKept(stored) ? [] : (this.#adaptDisk(disk) ?? []);
+    });
+    return [...adapted, ...this.keptDisks.filter((disk) => originals.every(({ target }) => target !== disk.target)).map(keep)];
+  }
+
+  /** A host block device has no pool, and that of a SAN's LUNs cannot create volumes. */
+  #choosePool(disk: DiskDefinition, current: DiskDefinition | undefined): string {
+    const canHold = ({ pool, source, clone }: DiskDefinition): boolean => pool !== "" && (clone || !isForeignSource(this.#view, source));
+    const pool = this.#request.pool ?? (current !== undefined && canHold(current) ? current.pool : undefined);
+    if (pool !== undefined || canHold(disk)) return pool ?? this.#mapPool(disk.pool);
+    const fallback = this.#request.poolMap[disk.pool] ?? preferredPool(this.#view, this.#chooseVdc());
+    if (fallback === null) throw precondition("pool-missing", `there is no pool for disk ${disk.target}`, "choose one with `--pool`");
+    return fallback;
+  }
+
   #adaptDisk(original: DiskDefinition): DiskDefinition | null {
     // The author of a manifest must not choose a file to overwrite.
     const { volumeId: _, save: _save, shareable, ...disk } = original;
@@ -274,10 +338,17 @@ class Adapter {
       // The source is kept where it makes sense, so that the VM still matches its manifest in `roost apply`.
       const keepsSource = disk.clone && source !== null && (current?.source === source || this.#isKnown(source));
       const data = keepsSource ? {} : { source: null, sizeBytes: Math.ceil(stored.sizeBytes / 512) * 512 };
-      return { ...disk, ...data, clone: true, pool: this.#request.pool ?? current?.pool ?? this.#mapPool(disk.pool) };
+      if (current !== undefined && isOmittedDisk(current))
+        this.warnings.add(`${target} becomes a disk of the VM's own, and ${current.source} stays as it is`);
+      return { ...disk, ...data, clone: true, pool: this.#choosePool(disk, current) };
     }
-    if (disk.type === "swap") return { ...disk, pool: this.#request.pool ?? current?.pool ?? this.#mapPool(disk.pool) };
-    if (!isOwnDisk(disk) && current?.source === source && !current.clone) {
+    if (disk.type === "swap") return { ...disk, pool: this.#choosePool(disk, current) };
+    if (this.#wasLeftOut(disk)) {
+      const isBlank = disk.sizeBytes !== null && !disk.readonly;
+      this.warnings.add(`${target} was left out of the backup, so the VM gets ${isBlank ? "an empty disk in its place" : "no such disk"}`);
+      return isBlank ? { ...disk, source: null, pool: this.#choosePool(disk, current) } : null;
+    }
+    if (!isOwnDisk(disk) && current?.source === source && !current.clone && !isLeftOutOfBackups(current)) {
       if (!current.readonly) this.warnings.add(`${target} (${source}) is not part of the backup, and keeps its current data`);
       return current;
     }
@@ -340,8 +411,4 @@ class Adapter {
     this.warnings.add(`${network === undefined ? "bridge" : "network"} ${name} does not exist, so ${outcome}`);
     return fallback === null ? null : { network: fallback, bridge: "" };
   }
-}
-
-export function listRestoredDisks({ disks }: BackupManifest): Command<"restore.start">["disks"] {
-  return disks.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes }));
 }

@@ -5,7 +5,7 @@ import { BOOT_TIMEOUT_MS, MAX_PATTERN_LENGTH, TEST_PATTERN_LABEL } from "../../m
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import { adaptConfig, type ConfigRequest, listRestoredDisks } from "./restore-config.ts";
+import { adaptConfig, type ConfigRequest } from "./restore-config.ts";
 
 interface TestRequest extends Pick<ConfigRequest, "wholeView" | "backup" | "manifest" | "vmId"> {
   /** A scheduled test has nobody to vouch for the manifest, so it uses no host files or XML that its VM does not use itself. */
@@ -23,7 +23,7 @@ export function planTest(view: View, request: TestRequest): Command<"restore.sta
   const pattern = request.pattern || (original ?? manifest.config.definition).labels[TEST_PATTERN_LABEL];
   if (pattern !== undefined && (pattern.trim() === "" || pattern.length > MAX_PATTERN_LENGTH || !isPrintable(pattern)))
     throw invalid("pattern", `expected 1 to ${MAX_PATTERN_LENGTH} characters on one line`);
-  const { config } = adaptConfig(view, {
+  const { content } = adaptConfig(view, {
     wholeView,
     backup,
     manifest,
@@ -46,8 +46,7 @@ export function planTest(view: View, request: TestRequest): Command<"restore.sta
   return {
     type: "restore.start",
     backupId: backup.id,
-    config,
-    disks: listRestoredDisks(manifest),
+    ...content,
     into: { kind: "test", vmId, timeoutMs, ...(pattern !== undefined && { pattern }) },
     ...placement,
     start: true,

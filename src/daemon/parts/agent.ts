@@ -312,7 +312,16 @@ function openCopying(context: PartContext, needs: AgentPartDeps, storage: Storag
     transport,
     connect: (node) => createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id }),
   });
-  const captures = new Captures({ ...onNode, hypervisor, holdVm, guests, exportVolume: exportUnlocked, clock, log: log.child("captures") });
+  const captures = new Captures({
+    ...onNode,
+    hypervisor,
+    holdVm,
+    guests,
+    exportVolume: exportUnlocked,
+    blockDevices: context.config.blockDevices,
+    clock,
+    log: log.child("captures"),
+  });
   const replication = openReplication(context, {
     ...onNode,
     hypervisor,

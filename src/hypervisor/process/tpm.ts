@@ -58,6 +58,21 @@ export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path:
 }
 
 /**
+ * Turns the permanent state from swtpm's directory into a state file, whose first entry it becomes. Each entry has the offset and the length of its
+ * data, and the space that is reserved for it. A state file stays as it is.
+ */
+export function toStateFile(state: Buffer): Buffer {
+  const roundUp = (bytes: number): number => Math.ceil(bytes / PAGE_BYTES) * PAGE_BYTES;
+  if (state.toString("latin1", 0, HEADER.signature.length) === HEADER.signature) return Buffer.concat([state], roundUp(state.length));
+  const header = Buffer.alloc(PAGE_BYTES);
+  header.write(HEADER.signature, "latin1");
+  header.writeUInt16LE(PAGE_BYTES, HEADER.sizeAt);
+  for (const [i, value] of [PAGE_BYTES, state.length, roundUp(state.length)].entries())
+    header.writeUInt32LE(value, HEADER.entriesAt + 4 * i);
+  return Buffer.concat([header, state], PAGE_BYTES + roundUp(state.length));
+}
+
+/**
  * swtpm syncs as many pages as its state is long. If the state starts in the middle of a page, its end may stay in the page cache, and be lost with
  * the node. swtpm stores the state after the header, whose size it reads from the header, so this pads the header to a page.
  */

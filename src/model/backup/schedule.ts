@@ -2,7 +2,7 @@
 import { getVdcName } from "../access/vdc.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
-import { isOwnDisk } from "../volume/own-disk.ts";
+import { isBackedUp } from "./contents.ts";
 import type { VmBackup } from "./backup.ts";
 import { reachesVdc } from "../vm/selector-reach.ts";
 
@@ -55,14 +55,13 @@ export function listScheduledVms({ vms }: Pick<View, "vms">, { vmIds, match }: B
   return [...vms.values()].filter((vm) => canBackUp(vm) && (named.has(vm.id) || matches(vm))).toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-export function canBackUp({ definition, desired, homeNodeId, restoreTest, isCanary }: Vm): boolean {
-  return (
-    !desired.deleted &&
-    homeNodeId !== null &&
-    restoreTest === undefined &&
-    isCanary !== true &&
-    definition.disks.some((disk) => isOwnDisk(disk) && disk.type !== "swap")
-  );
+export function canBackUp(vm: Vm): boolean {
+  return hasLastingDisks(vm) && vm.definition.disks.some(isBackedUp);
+}
+
+/** False for a VM that has never had a node, is temporary, or is being deleted. */
+export function hasLastingDisks({ desired, homeNodeId, restoreTest, isCanary }: Vm): boolean {
+  return !desired.deleted && homeNodeId !== null && restoreTest === undefined && isCanary !== true;
 }
 
 /** True if the schedule's retention applies to the backup. */

@@ -6,7 +6,7 @@ import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from 
 import { type BackupStoreRow, forecastFull, listStoreFailures, type StoreFailures } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
 import { formatDaysLeft, listStoreProblems, NEVER_SHRINKS } from "../resources/backup-store.ts";
-import { isOmittedDisk } from "../volume/own-disk.ts";
+import { listLeftOutByDefault } from "../backup/contents.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { formatText } from "../messages/format.ts";
@@ -43,7 +43,7 @@ export function backupFindings(view: View, nowMs: number, listPastTicks: ListPas
     ...schedules.flatMap((schedule) => overdueFindings(view, schedule, nowMs, listPastTicks)),
     ...noBackupFindings(view, neglected),
     ...unscheduledFindings(view, nowMs),
-    ...inPlaceFindings(view),
+    ...leftOutFindings(view),
   ];
 }
 
@@ -66,12 +66,14 @@ function unscheduledFindings(view: View, nowMs: number): Finding[] {
   return [{ code: "backup-unscheduled", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 
-/** Schedules skip these disks without an error. All disks of an adopted VM are like this. */
-function inPlaceFindings(view: View): Finding[] {
-  const vms = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !isExempt(vm) && vm.definition.disks.some(isOmittedDisk));
-  if (vms.length === 0) return [];
-  const what = `backups leave out the disks of ${formatVms(vms)} that are used in place (\`clone: false\`)`;
-  const todo = `take the disks over (see \`roost protection\`), or back up each VM with another tool and ${suggestExemption(vms)}`;
+/** Schedules skip these disks without an error. */
+function leftOutFindings(view: View): Finding[] {
+  const vms = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !isExempt(vm) && listLeftOutByDefault(vm.definition).length > 0);
+  const [first] = vms.map(({ definition }) => definition).toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  if (first === undefined) return [];
+  const what = `backups leave out the shareable disks or host block devices of ${formatVms(vms)}`;
+  const command = `roost vm set ${first.name} --set-disk ${listLeftOutByDefault(first)[0]!.target},backup=false`;
+  const todo = `include each with \`backup: true\`, or confirm that it is left out, as in \`${command}\``;
   return [{ code: "backup-incomplete", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 

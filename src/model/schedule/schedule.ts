@@ -4,7 +4,8 @@ import { type Finding, findingSubject } from "../health/finding.ts";
 import { hasRole } from "../access/rbac.ts";
 import { findUserByName, isRoot } from "../access/user.ts";
 import { getVdcName } from "../access/vdc.ts";
-import { canBackUp } from "../backup/schedule.ts";
+import { hasLastingDisks } from "../backup/schedule.ts";
+import { isOwnDisk } from "../volume/own-disk.ts";
 import { sortedRows } from "../resource.ts";
 import type { Service } from "../service/service.ts";
 import type { View } from "../view.ts";
@@ -126,7 +127,8 @@ export function listDueVms(view: View, schedule: ScheduleSpec): Vm[] {
   const { action } = schedule;
   // A VM in a public cloud has no snapshots. The run reports that only if the schedule names the VM.
   const hasDisks = (vm: Vm): boolean =>
-    canBackUp(vm) || (vm.instance?.id !== undefined && (isInHypervisor(view, vm) || schedule.vmIds.includes(vm.id)));
+    (hasLastingDisks(vm) && vm.definition.disks.some((disk) => isOwnDisk(disk) && disk.type !== "swap")) ||
+    (vm.instance?.id !== undefined && (isInHypervisor(view, vm) || schedule.vmIds.includes(vm.id)));
   const isDue = (vm: Vm): boolean => (action === "snapshot" ? hasDisks(vm) : vm.desired.power === (action === "start" ? "off" : "on"));
   const vms = [...view.vms.values()].filter(selectScheduledVms(view, schedule)).filter(isDue);
   return vms.toSorted((a, b) => (a.id < b.id ? -1 : 1));

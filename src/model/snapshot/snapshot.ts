@@ -68,6 +68,8 @@ export interface Snapshot extends CanaryMark {
   detached?: string[];
   /** The cloud stores it with the VM's instance, so it has no disks or configuration here, and ends with that instance. `size` is the instance's. */
   inCloud?: Pick<VmInstance, "size">;
+  /** The disks in place that the restore which made it has replaced with copies. Their files are untouched, so a rollback goes back to them. */
+  released?: string[];
   /** A template without disks of its own. New VMs get its definition as it is. */
   isDefinition?: true;
   createdAtMs: number;
@@ -80,7 +82,7 @@ export function toVmConfig(vm: Vm): VmConfig {
   return { definition: vm.definition, ...toMachine(vm), ...(vm.instanceId !== undefined && { instanceId: vm.instanceId }) };
 }
 
-/** Warnings for the writable disks that no snapshot, template or backup of the VM contains. */
+/** Warnings for the writable disks that no snapshot or template of the VM contains. */
 export function describeOmittedDisks({ disks }: VmDefinition): string[] {
   const omitted = disks.filter(isOmittedDisk);
   return omitted.map(({ target, source }) => `disk ${target} is not included, because the VM uses ${source ?? ""} in place`);

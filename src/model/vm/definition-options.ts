@@ -29,7 +29,10 @@ export const SET_OPTIONS = [
   ["--save <disk=file...>", "Copy disks to POOL/FILE when the VM is deleted; `yes` overwrites the source, and `no` turns it off"],
   ["--attach-volume <volume...>", "Attach existing volumes by name, ID or POOL/FILE; they are kept when the VM is deleted"],
   ["--remove-disk <disk...>", "Remove disks, such as vdb, and move them to the trash"],
-  ["--set-disk <[disk,]key=value...>", "Change the bus, serial or I/O limits, as in vda,iops=500,bandwidth=100MiB; `none` clears one"],
+  [
+    "--set-disk <[disk,]key=value...>",
+    "Change the bus, serial, I/O limits or backups, as in vda,iops=500 or vdb,backup=false; `none` clears one",
+  ],
   ["--cdrom <image>", "Insert an image or POOL/FILE into the CD drive; `none` ejects it"],
   ["--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)"],
   ["--add-nic <network...>", "Add a NIC on each of these networks"],

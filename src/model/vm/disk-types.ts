@@ -39,7 +39,9 @@ export function validateDiskType(disk: DiskDefinition, { type, save }: DiskInput
   if (type === "swap") {
     expect(source === null, "source", "cannot be set for swap, which is created empty");
     expect(!readonly, "readonly", "cannot be set for swap");
+    expect(disk.backup !== true, "backup", "cannot be true for swap, which a restore creates again");
   }
+  expect(disk.backup !== true || clone || !readonly, "backup", "cannot be true for a file that the VM only reads in place");
   if (source !== null && isHostDisk(disk)) {
     expect(isDevicePath(source), "source", `expected a block device such as /dev/disk/by-id/wwn-0x5000c500a1b2c3d4, not ${quote(source)}`);
     expect(!clone, "clone", "cannot be true for a host block device, which is used in place");

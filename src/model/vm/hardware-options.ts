@@ -5,11 +5,13 @@ import type { Disk__Output, Nic__Output } from "../../gen/roost/v1/vm.ts";
 
 type Plain = Record<string, unknown>;
 
+const FLAG_VALUES = new Map(Object.entries({ true: true, yes: true, false: false, no: false }));
+
 const DEVICES = {
   disks: {
     option: "--set-disk",
     names: ["target"],
-    keys: ["bus", "cache", "serial"],
+    keys: ["bus", "cache", "serial", "backup"],
     limits: ["iops", "read-iops", "write-iops", "bandwidth", "read-bandwidth", "write-bandwidth"],
   },
   nics: {
@@ -40,8 +42,14 @@ export function setDeviceValues(plain: Plain, kind: keyof typeof DEVICES, text: 
       throw invalid(option, `expected KEY=VALUE with one of ${[...keys, ...limits].join(", ")}, not ${JSON.stringify(part)}`);
     const isCount = /^\d+$/.test(value) && !key.endsWith("bandwidth") && key !== "serial";
     const holder = limits.includes(key) ? ((device["limits"] ??= {}) as Plain) : device;
-    holder[key] = value === "none" || value === "" ? undefined : isCount ? Number(value) : value;
+    const parsed = key === "backup" ? (FLAG_VALUES.get(value) ?? value) : isCount ? Number(value) : value;
+    holder[key] = value === "none" || value === "" ? undefined : parsed;
   }
+}
+
+/** Empty unless the definition says whether backups contain the disk. */
+export function formatDiskBackup({ backup }: Pick<Disk__Output, "backup">): string {
+  return backup === undefined ? "" : backup ? "included in backups" : "left out of backups";
 }
 
 /** Such as `limited to 500 IOPS and 100 MiB/s read`. Empty without limits. */

@@ -1,5 +1,5 @@
 /** What a running VM's hardware allows: hot-add of vCPUs and memory, live changes of limits, and saving its state. */
-import type { Devices, VmDefinition } from "./vm.ts";
+import type { Devices, DiskDefinition, VmDefinition } from "./vm.ts";
 import type { HotAdd } from "./records.ts";
 
 export const HOT_ADD_FIELDS = ["cpus", "memoryMib"] as const;
@@ -30,7 +30,22 @@ export function applyLimits<T extends Devices["disks" | "nics"][number]>(running
   });
 }
 
-export function withoutLimits<T extends { limits?: unknown }>({ limits: _, ...device }: T): Omit<T, "limits"> {
+/** The running disks with all that can change without a hot plug. */
+export function applyLiveDiskFields(running: DiskDefinition[], wanted: DiskDefinition[]): DiskDefinition[] {
+  return applyLimits(running, wanted).map((disk) => {
+    const isSame = ({ target, source, volumeId }: DiskDefinition): boolean =>
+      target === disk.target && source === disk.source && volumeId === disk.volumeId;
+    const { backup } = wanted.find(isSame) ?? disk;
+    const { backup: before, ...rest } = disk;
+    return backup === before ? disk : { ...rest, ...(backup !== undefined && { backup }) };
+  });
+}
+
+export function withoutLiveFields({ backup: _, ...disk }: DiskDefinition): Omit<DiskDefinition, "backup" | "limits"> {
+  return withoutLimits(disk);
+}
+
+function withoutLimits<T extends { limits?: unknown }>({ limits: _, ...device }: T): Omit<T, "limits"> {
   return device;
 }
 

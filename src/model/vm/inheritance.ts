@@ -111,6 +111,7 @@ const OWN_DISK: Table<DiskDefinition> = {
   serial: GUEST,
   shareable: IDENTITY,
   cache: GUEST,
+  backup: OPERATIONS,
   policy: OPERATIONS,
   limits: OPERATIONS,
 };

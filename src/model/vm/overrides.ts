@@ -51,4 +51,4 @@ function overlay<T>(base: T, override: T): T {
   return isSet ? override : (base ?? override);
 }
 
-const OPTIONAL_FLAGS: ReadonlySet<string> = new Set(["clone", "enabled"]);
+const OPTIONAL_FLAGS: ReadonlySet<string> = new Set(["clone", "backup", "enabled"]);

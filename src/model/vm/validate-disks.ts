@@ -147,6 +147,7 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
     device,
     readonly: cdrom || disk.readonly,
     ...(disk.shareable ? { shareable: true as const } : {}),
+    ...(disk.backup !== undefined && { backup: disk.backup }),
     cache: errors.choice(`${field}.cache`, disk.cache, VM_CHOICES.diskCache, "default"),
     ...toStoragePolicy(disk.policy),
     ...validateDiskSerial(disk, field, errors),

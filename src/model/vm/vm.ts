@@ -94,6 +94,8 @@ const disk = object({
   serial: optional(text),
   /** Several VMs or nodes may write to the source at the same time, so no image lock guards it. Absent: no. */
   shareable: optional(oneOf(true)),
+  /** Whether backups contain it. Absent: see `isBackedUp`. */
+  backup: optional(flag),
   cache: oneOf(...VM_CHOICES.diskCache),
   /** The same as that of its volume. Absent: the pool's default. */
   policy: optional(storagePolicySchema),

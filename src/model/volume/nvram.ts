@@ -17,12 +17,22 @@ export const NETWORK_TPM_BYTES = 2 ** 20;
 
 /** The volumes as disks of the VM. Empty: its machine needs none, or the VM has no disk of its own. */
 export function listNvramDisks({ firmware, tpm, disks }: Machine): DiskDefinition[] {
-  return toDisks(disks, [...(firmware === undefined ? [] : [FIRMWARE_TARGETS[firmware]]), ...(tpm === true ? [TPM_TARGET] : [])]);
+  const beside = findNvramHost(disks);
+  return beside === undefined ? [] : toNvramDisks(beside.nvramPool ?? beside.pool, { firmware, tpm });
+}
+
+/** The volumes that such a machine needs, as disks in this pool. */
+export function toNvramDisks(
+  pool: string,
+  { firmware, tpm }: { firmware?: Firmware | undefined; tpm?: boolean | undefined },
+): DiskDefinition[] {
+  return toDisks(pool, [...(firmware === undefined ? [] : [FIRMWARE_TARGETS[firmware]]), ...(tpm === true ? [TPM_TARGET] : [])]);
 }
 
 /** All NVRAM volumes that the VM might have, including those of a previous firmware. */
 export function listPossibleNvramDisks(disks: readonly DiskDefinition[]): DiskDefinition[] {
-  return toDisks(disks, NVRAM_TARGETS);
+  const beside = findNvramHost(disks);
+  return beside === undefined ? [] : toDisks(beside.nvramPool ?? beside.pool, NVRAM_TARGETS);
 }
 
 export function isNvram({ target }: Pick<DiskDefinition, "target">): boolean {
@@ -43,9 +53,7 @@ export function findNvramHost(disks: readonly DiskDefinition[]): DiskDefinition 
   return disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
 }
 
-function toDisks(disks: readonly DiskDefinition[], targets: readonly string[]): DiskDefinition[] {
-  const beside = findNvramHost(disks);
-  if (beside === undefined) return [];
+function toDisks(pool: string, targets: readonly string[]): DiskDefinition[] {
   const rest = {
     source: null,
     sizeBytes: null,
@@ -56,5 +64,5 @@ function toDisks(disks: readonly DiskDefinition[], targets: readonly string[]): 
     readonly: false,
     cache: "default",
   } as const;
-  return targets.map((target) => ({ ...rest, pool: beside.nvramPool ?? beside.pool, target }));
+  return targets.map((target) => ({ ...rest, pool, target }));
 }

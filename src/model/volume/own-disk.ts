@@ -6,7 +6,7 @@ export function isOwnDisk(disk: Pick<DiskDefinition, "source" | "clone">): boole
   return disk.clone || disk.source === null;
 }
 
-/** True for a disk that the guest writes to, but that no snapshot or backup contains. */
+/** True for a disk that the guest writes to, but that no snapshot contains. */
 export function isOmittedDisk(disk: DiskDefinition): boolean {
   return !isOwnDisk(disk) && !disk.readonly;
 }

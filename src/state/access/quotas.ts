@@ -10,6 +10,8 @@ import { isNvram } from "../../model/volume/nvram.ts";
 import { findOwnerId, needsSource, parseCaptureSource, type Volume, isInternalVolume } from "../../model/volume/volume.ts";
 import { findSourceSize } from "../task/vm-volumes.ts";
 import { Table } from "../table.ts";
+import { isBackedUp } from "../../model/backup/contents.ts";
+import { findDiskVolume } from "../../model/volume/expected-file.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Task } from "../../model/task/task.ts";
 import { getFairShare, hasFairShare, requireFairShares } from "./fair-share.ts";
@@ -161,8 +163,10 @@ export function requireBackupQuota(tx: Transaction, vm: Vm, isScheduled: boolean
   const isWithinQuota = tx.state.vmBackups.used.get(vdc.name).backupBytes <= vdc.quota.backupBytes;
   if (isScheduled && (isWithinQuota || !mayDelete(tx.cluster(), "expired backups"))) return;
   const open = tx.rows("tasks", (task) => task.action === "backup" && task.vdc === vdc.name && task.endedAtMs === null && !isCanary(task));
-  const disks = [vm.id, ...open.map(({ object }) => object.id)].flatMap((id) => tx.get("vms", id)?.definition.disks ?? []);
-  const sizes = disks.map(({ device, volumeId = "" }) => (device === "disk" ? (tx.get("volumes", volumeId)?.sizeBytes ?? 0) : 0));
+  const vms = [vm.id, ...open.map(({ object }) => object.id)].flatMap((id) => tx.get("vms", id) ?? []);
+  const sizes = vms.flatMap((one) =>
+    one.definition.disks.filter(isBackedUp).map((disk) => findDiskVolume(tx.state, one, disk)?.sizeBytes ?? 0),
+  );
   requireQuota(vdc, { ...ZERO_USAGE, backupBytes: sizes.reduce((sum, size) => sum + size, 0) }, tx.state.vdcUsage(vdc.name));
 }
 

@@ -14,7 +14,7 @@ import {
 } from "../../model/backup/backup.ts";
 import { hasIntactCopy } from "../../model/backup/retention.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
-import { checkRestored } from "../../model/backup/dependencies.ts";
+import { isBackedUp, isLeftOutOfBackups } from "../../model/backup/contents.ts";
 import type { Task } from "../../model/task/task.ts";
 import { getBackupParams, type JobParams, type JobResult } from "../../model/task/worker-jobs.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -22,7 +22,7 @@ import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
-import { getVmSource } from "../volume/copy-sources.ts";
+import { requireCapturable, requireCreated } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { isKnownBackup, limitLock, recordBackup } from "./store-index.ts";
@@ -64,14 +64,24 @@ export function create(tx: Transaction, { vmId, storeId, backupId, description }
 }
 
 export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, params: Omit<JobParams<"perform-backup">, "storeId">): Task {
-  // It checks that the VM has disks that can be copied.
-  getVmSource(tx, vm.id);
-  const incomplete = checkRestored(tx.state, vm);
-  if (incomplete !== null) throw incomplete;
+  requireDisksToBackUp(tx, vm);
   if (isKnownBackup(tx, params.backupId)) throw alreadyExists("backup", params.backupId);
   requireBackupQuota(tx, vm, params.schedule !== undefined);
   const cause = params.schedule === undefined ? msg("asked") : msg("by-schedule", { schedule: params.schedule });
   return enqueue(tx, { action: "backup", vm, cause, connection: store.name, params: { ...params, storeId: store.id } });
+}
+
+function requireDisksToBackUp(tx: Transaction, vm: Vm): void {
+  const { name, disks } = vm.definition;
+  requireCapturable(tx, vm);
+  for (const disk of disks.filter(isBackedUp)) requireCreated(tx, vm, disk);
+  if (disks.some(isBackedUp)) return;
+  const { target } = disks.find(isLeftOutOfBackups) ?? {};
+  const hint =
+    target === undefined
+      ? `save its configuration with \`roost vm export ${name}\` instead`
+      : `include a disk with \`roost vm set ${name} --set-disk ${target},backup=true\``;
+  throw precondition("no-disks", `VM ${name} has no disk to back up`, hint);
 }
 
 export function copy(tx: Transaction, { storeId, backupIds, schedule }: Command<"backup.copy">): CommandResult {

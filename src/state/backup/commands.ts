@@ -71,6 +71,8 @@ export const RESTORE_COMMANDS = {
     backupId: text,
     config: vmConfigSchema,
     disks: list(object({ target: text, volumeId: text, sizeBytes: wholeNumber })),
+    /** The disks of an existing VM that stay as they are, because backups leave them out. */
+    kept: optional(list(text)),
     into: restoreTargetSchema,
     pool: optional(text),
     nodeId: optional(text),

@@ -8,7 +8,7 @@ import { toMachine } from "../../model/snapshot/snapshot.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, type ResourceUse, type Task } from "../../model/task/task.ts";
 import { newVm } from "../../model/vm/new-vm.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg, truncateText } from "../../model/messages/message.ts";
 import { copyIntoVm } from "../volume/copy-into-vm.ts";
@@ -28,6 +28,7 @@ import { findCopyTask } from "../task/volumes.ts";
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
 import { canUseNode } from "../../model/access/grants.ts";
 import { cancelSlowTasks } from "../volume/disk-transfer.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { isLocalInPlace } from "../volume/switch.ts";
 
@@ -107,13 +108,14 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
   return { ids: [vmId, backupId], taskIds: [task.id] };
 }
 
-function toCopySource({ backupId, config, disks, live }: Command<"restore.start">, vdc: string): CopySource {
+function toCopySource({ backupId, config, disks, kept, live }: Command<"restore.start">, vdc: string): CopySource {
   const defined = [...config.definition.disks, ...listNvramDisks(config.definition)];
   return {
     origin: { kind: "backup", backupId, ...(live && { live }) },
     label: msg("backup", { backupId }),
     vdc,
     config,
+    kept,
     disks: disks.flatMap(({ target, volumeId, sizeBytes }) => {
       const disk = defined.find((one) => one.target === target);
       return disk === undefined ? [] : { target, from: target, volumeId, sizeBytes, pool: disk.pool, format: disk.format };
@@ -123,7 +125,7 @@ function toCopySource({ backupId, config, disks, live }: Command<"restore.start"
 }
 
 /** The VM as it will be after the restore. It has a home node only if some of its disks stay where they are. */
-function previewVm(tx: Transaction, { config, into, pool }: Command<"restore.start">, id: string): Vm {
+function previewVm(tx: Transaction, { config, into, pool, kept = [] }: Command<"restore.start">, id: string): Vm {
   const before = into.kind === "vm" ? tx.requireVm(id) : undefined;
   if (before !== undefined && into.kind === "vm" && into.targets !== undefined) return before;
   const disks = config.definition.disks.map((disk) => {
@@ -139,7 +141,9 @@ function previewVm(tx: Transaction, { config, into, pool }: Command<"restore.sta
     actor: "",
   });
   const { layout } = toMachine(config);
-  const isTied = before !== undefined && disks.some((disk) => isLocalInPlace(tx, before, disk));
+  const isKeptLocal = ({ target, pool: name }: DiskDefinition): boolean => kept.includes(target) && isLocalPool(tx.state, name);
+  const isTied =
+    before !== undefined && (disks.some((disk) => isLocalInPlace(tx, before, disk)) || before.definition.disks.some(isKeptLocal));
   return { ...vm, ...(isTied && { homeNodeId: before.homeNodeId }), ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
 }
 

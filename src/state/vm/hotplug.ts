@@ -5,7 +5,7 @@
 import { invalid } from "../../base/errors.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { JOBS } from "../../model/task/definitions.ts";
-import { applyLimits, findHotAdd, HOT_ADD_FIELDS, listHotplugKeys } from "../../model/vm/hardware.ts";
+import { applyLimits, applyLiveDiskFields, findHotAdd, HOT_ADD_FIELDS, listHotplugKeys } from "../../model/vm/hardware.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
 import { diffDefinitions, isDeepEqual } from "../../model/vm/validate.ts";
 import type { Devices, DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
@@ -78,7 +78,7 @@ export function onHotplugDone(tx: Transaction, vmId: string, left: readonly stri
   const wanted = vm.nextDefinition ?? vm.definition;
   const { disks, nics } = resolveDevices(vm.definition, vm.plugging, new Set(left));
   // Limits may have changed since the job was dispatched.
-  const definition = { ...vm.definition, disks: applyLimits(disks, wanted.disks), nics: applyLimits(nics, wanted.nics) };
+  const definition = { ...vm.definition, disks: applyLiveDiskFields(disks, wanted.disks), nics: applyLimits(nics, wanted.nics) };
   for (const field of HOT_ADD_FIELDS) if (!left.includes(toYamlKey(field))) definition[field] = vm.plugging[field] ?? definition[field];
   const isWhole = diffDefinitions(definition, wanted).length === 0;
   // The guest never had a new disk that was left, and the disk may not even have been created.

@@ -1,6 +1,7 @@
 /** Plans a copy (copy.ts) into a new VM, or into the place of an existing VM's disks and configuration. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
+import { getBackupVolumeId } from "../../model/backup/contents.ts";
 import { isStoreReachable } from "../../model/backup/store.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
@@ -9,7 +10,7 @@ import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { toMachine } from "../../model/snapshot/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/volume/copy.ts";
 import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { requireValidityKept } from "../../model/vm/validate.ts";
 import { type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
@@ -66,12 +67,15 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const config = targets === undefined ? source.config : null;
   const copies: DiskCopy[] = [];
   const wanted =
-    create ??
-    (config && deriveReplacement(action, config.definition, before!.definition)) ??
-    withDisksOf(source, before!.definition, available);
-  const definition = planDefinition(tx, { request, before, vdc, origin: source.config?.definition, available, copies }, wanted);
+    create ?? (config && deriveReplacement(action, config.definition, before!.definition)) ?? withDisksOf(source, before!, available);
+  const definition = planDefinition(
+    tx,
+    { request, before, vdc, origin: source.config?.definition, released: source.released, available, copies },
+    wanted,
+  );
   const { disks } = definition;
-  if (copies.length === 0) throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
+  if (copies.length === 0 && (action !== "rollback" || source.released === undefined))
+    throw precondition("no-matching-disks", `${formatText(source.label)} contains none of the VM's disks`);
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   // A clone is another machine.
@@ -188,11 +192,13 @@ function bindSave(tx: Transaction, vdc: string, disk: DiskDefinition): DiskDefin
 }
 
 function planUncopiedDisk(tx: Transaction, { request: { vmId, source }, before }: Plan, disk: DiskDefinition): DiskDefinition | null {
-  const current = findDisk(before?.definition, disk.volumeId);
+  const kept = before?.definition.disks.find(({ target }) => target === disk.target && source.kept?.includes(target) === true);
+  const current = kept ?? findDisk(before?.definition, disk.volumeId);
   if (current !== undefined) return current.target === disk.target ? current : { ...current, target: disk.target, bus: disk.bus };
   if (source.detached?.includes(disk.target) === true) return before === null ? null : planReattachment(tx, before, disk);
-  // Backups leave swap out. The next start creates it.
-  if (disk.type === "swap") return { ...disk, volumeId: newVolumeId(tx, `${vmId}/${disk.target}`) };
+  // Backups leave these out. The next start creates them.
+  if (disk.type === "swap" || (source.origin.kind === "backup" && disk.source === null))
+    return { ...disk, volumeId: newVolumeId(tx, `${vmId}/${disk.target}`) };
   const hint = "nothing was changed; restore its other disks one by one";
   throw precondition("disk-not-in-source", `${formatText(source.label)} does not contain disk ${disk.target}`, hint);
 }
@@ -211,6 +217,8 @@ function chooseVolume(tx: Transaction, plan: Plan, from: SourceDisk): { replaces
     return { replaces: original.id, pool: original.pool };
   const disk = before.definition.disks.find(({ target }) => target === from.target);
   const old = disk && findAttachedVolume(tx.state, before.id, disk);
+  // As after a take-over, a rollback to an earlier snapshot must not go back to the file.
+  if (disk?.sourceId === from.volumeId && isOmittedDisk(disk)) return { fields: { sourceId: from.volumeId } };
   const place = old && { pool: old.pool };
   // A backup does not say what kind of volume it was.
   const name = request.source.origin.kind === "backup" && isStandalone ? (original.name ?? "") : from.standaloneName;
@@ -276,8 +284,13 @@ function planCopy(
   return volume;
 }
 
-/** The VM's definition, plus those of the source's disks that it no longer has. */
-function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: readonly SourceDisk[]): VmDefinition {
+/** The VM's definition, plus those of the source's disks that it no longer has. A disk that it uses in place gives way to its own backup. */
+function withDisksOf({ config }: CopySource, vm: Vm, wanted: readonly SourceDisk[]): VmDefinition {
+  const replace = (disk: DiskDefinition): DiskDefinition => {
+    const isCopied = wanted.some(({ target, volumeId }) => target === disk.target && volumeId === getBackupVolumeId(vm.id, disk));
+    return (isCopied && isOmittedDisk(disk) ? config?.definition.disks.find(({ target }) => target === disk.target) : undefined) ?? disk;
+  };
+  const definition = { ...vm.definition, disks: vm.definition.disks.map(replace) };
   const isWanted = (disk: DiskDefinition): boolean => wanted.some(({ target }) => target === disk.target);
   const clash = definition.disks.find((disk) => isWanted(disk) && !isOwnDisk(disk));
   if (clash !== undefined)

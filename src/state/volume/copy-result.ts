@@ -12,7 +12,9 @@ import {
 import type { CopyConsistency, CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { findInPlaceFile, isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { isForeignSource } from "../../model/pool/pool.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import { type DiskDefinition, getSystemUuid, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { leaveCloud, onMoveHomeFailed } from "../cloud/move-home.ts";
@@ -25,7 +27,7 @@ import { redefineVm } from "../vm/transitions.ts";
 import { tryStart } from "../vm/vm.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
 import { listNames, type Message, msg, type Text } from "../../model/messages/message.ts";
-import { discardVolume, swapFile } from "./copy-rows.ts";
+import { discardVolume, keepOriginal, swapFile } from "./copy-rows.ts";
 import { attach, findReattachable } from "./attachments.ts";
 import { withDisks } from "./copy-into-vm.ts";
 import { releaseLeases } from "../network/release.ts";
@@ -234,9 +236,14 @@ function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly 
   const detached = definition.disks.filter(
     (disk) => findDiskVolume(tx, vm, disk)?.role.kind === "standalone" && isOwnDisk(disk) && !isKept(disk),
   );
+  const released = definition.disks.filter(
+    (disk) => task.action === "restore" && isOmittedDisk(disk) && copied.some(({ target }) => target === disk.target),
+  );
+  for (const disk of released.filter(({ shareable, source }) => shareable !== true && !isForeignSource(tx.state, source)))
+    keepOriginal(tx, vm, disk, findDiskNodeId(tx, vm, disk));
   // No snapshot is kept without data, so there is no undo to attach them.
   const names = detached.map((disk) => volumeName(findDiskVolume(tx, vm, disk)!));
-  if (saved.length === 0 && names[0] !== undefined)
+  if (saved.length + released.length === 0 && names[0] !== undefined)
     return msg("volumes-displaced", { volumes: listNames(names), first: names[0], vm: definition.name });
   const isRestorable = (disk: DiskDefinition): boolean =>
     !isOwnDisk(disk) || saved.some(({ target }) => target === disk.target) || isKept(disk) || detached.includes(disk);
@@ -248,7 +255,13 @@ function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly 
     config,
     disks: saved,
     ...(detached.length > 0 && { detached: detached.map(({ target }) => target) }),
+    ...(released.length > 0 && { released: released.map(({ target }) => target) }),
   });
+}
+
+/** Null for a file in a shared pool. */
+function findDiskNodeId(tx: Transaction, { homeNodeId }: Vm, disk: DiskDefinition): string | null {
+  return isLocalPool(tx.state, findInPlaceFile(disk)?.pool ?? "") ? homeNodeId : null;
 }
 
 function findDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume | undefined {
@@ -271,9 +284,9 @@ function moveToSnapshot(tx: Transaction, task: Task, old: Volume, target: string
 function putTrashSnapshot(
   tx: Transaction,
   task: Task,
-  fields: Pick<Snapshot, "id" | "kind" | "source" | "config" | "disks" | "detached">,
+  fields: Pick<Snapshot, "id" | "kind" | "source" | "config" | "disks" | "detached" | "released">,
 ): Text {
-  if (fields.disks.length === 0) return "";
+  if (fields.disks.length === 0 && fields.released === undefined) return "";
   const snapshot: Snapshot = {
     ...fields,
     name: trashSnapshotName(task.id),

@@ -8,7 +8,7 @@ import type { CopyOrigin } from "../../model/volume/copy.ts";
 import { diskVolumeId, isInternalVolume, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import { isWriting } from "../../model/volume/uses.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import type { DiskDefinition } from "../../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { listVolumeUses } from "./uses.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
@@ -27,6 +27,10 @@ export interface CopySource {
   disks: SourceDisk[];
   /** As in `Snapshot`. */
   detached?: readonly string[] | undefined;
+  /** As in `Snapshot`. */
+  released?: readonly string[] | undefined;
+  /** The VM's own disks that a backup has left out, and that stay as they are. */
+  kept?: readonly string[] | undefined;
   /** The VMs that write to it in place. They must not start during the copy. */
   writers?: readonly ResourceUse[];
   /** The node that can read it without the network, if only one can. */
@@ -48,10 +52,7 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
   const vm = tx.requireVm(vmId);
   const { definition } = vm;
   const { name } = definition;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
-  const incomplete = checkRestored(tx.state, vm);
-  if (incomplete !== null) throw incomplete;
-  requireHypervisorSupport(tx.state, vm, "capture");
+  requireCapturable(tx, vm);
   const own = definition.disks.filter(isOwnDisk);
   if (own.length === 0)
     throw precondition("no-disks", `VM ${name} has no disks of its own`, `save its configuration with \`roost vm export ${name}\` instead`);
@@ -59,10 +60,7 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
     const { target, pool, format, policy } = disk;
     const volumeId = diskVolumeId(vmId, disk);
     const volume = tx.get("volumes", volumeId);
-    if (vm.homeNodeId === null || volume?.state === "planned") {
-      const hint = `start the VM once with \`roost vm start ${name}\``;
-      throw precondition("disk-not-created", `disk ${target} of VM ${name} has not been created yet`, hint);
-    }
+    requireCreated(tx, vm, disk);
     return {
       target,
       pool,
@@ -84,6 +82,19 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
   };
 }
 
+export function requireCapturable(tx: Transaction, vm: Vm): void {
+  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${vm.definition.name} is being deleted`);
+  const incomplete = checkRestored(tx.state, vm);
+  if (incomplete !== null) throw incomplete;
+  requireHypervisorSupport(tx.state, vm, "capture");
+}
+
+export function requireCreated(tx: Transaction, { id, homeNodeId, definition: { name } }: Vm, disk: DiskDefinition): void {
+  if (homeNodeId !== null && tx.get("volumes", diskVolumeId(id, disk))?.state !== "planned") return;
+  const what = isOwnDisk(disk) ? `disk ${disk.target} of VM ${name} has not been created yet` : `VM ${name} has no node yet`;
+  throw precondition("disk-not-created", what, `start the VM once with \`roost vm start ${name}\``);
+}
+
 export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySource {
   const snapshot = requireSnapshot(tx, snapshotId);
   const label = nameSnapshot(snapshot);
@@ -99,7 +110,16 @@ export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySour
     nodeId ??= volume.nodeId;
     return { ...toSourceDisk(volume), target, volumeId: sourceVolumeId, standaloneName };
   });
-  return { origin: { kind: "volumes" }, label, vdc: snapshot.vdc, config: snapshot.config, disks, detached: snapshot.detached, nodeId };
+  return {
+    origin: { kind: "volumes" },
+    label,
+    vdc: snapshot.vdc,
+    config: snapshot.config,
+    disks,
+    detached: snapshot.detached,
+    released: snapshot.released,
+    nodeId,
+  };
 }
 
 /** An attached volume is read through its VM, which may be running. */

@@ -16,6 +16,8 @@ export interface Return {
   vdc: string;
   /** The definition that is copied. The API derives a clone's from it, and drops the IDs. */
   origin: VmDefinition | undefined;
+  /** As in `Snapshot`. */
+  released: readonly string[] | undefined;
 }
 
 /** Returns null if the VM does not get the disk. A file that was deleted in the meantime must not keep it from its other data. */
@@ -24,7 +26,8 @@ export function planDiskInPlace(tx: Transaction, context: Return, disk: DiskDefi
   const { before, vdc, origin } = context;
   const source = withRememberedId(context, listSources({ boot: null, disks: [disk] })[0]!);
   const current = before?.definition.disks.find(({ target }) => target === disk.target);
-  if (current !== undefined && !disk.readonly && wasTakenOver(tx, before!, source, current)) return current;
+  const isUndo = context.released?.includes(disk.target) === true;
+  if (current !== undefined && !disk.readonly && !isUndo && wasTakenOver(tx, before!, source, current)) return current;
   const row = findRemembered(tx, context, source);
   const present = findPresent(context, source, row);
   if (present !== undefined && present.reference === disk.source) return withSourceId(disk, present.id);

@@ -200,7 +200,7 @@ export function resizeDisk(vm: Vm, { target }: Disk__Output, sizeBytes: number):
   return updateForm(vm, parts, (values) => ({ diskSize: [`${target}=${withGib(values["size"] ?? "")}`] }));
 }
 
-export function changeDisk(vm: Vm, { target, bus, serial, limits }: Disk__Output): Form {
+export function changeDisk(vm: Vm, { target, bus, serial, limits, backup }: Disk__Output): Form {
   const limit = (label: string, value: string | number = ""): FormField => ({
     label,
     value: String(value || ""),
@@ -210,6 +210,13 @@ export function changeDisk(vm: Vm, { target, bus, serial, limits }: Disk__Output
   const fields: Record<string, FormField> = {
     bus: { label: "Bus", value: bus, options: DISK_BUSES, faults: /\.bus/ },
     serial: { label: "Serial number", value: serial, placeholder: "Automatic", faults: /serial/ },
+    backup: {
+      label: "Backups",
+      value: String(backup ?? ""),
+      options: { "": "Default", true: "Include", false: "Leave out" },
+      help: "By default, backups leave out only swap, shareable disks and host block devices.",
+      faults: /\.backup/,
+    },
     iops: { ...limit("Total IOPS", limits?.iops), faults: /\.iops/ },
     bandwidth: { ...bandwidth("Total bandwidth per second", limits?.bandwidthBytes), help: "For example, 100MiB" },
     "read-iops": limit("Read IOPS", limits?.readIops),
@@ -217,7 +224,8 @@ export function changeDisk(vm: Vm, { target, bus, serial, limits }: Disk__Output
     "write-iops": limit("Write IOPS", limits?.writeIops),
     "write-bandwidth": bandwidth("Write bandwidth per second", limits?.writeBandwidthBytes),
   };
-  const about = "Limits apply immediately, and other changes after the next restart. The guest needs a driver for a new bus.";
+  const about =
+    "Limits and the backup setting apply immediately, and other changes after the next restart. The guest needs a driver for a new bus.";
   return updateForm(vm, { title: `Edit disk ${target} of ${vm.name}`, about, ...SAVE, fields }, (_values, changed) => {
     const values = Object.entries(changed).map(([key, value]) => {
       // These separate the settings of the flag.

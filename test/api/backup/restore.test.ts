@@ -149,7 +149,7 @@ t.test("a manifest cannot give a tenant more than `vm create` does", async (t) =
     t.match(await catchError(restore(`evil${i}`)), { kind }, JSON.stringify(changes));
   }
   backUp("xml", { vdc: "db" }).config.hardware = "<domain><qemu:commandline/></domain>";
-  t.match((await restore("xml"))["warnings"], [/in use/, /standard virtual hardware/]);
+  t.match((await restore("xml"))["warnings"], [/standard virtual hardware/, /in use/]);
   t.same([vm("from-xml").hardware, vm("from-xml").definition.vdc], [undefined, "web"]);
 
   state.write({ table: "vdcs", key: "web", row: { ...state.vdcs.get("web")!, quota: { diskBytes: 5 * GIB } } });
@@ -167,7 +167,7 @@ t.test("a manifest cannot use an admin's permissions to reach a host or another 
   };
   for (const [id, xml] of Object.entries(hostile)) {
     backUp(id).config.hardware = xml;
-    t.match((await restore(id))["warnings"], [/in use/, /standard virtual hardware/], id);
+    t.match((await restore(id))["warnings"], [/standard virtual hardware/, /in use/], id);
     t.equal(vm(`from-${id}`).hardware, undefined);
   }
   const harmless = "<domain><features><acpi/></features></domain>";

@@ -99,10 +99,10 @@ await t.test("a backup in a store that cannot be read does not count", async (t)
 });
 
 await t.test("the worst VM comes first, and a tenant sees only their own", async (t) => {
-  const legacy = await createVm("legacy", { disks: [{ ...diskIn("default"), source: "default/old.raw", clone: false }] });
+  const legacy = await createVm("legacy", { disks: [{ ...diskIn("default"), source: "default/old.raw", clone: false, shareable: true }] });
   t.match(check(0, legacy), {
     backup: { state: "error" },
-    disks: { state: "error", label: "vda left out", remedies: [{ options: { disk: "vda" } }] },
+    disks: { state: "error", label: "vda left out" },
   });
   reportHealthyNodes(cluster);
   const all = await root.call("ProtectionService", "ListProtection", {}, LIMITS);

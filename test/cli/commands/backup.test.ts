@@ -66,15 +66,26 @@ t.test("stores, backups and schedules", async (t) => {
   golden(t, "backups", text);
 });
 
-t.test("a disk that is used in place is not left out silently", async (t) => {
+t.test("a shareable disk is not left out silently", async (t) => {
   const host = await cliHost();
   t.teardown(() => host.close());
   const { createVm, settle } = await startBackups(t, host.cluster);
-  const own = diskIn("default");
-  await createVm("web", { disks: [own, { ...own, target: "vdb", source: "default/data.raw", sizeBytes: null, clone: false }] });
+  const own = { ...diskIn("default"), sizeBytes: 2 ** 20 };
+  await createVm("web", {
+    disks: [own, { ...own, target: "vdb", source: "default/data.raw", sizeBytes: null, clone: false, format: "raw", shareable: true }],
+  });
   await host.run("backup store create nas --path /mnt/nas".split(" "));
   await settle();
-  t.match(await host.run(["backup", "create", "web"]), { code: 0, err: /disk vdb is not included, .* default\/data.raw in place/ });
+  t.match(await host.run(["backup", "create", "web"]), {
+    code: 0,
+    err: /disk vdb is not included, because default\/data.raw is shareable/,
+  });
+  await host.run("vm set web --set-disk vdb,backup=true".split(" "));
+  t.match(await host.run("vm show web".split(" ")), { out: /Disk vdb: .*included in backups/ });
+  t.match(await host.run("backup create web".split(" ")), { code: 0, err: /^$/ });
+  await host.run("vm set web --set-disk vda,backup=false --set-disk vdb,backup=no".split(" "));
+  t.match(await host.run("backup create web".split(" ")), { code: 4, err: /has no disk to back up[^]*--set-disk vda,backup=true/ });
+  t.match(await host.run("vm set web --set-disk vda,backup=maybe".split(" ")), { code: 2, err: /true or false/ });
 });
 
 t.test("a failed freeze and a bucket that never shrinks are reported", async (t) => {

@@ -160,7 +160,9 @@ t.test("a VM that drops out of its schedule, or has a disk that backups leave ou
     return backupFindings(state, store.nowMs, listPastTicks).flatMap(({ code, what }) => (what.includes("VM web") ? [code] : []));
   };
   const inPlace = { ...vm.definition.disks[0]!, target: "vdb", source: "default/old.img", clone: false };
-  t.same(findAfter({ disks: [inPlace] }), ["backup-incomplete"]);
+  t.same(findAfter({ disks: [inPlace] }), []);
+  t.same(findAfter({ disks: [{ ...inPlace, shareable: true }] }), ["backup-incomplete"]);
+  t.same(findAfter({ disks: [{ ...inPlace, shareable: true, backup: false }] }), []);
   t.same(findAfter({ disks: [...vm.definition.disks, { ...inPlace, readonly: true }] }), []);
   store.nowMs = at("01-03T02:30");
   t.same(findAfter({ labels: {} }), ["backup-unscheduled"]);

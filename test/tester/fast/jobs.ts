@@ -234,9 +234,10 @@ class Attempt {
     }
   }
 
-  readonly #captureVm: CaptureVm = async ({ vmId, targets, signal }, use) => {
+  readonly #captureVm: CaptureVm = async (request, use) => {
+    const { vmId, signal } = request;
     const vm = await this.#waitUntilSteady(vmId);
-    const disks = selectDisks(vm, targets).flatMap((disk) => {
+    const disks = selectDisks(vm, request).flatMap((disk) => {
       const file = this.#readDisk(vm, disk) ?? (isNvram(disk) ? undefined : this.#agent.storage.readSource(this.#node, disk));
       return file === undefined ? [] : { disk, ...toExport(file), changedContext: null };
     });

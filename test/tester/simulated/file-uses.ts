@@ -12,7 +12,7 @@ import { getVdcName } from "../../../src/model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../../src/model/vm/vm.ts";
 import { findOwnerId, type Volume, volumeReference, listVmsWithTrashed } from "../../../src/model/volume/volume.ts";
 import type { Envelope } from "../../../src/state/commands.ts";
-import { listVmVolumes, toContent } from "../data-model.ts";
+import { listBackedUpVolumes, toContent } from "../data-model.ts";
 import { createLabelledContent, findLabel, isNamedFile } from "../named-files.ts";
 import type { Inode, LockMode } from "../platform/filesystem.ts";
 import { type Blocks, Image } from "../platform/image.ts";
@@ -223,7 +223,7 @@ export class FileUses {
     if (this.damaged.size === 0) return this.#doomedBackups.clear();
     for (const { table, row: task } of changes) {
       if (table !== "tasks" || task?.action !== "backup") continue;
-      const volumes = [...listVmVolumes(view, task.object.id).values()].flatMap((id) => view.volumes.get(id) ?? []);
+      const volumes = [...listBackedUpVolumes(view, task.object.id).values()].flatMap((id) => view.volumes.get(id) ?? []);
       const damaged = volumes.flatMap((volume) => findFile(volume) ?? []).filter((inode) => this.damaged.has(inode));
       if (task.createdAtMs === atMs && !this.#doomedBackups.has(task.id)) this.#doomedBackups.set(task.id, damaged);
       if (task.state === "done" && damaged.some((inode) => this.#doomedBackups.get(task.id)?.includes(inode)))

@@ -1,5 +1,5 @@
 /** The `roost vm` command group, and its read-only commands. */
-import { formatDiskLimits, formatNicHardware } from "../../../model/vm/hardware-options.ts";
+import { formatDiskBackup, formatDiskLimits, formatNicHardware } from "../../../model/vm/hardware-options.ts";
 import { Option } from "commander";
 import { asRoostError } from "../../../base/errors.ts";
 import { formatBytes, formatDuration, formatGeneration, formatMib } from "../../../base/units.ts";
@@ -399,7 +399,8 @@ async function watchVms(session: Session, names: string[]): Promise<void> {
 
 function formatDiskLine(disk: Disk__Output): string {
   const { target, pool, sizeBytes, source, volumeId, type, device, bus, save } = disk;
-  if (isHostDisk({ source })) return `Disk ${target}: host block device ${source}\n`;
+  const backups = formatDiskBackup(disk);
+  if (isHostDisk({ source })) return `Disk ${target}: host block device ${source}${backups && `, ${backups}`}\n`;
   const parts = [
     type || (device === "floppy" && device),
     `pool ${pool}`,
@@ -409,6 +410,7 @@ function formatDiskLine(disk: Disk__Output): string {
     device === "disk" && bus !== "virtio" && `bus ${bus}`,
     disk.serial && `serial ${disk.serial}`,
     formatDiskLimits(disk),
+    backups,
     save && `saved to ${save} on deletion`,
   ];
   return `Disk ${target}: ${parts.filter(Boolean).join(", ")}\n`;

@@ -198,6 +198,9 @@ export interface Disk__Output {
   serial: string;
   /** Lets several VMs write to the source at once, without locking. Needs `format: raw` and `clone: false`. */
   shareable: boolean;
+  /** Whether backups contain the disk. A restore in place keeps a disk that they leave out as it is. The default is true, except for a shareable disk and a host block device. Changes apply immediately. */
+  backup?: boolean | undefined;
+  _backup?: "backup" | undefined;
   /** One of: none, writeback, writethrough, default, or empty. */
   cache: string;
   /** The volume that holds the data; empty for a file that is used in place. To attach an existing volume, give its id or `POOL/FILE`. If it is empty in a request, the disk keeps the volume that its target has, or gets a new one. */

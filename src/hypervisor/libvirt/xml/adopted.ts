@@ -21,6 +21,7 @@ import {
   writeXml,
 } from "./elements.ts";
 import { findUnexpectedParts } from "./guest-hardware.ts";
+import { isUefi } from "./host-state.ts";
 
 /** Elements of `<domain>` that come from the VM's row. */
 const MANAGED_ELEMENTS = new Set(
@@ -64,11 +65,10 @@ export async function parseUnmanagedXml(xml: string, bridgeOf: (network: string)
     hardware: "",
   };
   if (os !== undefined && findChild(os, "kernel") !== undefined) found.faults.push("it boots a kernel from the host's file system");
-  const isUefi =
-    os !== undefined && (getAttributes(os)["@_firmware"] === "efi" || getAttributes(findChild(os, "loader"))["@_type"] === "pflash");
-  if (isUefi && textContent(findChild(os, "nvram")) === "")
+  const hasUefi = os !== undefined && isUefi(os);
+  if (hasUefi && textContent(findChild(os, "nvram")) === "")
     found.faults.push("its UEFI firmware has no NVRAM file yet; start the VM once with libvirt");
-  if (isUefi) found.bound.push("its UEFI NVRAM");
+  if (hasUefi) found.bound.push("its UEFI NVRAM");
   if (findChild(domain, "qemu:commandline") !== undefined) found.bound.push("its custom QEMU arguments");
   for (const device of devices) {
     const name = tagName(device);
@@ -137,6 +137,9 @@ export function buildAdoptedXml(hardware: string, spec: DomainSpec, options: Dom
   const theirs = childElements(domain)
     .filter((child) => !isManaged(child))
     .map((child) => (spec.cpu && tagName(child) === "cpu" ? withCpuModel(child, findChild(ownDomain, "cpu")!) : child));
+  // A restore has given it a volume for its UEFI variables. It keeps its own firmware.
+  const os = spec.firmware && theirs.find((child) => tagName(child) === "os");
+  if (os) replaceChild(os, findChild(findChild(ownDomain, "os")!, "nvram")!);
   const before = textContent(findChild(domain, "vcpu"));
   const cpu = theirs.find((child) => tagName(child) === "cpu");
   // Sockets times cores must equal the CPU count.
@@ -176,6 +179,10 @@ function withCpuModel(original: Element, chosen: Element): Element {
   return { ...chosen, cpu: [...childElements(chosen).filter((child) => !isLayout(child)), ...childElements(original).filter(isLayout)] };
 }
 
+function replaceChild(parent: Element, child: Element): void {
+  parent[tagName(parent)] = [...childElements(parent).filter((other) => tagName(other) !== tagName(child)), child];
+}
+
 /** What tells two devices of a kind apart. */
 function deviceKey(device: Element): string {
   if (tagName(device) === "disk") return diskTarget(device);
@@ -190,6 +197,7 @@ function mergeDevice(device: Element, ownDevices: readonly Element[], spec: Doma
   if (name === "serial" || name === "console") setLog(device, spec.serialLogPath);
   if (name === "tpm") persistTpmState(device);
   const ours = ownDevices.find((other) => tagName(other) === name && deviceKey(other) === deviceKey(device));
+  if (name === "tpm" && ours !== undefined) replaceChild(device, findChild(ours, "backend")!);
   // roost reaches the display through its own socket.
   if (name === "graphics" && ours !== undefined) return [ours];
   // VNC has lost its password.

@@ -4,7 +4,7 @@ import { formatCount } from "../../../base/text/words.ts";
 import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { Disk__Output, Nic__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
 import type { GetVolumeResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
-import { formatDiskLimits, formatNicHardware } from "../../../model/vm/hardware-options.ts";
+import { formatDiskBackup, formatDiskLimits, formatNicHardware } from "../../../model/vm/hardware-options.ts";
 import { read } from "../../client/api.ts";
 import { eventVmId, getVdcName, hasRole, useLoader, type Vm } from "../../client/store.ts";
 import {
@@ -206,6 +206,7 @@ function DiskRow({ vm, disk, change, volume }: DiskRowProps): JSX.Element {
           one.bus === "virtio" ? "VirtIO" : one.bus.toUpperCase(),
           isHostDisk(one) ? one.source : one.source && `from ${formatSource(one.source)}`,
           formatDiskLimits(one),
+          formatDiskBackup(one),
         );
   return (
     <Row name={name} change={change} format={format} isHotplug={isHotplugging(vm, "disks")}>

@@ -1,0 +1,51 @@
+/** What a backup needs for the disks that a VM uses in place: files in pools, and host block devices. */
+import { readFile, realpath } from "node:fs/promises";
+import { basename } from "node:path";
+import { precondition, type RoostError } from "../../base/errors.ts";
+import type { View } from "../../model/view.ts";
+import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { expectDisk } from "../../model/volume/expected-file.ts";
+import { findInPlaceFile, isOmittedDisk } from "../../model/volume/own-disk.ts";
+import { findVmNodeId } from "../../model/volume/sources.ts";
+import { requirePool } from "../vm/disks/disks.ts";
+import { attachHostDisk } from "../vm/disks/host-disks.ts";
+import type { CaptureContext } from "./context.ts";
+import { openSource, type Source } from "./sources.ts";
+
+const SECTOR_BYTES = 512;
+
+/** Unlike a disk of the VM's own, it is never created, so it must exist. */
+export async function openInPlace(context: CaptureContext, disk: DiskDefinition): Promise<Source> {
+  const { vm } = context;
+  const file = findInPlaceFile(disk);
+  if (file === null) return await openHostDisk(context, disk);
+  const what = `disk ${disk.target} of VM ${vm.definition.name}`;
+  const pool = requirePool(await context.pools(), file.pool, what);
+  // A running VM is read through QEMU, which follows an external snapshot.
+  const source = await openSource(disk, pool, expectDisk(context.store.view(), vm, disk), vm.claim !== null);
+  if (source !== null) return source;
+  throw precondition("disk-lost", `${what} is missing: ${disk.source} no longer exists`, "put the file back, or restore a backup");
+}
+
+async function openHostDisk({ blockDevices = "", store }: CaptureContext, disk: DiskDefinition): Promise<Source> {
+  const name = disk.source ?? "";
+  const location = await attachHostDisk(disk, { blockDevices, cephDisks: store.view().cephDisks });
+  const sectors = await readFile(`/sys/class/block/${basename(await realpath(name))}/size`, "utf8");
+  return { disk, pool: null, name, location, sizeBytes: Number(sectors) * SECTOR_BYTES };
+}
+
+/** A capture sees only the writes of its own VM, so those of another would mix two instants. */
+export function checkSoleWriter(view: View, vm: Vm, disks: readonly DiskDefinition[]): RoostError | null {
+  for (const { target, sourceId, source } of disks.filter(({ shareable }) => shareable === true)) {
+    const isLocal = isLocalPool(view, source?.split("/")[0] ?? "");
+    const writes = (other: Vm): boolean =>
+      (!isLocal || findVmNodeId(other) === findVmNodeId(vm)) &&
+      listDefinitions(other).some((one) => one.disks.some((disk) => isOmittedDisk(disk) && disk.sourceId === sourceId));
+    if (![...view.vms.values()].some((other) => other.id !== vm.id && other.claim !== null && writes(other))) continue;
+    const { name } = vm.definition;
+    const hint = `stop the other VMs during the backup, or leave the disk out with \`roost vm set ${name} --set-disk ${target},backup=false\``;
+    return precondition("volume-in-use", `cannot back up disk ${target} of VM ${name}, because another VM is writing to ${source}`, hint);
+  }
+  return null;
+}
