@@ -13,7 +13,6 @@ import { type Focus, NothingToPick, Picker } from "./picker.ts";
 import { isStep, type Run } from "./run.ts";
 import { replaceIds, WAIT } from "./script.ts";
 import { chooseSwitch } from "./switch-steps.ts";
-import { IS_SWITCHED_OFF } from "./switched-off.ts";
 import { NODES } from "./testbed.ts";
 
 const RULES = new Map(Object.values(METHODS).flatMap((methods) => Object.entries(methods)));
@@ -209,8 +208,7 @@ export class Generator {
   #chooseFileStep(root: Picker): string[] {
     if (!this.#run.hasFaults && root.chance(10)) return this.#damageFile(root);
     const pick = root.chance(35) ? this.#createPicker(root.oneOf(...TENANTS)) : root;
-    const marks = IS_SWITCHED_OFF["file on another node"] ? MARKS.filter((mark) => mark !== "?") : MARKS;
-    return this.#toLines(pick, this.#chooseWeighted(FILE_OPERATIONS)(pick), marks);
+    return this.#toLines(pick, this.#chooseWeighted(FILE_OPERATIONS)(pick));
   }
 
   #damageFile(pick: Picker): string[] {

@@ -4,6 +4,7 @@
  * Loading the product takes longer than replaying a script. So all edits are made at once, and each has an effect only while its mutation is
  * switched on (mutant schemata).
  */
+import { USE_MUTATIONS } from "./use-mutations.ts";
 
 export interface Mutation {
   /**
@@ -30,6 +31,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "rollback",
     script: "rollback-keeps-protection.txt",
   },
+  ...USE_MUTATIONS,
   "a new keeper learns of a migrating VM only after the migration": {
     edits: [["agent/keeper/supervisor.ts", "at < refs.length;", "!MUTATED && $&"]],
     causes: "bug",

@@ -3,7 +3,6 @@
  * file has a label in a block that no guest writes to, and every copy of it shows where it came from.
  */
 import type { View } from "../../src/model/view.ts";
-import { IS_SWITCHED_OFF } from "./switched-off.ts";
 import { BLOCKS } from "./testbed.ts";
 
 export const NAMES = {
@@ -28,7 +27,6 @@ export function isNamedFile(nameOrPath: string): boolean {
 export function isAboutAbsentFile({ volumes }: View, message: string): boolean {
   const [, pool = / in pool "(\w+)"/.exec(message)?.[1], file] = /"(?:(\w+)\/)?([\w.-]*named[\w.-]*)".* not found/.exec(message) ?? [];
   if (file === undefined) return false;
-  if (pool === "fast" && IS_SWITCHED_OFF["file on another node"]) return true;
   return ![...volumes.values()].some(
     (row) => row.pool === pool && row.file === file && row.state === "ready" && row.role.kind !== "in-place",
   );

@@ -19,7 +19,6 @@ import { type Blocks, Image } from "../platform/image.ts";
 import type { Process, Simulation } from "../platform/kernel.ts";
 import { listQemus, Qemu } from "../platform/qemu.ts";
 import type { Accepted } from "../state.ts";
-import { IS_SWITCHED_OFF } from "../switched-off.ts";
 import type { Judge } from "../testbed.ts";
 
 /** The label of the file that each reference of a VM means, by `TARGET POOL/FILE`. */
@@ -56,6 +55,8 @@ export class FileUses {
   readonly #meanings = new Map<string, Meanings>();
   /** What rollbacks and restores bring back, by task. */
   readonly #arriving = new Map<string, { vmId: string; meanings: Meanings }>();
+  /** The volumes in the shared pool that each service named when it was last applied. */
+  readonly #serviceVolumes = new Map<string, Volume[]>();
   /** The backups that were asked for while a disk was damaged, by task. */
   readonly #doomedBackups = new Map<string, Inode[]>();
 
@@ -68,6 +69,7 @@ export class FileUses {
       return (accepted) => {
         this.#followReferences(envelope, accepted, before);
         this.#checkDeletions(envelope, accepted);
+        this.#followServices(envelope, accepted);
         this.#followCopies(envelope, accepted);
         this.#followBackups(envelope, accepted);
       };
@@ -79,8 +81,6 @@ export class FileUses {
     const { simulation, fail } = this.#deps;
     if (process instanceof Qemu && this.damaged.has(inode)) fail(`damaged file: VM ${process.domain.name} was started on ${path}`);
     if (process instanceof Qemu && !this.#isCurrent(process)) return;
-    // A block device has no lock that could stop anybody.
-    if (IS_SWITCHED_OFF["conflict that a lock stops"] && inode.kind === "file") return;
     const conflicts = (held: LockMode): boolean => held !== mode || mode === "write";
     const describe = (one: Process): string => (one instanceof Qemu ? `VM ${one.domain.name}` : `${one.name} on ${one.machine.name}`);
     const report = (holder: Process, held: LockMode, name: string): void =>
@@ -121,7 +121,7 @@ export class FileUses {
       fail(`wrong data: ${where} holds [${content}], which no disk has held at any instant`);
     const meanings = this.#getMeanings(vm.id);
     const meant = references.map(({ key }) => meanings.get(key) ?? label);
-    if (meant.length > 0 && !meant.includes(label) && !IS_SWITCHED_OFF["reused name"])
+    if (meant.length > 0 && !meant.includes(label))
       fail(`reused name: ${where} comes from the file with ${label}, but ${references[0]!.reference} meant the one with ${meant[0]}`);
     if (new Set(references.map(({ key }) => key)).size === 1) meanings.set(references[0]!.key, label);
   }
@@ -138,6 +138,34 @@ export class FileUses {
     for (const [target, drive] of qemu.drives)
       if (drive.image.inode.kind === "file" && drive.isDetached && drive.image.inode.filesystem.fault === null && !isLost(drive.path))
         this.#deps.fail(`file in use: ${drive.path} was replaced or deleted while it was ${target} of VM ${qemu.domain.name}`);
+    for (const [target, { path, image }] of [...qemu.drives].filter(([, drive]) => isNamedFile(drive.path)))
+      for (const volume of this.#deps.view.volumes.values())
+        if (volume.role.kind === "snapshot" && this.#deps.findFile(volume) === image.inode)
+          this.#deps.fail(`file in use: ${path} has gone to a snapshot or the trash, but is ${target} of VM ${qemu.domain.name}`);
+  }
+
+  /** Rule 4, for the members that a service has yet to create. */
+  checkServiceFiles(isLost: (path: string) => boolean): void {
+    const { view, findFile, fail } = this.#deps;
+    for (const { id, name, power } of view.services.values())
+      for (const named of power === "deleted" ? [] : (this.#serviceVolumes.get(id) ?? [])) {
+        const volume = view.volumes.get(named.id) ?? named;
+        if (findFile(volume) === undefined && !isLost(volume.file))
+          fail(`file in use: ${volumeReference(volume)} was deleted, although service ${name} needs it`);
+      }
+  }
+
+  #followServices({ command }: Envelope, { changes }: Accepted): void {
+    const { view, findFile } = this.#deps;
+    for (const { table, key, row } of command.type === "service.apply" ? changes : []) {
+      if (table !== "services" || row === null) continue;
+      const references = row.roles.flatMap(({ definition: { boot, disks } }) => [boot?.kernel, ...disks.map(({ source }) => source)]);
+      const named = [...view.volumes.values()].filter((volume) => volume.pool === "shared" && references.includes(volumeReference(volume)));
+      this.#serviceVolumes.set(
+        key,
+        named.filter((volume) => volume.state === "ready" && findFile(volume) !== undefined),
+      );
+    }
   }
 
   /** Only an admin can put data into an image or template of the default vdc, and every vdc may copy those. */

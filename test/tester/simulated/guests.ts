@@ -78,6 +78,7 @@ export class Guests {
   checkIdleVolumes(): void {
     const { view, model, fail } = this.#deps;
     this.files.notePublicWords();
+    this.files.checkServiceFiles((path) => this.#isLost(path));
     const open = new Set(this.listAll().flatMap(({ drives }) => [...drives.values()].map(({ image }) => image.inode.pages)));
     for (const volume of listIdleVolumes(view)) {
       const place = this.locate(volume);
@@ -106,6 +107,10 @@ export class Guests {
     else agent.run(() => void Promise.allSettled([driver.end(qemu.domain, "shutdown")]));
   }
 
+  #isLost(path: string): boolean {
+    return [...this.destroyed].some((lost) => basename(lost) === basename(path));
+  }
+
   #tick(): void {
     const { queue, random } = this.#deps.simulation;
     this.useDisks();
@@ -122,7 +127,7 @@ export class Guests {
       if (!this.#known.has(qemu)) this.#printBootMessage(qemu);
       if (!this.#known.has(qemu) && qemu.kernel !== undefined) this.files.checkRead(qemu, "kernel", qemu.kernel);
       this.#known.add(qemu);
-      this.files.checkNames(qemu, (path) => [...this.destroyed].some((lost) => basename(lost) === basename(path)));
+      this.files.checkNames(qemu, (path) => this.#isLost(path));
       for (const [target, drive] of qemu.drives)
         if (drive.readonly && drive.image.inode.filesystem.fault === null) this.files.checkRead(qemu, target, drive.image.blocks);
         else if (!drive.readonly && target !== "nvram") qemu.run(() => void this.#use(qemu, target, drive));
