@@ -36,7 +36,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/backup/guest-files.ts": "glob mkdir mkdtemp writeFile",
   "storage/images/cloud-images.ts": "existsSync readFile realpath writeFile",
   // The host's /proc, /sys, /dev, /etc and software.
-  "agent/vm/disks/host-disks.ts": "open realpath stat",
+  "agent/vm/disks/host-disks.ts": "open readFile realpath stat",
   "hypervisor/firmware.ts": "existsSync",
   "hypervisor/hardware-inventory.ts": "readdir readFile readlink",
   "hypervisor/libvirt/consoles.ts": "open readdir readFile",

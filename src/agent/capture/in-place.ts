@@ -1,6 +1,4 @@
 /** What a backup needs for the disks that a VM uses in place: files in pools, and host block devices. */
-import { readFile, realpath } from "node:fs/promises";
-import { basename } from "node:path";
 import { precondition, type RoostError } from "../../base/errors.ts";
 import type { View } from "../../model/view.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
@@ -9,11 +7,9 @@ import { expectDisk } from "../../model/volume/expected-file.ts";
 import { findInPlaceFile, isOmittedDisk } from "../../model/volume/own-disk.ts";
 import { findVmNodeId } from "../../model/volume/sources.ts";
 import { requirePool } from "../vm/disks/disks.ts";
-import { attachHostDisk } from "../vm/disks/host-disks.ts";
+import { attachHostDisk, readDeviceBytes } from "../vm/disks/host-disks.ts";
 import type { CaptureContext } from "./context.ts";
 import { openSource, type Source } from "./sources.ts";
-
-const SECTOR_BYTES = 512;
 
 /** Unlike a disk of the VM's own, it is never created, so it must exist. */
 export async function openInPlace(context: CaptureContext, disk: DiskDefinition): Promise<Source> {
@@ -31,8 +27,7 @@ export async function openInPlace(context: CaptureContext, disk: DiskDefinition)
 async function openHostDisk({ blockDevices = "", store }: CaptureContext, disk: DiskDefinition): Promise<Source> {
   const name = disk.source ?? "";
   const location = await attachHostDisk(disk, { blockDevices, cephDisks: store.view().cephDisks });
-  const sectors = await readFile(`/sys/class/block/${basename(await realpath(name))}/size`, "utf8");
-  return { disk, pool: null, name, location, sizeBytes: Number(sectors) * SECTOR_BYTES };
+  return { disk, pool: null, name, location, sizeBytes: await readDeviceBytes(name) };
 }
 
 /** A capture sees only the writes of its own VM, so those of another would mix two instants. */

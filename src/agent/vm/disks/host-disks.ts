@@ -1,6 +1,7 @@
 /** Host block devices. The node's own option decides which ones VMs may use, whatever the cluster's state says. */
 import { constants } from "node:fs";
-import { open, realpath, stat } from "node:fs/promises";
+import { open, readFile, realpath, stat } from "node:fs/promises";
+import { basename } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../../base/failures.ts";
 import type { DiskAttachment } from "../../../hypervisor/driver.ts";
@@ -30,6 +31,11 @@ export async function listOfferedDevices(option: string): Promise<OfferedDevices
 export async function isOffered(option: string, path: string): Promise<boolean> {
   const real = await realpath(path).catch(ignore("ENOENT", path));
   return (await listOfferedDevices(option)).some(({ device }) => devicesOverlap(device, real));
+}
+
+/** sysfs counts in sectors of 512 bytes, whatever the device's own are. */
+export async function readDeviceBytes(path: string): Promise<number> {
+  return 512 * Number(await readFile(`/sys/class/block/${basename(await realpath(path))}/size`, "utf8"));
 }
 
 export interface HostDiskOptions {

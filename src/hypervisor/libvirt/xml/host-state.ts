@@ -41,6 +41,6 @@ function findTpmState(tpm: Element, uuid: string): NonNullable<HostState["tpm"]>
   const { "@_type": type, "@_version": version = "2.0" } = getAttributes(backend);
   if (backend === undefined || type !== "emulator" || version !== "2.0" || findChild(backend, "encryption") !== undefined)
     return { path: null };
-  const { "@_type": layout = "dir", "@_path": path = `${TPM_DIR}/${uuid}/tpm2` } = getAttributes(findChild(backend, "source"));
-  return { path: layout === "dir" ? `${path}/tpm2-00.permall` : path };
+  const { "@_type": layout, "@_path": path = `${TPM_DIR}/${uuid}/tpm2` } = getAttributes(findChild(backend, "source"));
+  return { path: layout === "file" ? path : `${path}/tpm2-00.permall` };
 }
