@@ -117,7 +117,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "missing-tpm-file.txt",
   },
   "a rollback removes newer disks without naming them": {
-    edits: [["state/destruction.ts", "...released, ...removed, ", "...released, ...(MUTATED ? [] : removed), "]],
+    edits: [["state/destruction.ts", "...removed,", "...(MUTATED ? [] : removed),"]],
     causes: "(dry run|protection)",
     script: "rollback-removes-a-newer-disk.txt",
     isFast: true,

@@ -83,8 +83,10 @@ export function findKeptLocalDisk(
   disks: readonly DiskDefinition[],
   copies: readonly DiskCopy[],
 ): DiskDefinition | undefined {
+  // A restore gives the VM an empty disk, which has no volume yet, for one that the backup has left out.
+  const isNew = ({ volumeId }: DiskDefinition): boolean => volumeId !== undefined && tx.get("volumes", volumeId) === undefined;
   const isKept = (disk: DiskDefinition): boolean =>
-    isOwnDisk(disk) && disk.type !== "swap" && !copies.some(({ target }) => target === disk.target);
+    isOwnDisk(disk) && disk.type !== "swap" && !isNew(disk) && !copies.some(({ target }) => target === disk.target);
   const home = tx.get("nodes", vm.homeNodeId ?? "");
   // Its name is tied to its node, unless that is lost.
   const isStandalone = (disk: DiskDefinition): boolean =>
