@@ -28,7 +28,7 @@ import { endDiskTransfers } from "./volume/disk-transfer.ts";
 import { followFile } from "./volume/measurements.ts";
 import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
-import { keepNeededName, recordWriter, releaseSources } from "./volume/foreign-files.ts";
+import { keepNeededName, recordWriter, releaseSources, keepGroups } from "./volume/foreign-files.ts";
 import { revokeJoinTokens } from "./cluster/join-tokens.ts";
 import { keepNvramRows } from "./volume/nvram-rows.ts";
 import { markRunningWritten } from "./volume/content.ts";
@@ -79,6 +79,7 @@ export const REACTIONS: Reactions = {
     followSnapshotVolume,
     resizePlannedCopies,
     keepNeededName,
+    keepGroups,
     updateReplica: (tx, { before, after }) => updateReplica(tx, after?.vmId ?? findOwnerId(before, "replica") ?? ""),
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },

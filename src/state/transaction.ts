@@ -88,7 +88,11 @@ export class Transaction {
   isReferenced(reference: Reference, target: string): boolean {
     return TABLE_NAMES.some((table) => {
       const rows = this.state.table(table);
-      return rows instanceof Table && reference in rows.indexes && this.find(table, reference as IndexName<TableName>, target).length > 0;
+      if (!(rows instanceof Table) || !(reference in rows.indexes)) return false;
+      const indexed = rows as Table<unknown, Reference>;
+      const refers = (key: string): boolean => indexed.listIndexValues(reference, this.get(table, key) ?? null).includes(target);
+      for (const key of indexed.indexes[reference].get(target) ?? []) if (refers(key)) return true;
+      return this.writtenKeys(table).some(refers);
     });
   }
 

@@ -82,11 +82,13 @@ function listBrokenVms({ view, testbed, areNodesUp }: Run): string[] {
   const files = findPoolByName(view, "shared")?.kind === "dir" ? testbed.listPoolFiles("n1", "shared") : null;
   const isStuck = ({ state, pendingReasons, history }: Vm): boolean =>
     state === "pending" && pendingReasons.length > 0 && history.at(-2)?.state === "running";
-  const hasLostFile = ({ id, state, written = {} }: Vm): boolean =>
+  const hasLostFile = ({ id, state }: Vm): boolean =>
     state === "stopped" &&
     [...listVmVolumes(view, id)].some(([target, volumeId]) => {
-      const volume = target.startsWith("vd") && target in written ? view.volumes.get(volumeId) : undefined;
-      return volume?.pool === "shared" && volume.state === "ready" && files?.includes(volume.file) === false;
+      const volume = target.startsWith("vd") ? view.volumes.get(volumeId) : undefined;
+      return (
+        volume?.pool === "shared" && volume.writtenSince !== undefined && volume.state === "ready" && files?.includes(volume.file) === false
+      );
     });
   return [...view.vms.values()].filter((vm) => isStuck(vm) || hasLostFile(vm)).map(({ definition }) => definition.name);
 }

@@ -36,8 +36,7 @@ export function diffDevices(
     const isSame = (other: DiskDefinition): boolean => isDeepEqual(withoutLiveFields(other), withoutLiveFields(disk));
     if (!has.disks.includes(target)) changes.addedDisks.push(disk);
     else if (before === undefined || isSame(before)) continue;
-    else if (before.device === "cdrom" && isDeepEqual({ ...before, source: "", pool: "" }, { ...disk, source: "", pool: "" }))
-      changes.addedDisks.push(disk);
+    else if (before.device === "cdrom" && isDeepEqual(withoutMedium(before), withoutMedium(disk))) changes.addedDisks.push(disk);
     else if (isOwnDisk(disk) && sizeBytes !== null && isSame({ ...before, sizeBytes })) changes.grownDisks.push({ target, sizeBytes });
     else changes.left.push(target);
   }
@@ -78,4 +77,8 @@ export function planUnplugs(vm: Pick<Vm, "definition" | "claim">, has: DomainDev
 /** @param names disk targets and MAC addresses */
 export function filterAttached(names: readonly string[], has: DomainDevices): string[] {
   return names.filter((name) => has.disks.includes(name) || has.nics.some(({ mac }) => mac === name));
+}
+
+function withoutMedium(drive: DiskDefinition): DiskDefinition {
+  return { ...drive, source: "", sourceId: "", pool: "" };
 }

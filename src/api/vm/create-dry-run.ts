@@ -10,6 +10,7 @@ import type { State } from "../../state/state.ts";
 import { type CallContext, timeLeftMs } from "../context.ts";
 import type { Command } from "../../state/commands.ts";
 import { nodeCaller } from "../../cluster/node-calls.ts";
+import { isResponsive } from "../../model/node/node.ts";
 
 /** An unresponsive node must not hide the results of the others. */
 const NODE_TIMEOUT_MS = 5_000;
@@ -77,7 +78,7 @@ const MAX_PRECHECKED = 16;
 
 /**
  * Quickly detects disks that no node could prepare: a missing source, or a disk that is smaller than its source. Returns errors for each
- * definition, in order. Only checks pools that look the same from every node.
+ * definition, in order. Local pools are checked only if the VMs have a node.
  */
 export async function precheckDisks(
   context: CallContext,
@@ -85,10 +86,11 @@ export async function precheckDisks(
   definitions: readonly VmDefinition[],
   only: Node | null,
 ): Promise<Violation[][]> {
+  const node = only !== null && isResponsive(only) ? only : view.nodes.get(context.nodeId)!;
   const isSeen = (pool: string): boolean => {
     const id = view.poolIdByName.get(pool) ?? "";
-    const here = view.nodes.get(context.nodeId)?.info?.pools.some(({ poolId, available }) => poolId === id && available) === true;
-    return here && (view.pools.get(id)?.shared === true || only?.id === context.nodeId);
+    const isAvailable = node.info?.pools.some(({ poolId, available }) => poolId === id && available) === true;
+    return isAvailable && (view.pools.get(id)?.shared === true || only === node);
   };
   const alike = Map.groupBy(definitions, ({ boot, disks }) => JSON.stringify([boot, disks]));
   const checks = [...alike.values()]
@@ -97,11 +99,11 @@ export async function precheckDisks(
     .slice(0, MAX_PRECHECKED);
   if (checks.length === 0) return definitions.map(() => []);
   const signal = AbortSignal.any([context.signal, AbortSignal.timeout(PRECHECK_TIMEOUT_MS)]);
-  const found = await context.subsystems.vms
-    .checkDisks(checks, signal)
-    .catch(ignore([...ANY_OPERATIONAL, "AbortError", "TimeoutError"], []));
+  const found = await checkDisksOnNode({ ...context, signal }, node, checks).catch(
+    ignore([...ANY_OPERATIONAL, "AbortError", "TimeoutError"], []),
+  );
   const violations = new Map(
-    checks.map((one, i) => [JSON.stringify([one.boot, one.disks]), ignorePendingImages(view, context.nodeId, one, found[i])]),
+    checks.map((one, i) => [JSON.stringify([one.boot, one.disks]), ignorePendingImages(view, node.id, one, found[i])]),
   );
   return definitions.map(({ boot, disks }) => violations.get(JSON.stringify([boot, disks])) ?? []);
 }

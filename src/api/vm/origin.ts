@@ -131,12 +131,18 @@ function buildBase(
       ({ state, role }) => state !== "deleting" && (role.kind !== "in-place" || state === "ready"),
     );
     if (row !== undefined) return { reference: volumeReference(row), id: source.id };
-    // What a definition copies may be replaced by a newer image.
+    // A template without data of its own may get a newer file of that name.
     const isRenewed =
-      source.kind === "copy" && findVolumes(view, source.reference).every((one) => isOpenTo(view, one, getVdcName(definition)));
+      (source.kind === "copy" || isDefinition === true) &&
+      findVolumes(view, source.reference).every((one) => isOpenTo(view, one, getVdcName(definition)));
     if (source.id === undefined || source.kind === "save" || isRenewed) return source;
     if (source.kind === "in-place" && isDefinition !== true) gone.add(source.slot);
-    else throw precondition("volume-not-ready", `the ${kind} needs ${source.reference}, which has been deleted since`);
+    else
+      throw precondition(
+        "volume-not-ready",
+        `the ${kind} needs ${source.reference}, which has been deleted since`,
+        "copy its disks with `roost snapshot copy`, or create it again",
+      );
     return source;
   });
   if (isDefinition === true) return { definition: derived, warnings: [] };

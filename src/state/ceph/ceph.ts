@@ -21,6 +21,7 @@ import { requireRemovable, requireSpaceWithout } from "./capacity.ts";
 import { adoptPlacement } from "./layouts.ts";
 import { recordRollback } from "./rollback.ts";
 import { forgetStorage, putDisk, startStorageTask } from "./tasks.ts";
+import { isKnownToExist } from "../../model/volume/users.ts";
 
 const MAX_PURGED_DISKS = 100;
 
@@ -49,7 +50,7 @@ export function init(tx: Transaction, command: Command<"ceph.init">): CommandRes
 
 export function remove(tx: Transaction): CommandResult {
   const ceph = requireCeph(tx.state);
-  const { length } = tx.rows("volumes", ({ pool, state }) => pool === CLUSTER_POOL && state !== "deleting");
+  const { length } = tx.rows("volumes", (row) => row.pool === CLUSTER_POOL && row.state !== "deleting" && isKnownToExist(tx.state, row));
   if (length > 0) {
     const hint = "move or delete its VMs, volumes, snapshots and images, then run `roost trash empty`";
     throw precondition("in-use", `the cluster storage still holds ${formatCount(length, "volume")}`, hint);

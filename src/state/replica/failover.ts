@@ -141,7 +141,7 @@ export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): 
 /** A disk without a replica is created again. A failover cannot be refused, so if the VM may not copy its source now, it starts blank. */
 function withRenewedSource(tx: Transaction, vm: Vm, { sourceId, ...disk }: DiskDefinition): DiskDefinition {
   if (disk.source === null) return disk;
-  const renewed = renewDiskSource(tx, { ...disk, ...(sourceId && { sourceId }) }, getVdcName(vm.definition), null);
+  const renewed = renewDiskSource(tx, { ...disk, ...(sourceId && { sourceId }) }, getVdcName(vm.definition));
   if (renewed !== null && new UseIndex(tx).listConflicts(toCopyUse(vm, renewed.sourceId!)).length === 0) return renewed;
   return { ...disk, source: null, sizeBytes: disk.sizeBytes ?? getDiskVolume(tx, vm, disk).sizeBytes };
 }

@@ -68,8 +68,8 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   return { ids: [vm.id] };
 }
 
-function requireRenewedSource(tx: Transaction, { definition, homeNodeId }: Vm, disk: DiskDefinition): DiskDefinition {
-  const renewed = renewDiskSource(tx, disk, getVdcName(definition), homeNodeId);
+function requireRenewedSource(tx: Transaction, { definition }: Vm, disk: DiskDefinition): DiskDefinition {
+  const renewed = renewDiskSource(tx, disk, getVdcName(definition));
   if (renewed !== null) return renewed;
   const { name } = definition;
   const { source, target } = disk;

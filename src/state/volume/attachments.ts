@@ -30,6 +30,7 @@ import { findTaskUsing } from "../task/volumes.ts";
 import { takeFromTrash } from "./volumes.ts";
 import { checkSave } from "../../model/volume/save.ts";
 import { HAS_DATA, withContent } from "./content.ts";
+import { findVmNodeId, listSources } from "../../model/volume/sources.ts";
 
 /**
  * Resolves the sources of `requested`, and gives each own disk a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
@@ -57,7 +58,17 @@ export function bindDisks(tx: Transaction, before: Vm, requested: VmDefinition, 
     if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
     return withVolumePolicy(disk, volume, `disks[${i}].policy`);
   });
-  return { vm, definition: { ...wanted, disks } };
+  const nodeId = findVmNodeId(vm) === null ? findSourceNode(tx, wanted) : undefined;
+  return { vm: nodeId === undefined ? vm : { ...vm, desired: { ...vm.desired, nodeId } }, definition: { ...wanted, disks } };
+}
+
+/** The node that has a volume which the definition names, if only one has. On any other, that name would be another file, or none. */
+function findSourceNode(tx: Transaction, definition: VmDefinition): string | undefined {
+  return listSources(definition)
+    .map(({ kind, id = "" }) => (kind === "save" ? [] : tx.state.volumes.find("bySourceId", id)))
+    .flatMap(
+      ([row, ...others]) => (others.length === 0 && row?.image === undefined && row?.role.kind !== "in-place" && row?.nodeId) || [],
+    )[0];
 }
 
 function requireSavable(tx: Transaction, vm: Vm, present: readonly VmDefinition[]): void {

@@ -47,8 +47,20 @@ export function keepNeededName(tx: Transaction, { before, after }: Change<Volume
   if (listVolumeUses(tx, { ...before, nodeId: null }).every(({ source }) => source === undefined)) return;
   const { pool, file, vdc } = before;
   const writerVdc = before.writerVdc ?? (isUnowned(before) ? undefined : vdc);
-  const row = { id, pool, file, vdc, nodeId: null, vmId: null, format: null, sizeBytes: null, source: "", ...(writerVdc && { writerVdc }) };
-  tx.put("volumes", id, { ...row, role: { kind: "in-place" }, state: "planned", createdAtMs: tx.atMs, revision: tx.index });
+  const identity = tx.get("volumes", id) === undefined ? { id } : { id: newVolumeId(tx, id), groupId: id };
+  const row = {
+    ...identity,
+    pool,
+    file,
+    vdc,
+    nodeId: null,
+    vmId: null,
+    format: null,
+    sizeBytes: null,
+    source: "",
+    ...(writerVdc && { writerVdc }),
+  };
+  tx.put("volumes", row.id, { ...row, role: { kind: "in-place" }, state: "planned", createdAtMs: tx.atMs, revision: tx.index });
 }
 
 /** @throws RoostError unless a new volume may stand in for the file that VMs need under its name */
@@ -59,23 +71,37 @@ export function requireNameAvailable(tx: Transaction, volume: NewFile): void {
     if (!isForeign(other) && other.nodeId === volume.nodeId) throw alreadyExists("volume", reference, hint);
     const uses = listVolumeUses(tx, { ...other, nodeId: volume.nodeId }).filter(({ source }) => source !== undefined);
     const exists = other.state === "ready" && other.nodeId === volume.nodeId && uses.some(({ source }) => source?.kind === "in-place");
-    if (exists || uses.some(isWriting)) throw alreadyExists("volume", reference, "choose another name");
+    if (exists || uses.some((use) => use.source?.kind === "save" && isWriting(use)))
+      throw alreadyExists("volume", reference, "choose another name");
     if (volume.isPublic !== true && uses.some(({ vdc }) => vdc !== volume.vdc))
       throw precondition("used-by-other-vdc", `the name ${reference} is taken`, "choose another name");
   }
 }
 
-/**
- * Returns the row of a new file whose name a user has chosen. It joins the files of that name on other nodes, and stands in for a missing one that
- * VMs need. What definitions only remember was another file.
- */
+/** Returns the row of a new file whose name a user has chosen. It joins the other rows of that name, which stay until it is complete. */
 export function takeName<Row extends NewFile>(tx: Transaction, volume: Row): Row {
-  const others = tx.find("volumes", "byFile", volumeReference(volume)).filter(({ id, state }) => id !== volume.id && state !== "deleting");
-  const displaced = others.filter((other) => isForeign(other) && (other.nodeId === volume.nodeId || volume.image !== undefined));
-  const [first] = others;
-  const isJoined = first !== undefined && (others.length > displaced.length || listVolumeUses(tx, { ...first, nodeId: null }).length > 0);
-  for (const { id } of displaced) tx.put("volumes", id, null);
-  return isJoined ? { ...volume, groupId: getSourceId(first) } : volume;
+  const other = tx.find("volumes", "byFile", volumeReference(volume)).find(({ id, state }) => id !== volume.id && state !== "deleting");
+  return other === undefined ? volume : { ...volume, groupId: getSourceId(other) };
+}
+
+/** The rows of a group have one name. */
+export function keepGroups(tx: Transaction, { before, after }: Change<Volume>): void {
+  if (after === undefined || isForeign(after)) return;
+  const isMoved = before !== undefined && volumeReference(before) !== volumeReference(after);
+  const isComplete = after.groupId !== undefined && after.state === "ready" && (before?.state ?? "making") === "making";
+  if (!isMoved && !isComplete) return;
+  const id = getSourceId(after);
+  // Without the index, each of the many volumes that one command can move would search all that it has written.
+  if (isMoved && (tx.state.volumes.indexes.bySourceId.get(id)?.size ?? 0) < 2) return;
+  const others = tx.find("volumes", "bySourceId", id).filter((row) => row.id !== after.id);
+  const displaced = isComplete ? others.filter((row) => isForeign(row) && (row.nodeId === after.nodeId || after.image !== undefined)) : [];
+  for (const row of displaced) tx.put("volumes", row.id, null);
+  // It stands in for a missing file that VMs need. What definitions only remember was another file.
+  const isNeeded = (): boolean => listVolumeUses(tx, { ...after, nodeId: null }).some(({ source }) => source !== undefined);
+  const leaves = isMoved ? others.length > 0 : displaced.length > 0 && displaced.length === others.length && !isNeeded();
+  if (!leaves) return;
+  const { groupId: _, ...row } = after;
+  tx.put("volumes", row.id, id === row.id ? { ...row, groupId: newVolumeId(tx, `${id}/group`) } : row);
 }
 
 /** In a local pool, a file that a VM writes to gets a row for the VM's node. Once the VM may have run, the row says whose data it holds. */

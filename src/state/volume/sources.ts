@@ -2,9 +2,9 @@
 import { invalid, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
-import { isGeneratedFileName } from "../../model/volume/names.ts";
+import { isGeneratedFileName, isReservedFileName } from "../../model/volume/names.ts";
 import { listOwners, Ownership } from "../../model/volume/owners.ts";
-import { chooseSourceRow, getSourceId, listSources, mapSources, type Source } from "../../model/volume/sources.ts";
+import { chooseSourceRow, getSourceId, listSources, mapSources, type Source, isSeenFrom } from "../../model/volume/sources.ts";
 import { isInternalVolume, needsSource, type Volume, volumeName, volumeReference, type VolumeRole } from "../../model/volume/volume.ts";
 import type { Transaction } from "../transaction.ts";
 import { listVolumeUses } from "./uses.ts";
@@ -53,6 +53,9 @@ export function resolveSource(tx: Transaction, source: Source, vdc: string): str
     return addForeignRow(tx, source, vdc, getSourceId(rows[0]));
   for (const row of kind === "save" ? [] : rows) {
     requireSourceRole(tx, row, source);
+    // Someone has put the missing file there by hand.
+    if (row.state === "planned" && row.role.kind === "in-place" && rows.length === 1 && !isReservedFileName(row.file))
+      tx.put("volumes", row.id, { ...row, state: "ready", revision: tx.index });
     // It becomes an ordinary volume again, and no longer expires.
     if (kind === "in-place" && row.removed !== undefined) tx.put("volumes", row.id, { ...takeFromTrash(tx, row), revision: tx.index });
   }
@@ -92,15 +95,11 @@ function addForeignRow(tx: Transaction, source: Source, vdc: string, groupId?: s
 }
 
 /** The row that a remembered source stands for today, wherever its file has moved. Nothing if it is gone, even if another file has its name. */
-export function followSource(
-  tx: Transaction,
-  { id, reference }: Pick<Source, "id" | "reference">,
-  nodeId: string | null,
-): Volume | undefined {
+export function followSource(tx: Transaction, { id }: Pick<Source, "id">, nodeId: string | null): Volume | undefined {
   const rows = tx
     .find("volumes", "bySourceId", id ?? "")
     .filter(({ state, role }) => state !== "deleting" && AS_SOURCE[role.kind] !== "no" && (role.kind !== "in-place" || state === "ready"));
-  return chooseSourceRow(rows, nodeId) ?? rows.find((row) => volumeReference(row) === reference) ?? rows[0];
+  return chooseSourceRow(rows, nodeId) ?? rows.find((row) => isSeenFrom(row, nodeId));
 }
 
 /** For a VM that leaves the trash. A pool that was deleted meanwhile has taken its rows along, but may be back with the same files. */
@@ -120,9 +119,9 @@ export function toSource(volume: Volume): Pick<Source, "reference" | "id"> {
  * The disk with the source that it would be created from again: its own, or else one that has taken that name and that the vdc may use anyway,
  * such as a newer image. Null if there is neither.
  */
-export function renewDiskSource(tx: Transaction, disk: DiskDefinition, vdc: string, nodeId: string | null): DiskDefinition | null {
+export function renewDiskSource(tx: Transaction, disk: DiskDefinition, vdc: string): DiskDefinition | null {
   if (disk.source === null) return disk;
-  const own = followSource(tx, { id: disk.sourceId, reference: disk.source }, nodeId);
+  const own = followSource(tx, { id: disk.sourceId }, null);
   if (own !== undefined) {
     const isOwnData = own.role.kind === "snapshot" || listOwners(own, listVolumeUses(tx, own)).every((owner) => owner === vdc);
     return isOwnData ? { ...disk, source: volumeReference(own) } : null;

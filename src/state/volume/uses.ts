@@ -21,6 +21,7 @@ import type { Volume, VolumeRows } from "../../model/volume/volume.ts";
 import type { Rows, TableName } from "../tables.ts";
 import type { Transaction } from "../transaction.ts";
 import { conflictError, otherVdcError } from "./use-errors.ts";
+import { isGeneratedFileName } from "../../model/volume/names.ts";
 
 /** The rows before or after a command. */
 type Reader = Pick<Transaction, "get">;
@@ -181,7 +182,13 @@ function requireOwner(tx: Transaction, index: UseIndex, use: Use, had: readonly 
     )
     .filter((owner) => owner !== vdc);
   if (others.length === 0 || isVouchedFor(tx, use, others)) return;
-  if (!listEarlier("bySource").some((one) => one.vdc === vdc && one.access !== "capture")) throw otherVdcError(use, rows);
+  // A file with a generated name has had its owner from the start, so an admin has given it to the service as it is.
+  const isFixed = rows.every(({ file, writerVdc }) => isGeneratedFileName(file) && writerVdc === undefined);
+  const isGranted = ({ holder, access, source }: Use): boolean => {
+    if (holder.kind === "service") return isFixed || holder.id === use.holder.id;
+    return access !== "capture" && (holder.id === use.holder.id || (source?.kind !== "copy" && source?.kind !== "save"));
+  };
+  if (!listEarlier("bySource").some((one) => one.vdc === vdc && isGranted(one))) throw otherVdcError(use, rows);
 }
 
 /** True if a user who may operate the owners has named the file. Nobody names what a rollback brings back, or what a service's member gets. */

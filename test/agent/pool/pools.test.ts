@@ -16,7 +16,6 @@ import { diskIn } from "../../state/log.ts";
 import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
 import { testPool, testVm } from "../../support/cluster/builders.ts";
 import { createPool } from "../../support/cluster/commands.ts";
-import type { Volume } from "../../../src/model/volume/volume.ts";
 
 /** `allowed`: folders of the host in which pools may be. */
 const effects = async (folder: string, allowed = [dirname(folder)]) => ({

@@ -10,6 +10,7 @@ const vdb = { ...vda, target: "vdb" };
 const cd = {
   ...vda,
   source: "shared/a.iso",
+  sourceId: "shared/a.iso",
   sizeBytes: null,
   clone: false,
   target: "sda",
@@ -45,7 +46,7 @@ t.test("added, removed and grown disks are found by comparing with the domain", 
 });
 
 t.test("inserted, replaced and ejected CDs are found", async (t) => {
-  const other = { ...cd, source: "shared/b.iso" };
+  const other = { ...cd, source: "shared/b.iso", sourceId: "shared/b.iso" };
   t.same(changes({ disks: [cd] }, { disks: [other] }, { disks: ["sda"] }), { ...NOTHING, addedDisks: [other] }, "in place of the first");
   t.same(changes({ disks: [cd] }, {}, { disks: ["sda"] }), { ...NOTHING, removedDisks: ["sda"] });
   t.same(changes({}, { disks: [cd] }, {}), { ...NOTHING, addedDisks: [cd] });

@@ -9,6 +9,7 @@ import { createVdc } from "../../support/cluster/commands.ts";
 import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { type CommandLog, diskIn } from "../log.ts";
 import { change, cluster, rollback, run, snapshot, stop } from "./copy-steps.ts";
+import { getSourceId } from "../../../src/model/volume/sources.ts";
 
 const inPlace = (source: string, changes: Partial<DiskDefinition> = {}): DiskDefinition => ({
   ...diskIn(source.split("/")[0]!),
@@ -184,4 +185,48 @@ t.test("UEFI and TPM state has its rows from the start, and a TPM that returns h
   t.match(listState("v")[1], { file: "vm-v-tpm.raw", isGivenUp: true, writtenSince: undefined });
   for (const source of ["shared/vm-v-tpm.raw", "shared/vm-v-nvram.raw"])
     t.throws(() => log.create("thief", { vdc: "shop", disks: [inPlace(source)] }, "off"), /UEFI or TPM state/);
+});
+
+t.test("a VM that names a volume in a local pool starts on the node that has it", async (t) => {
+  const log = cluster("shared");
+  log.ok({ type: "volume.import", volume: { id: "f", pool: "local", file: "f.raw", source: "/srv/f", vdc: "default" }, nodeId: "n3" });
+  log.done("f", "copy-image");
+  log.create("w", { disks: [{ ...diskIn("shared"), source: "local/f.raw" }] });
+  t.equal(log.vm("w").desired.nodeId, "n3");
+});
+
+t.test("a volume that gets another file no longer stands for its namesake on another node", async (t) => {
+  const log = cluster("shared");
+  for (const nodeId of ["n1", "n3"]) {
+    log.ok({ type: "volume.import", volume: { id: nodeId, pool: "local", file: "f.raw", source: "/srv/f", vdc: "default" }, nodeId });
+    log.done(nodeId, "copy-image");
+  }
+  const listIds = (): string[] => ["n1", "n3"].map((id) => getSourceId(log.state.volumes.get(id)!));
+  t.same(listIds(), ["n1", "n1"]);
+  run(log, { type: "snapshot.create", id: "s", name: "s", kind: "volume", description: "", sourceId: "n1" });
+  run(log, rollback("s"));
+  t.same(
+    listIds().map((id) => id === "n1"),
+    [false, true],
+  );
+});
+
+t.test("an import that fails leaves the file of that name as it was", async (t) => {
+  const log = cluster("shared", { boot: { kernel: "shared/vmlinuz.raw", initrd: null, cmdline: "" } });
+  const [before] = log.state.volumes.find("byFile", "shared/vmlinuz.raw");
+  const volume = { id: "f", pool: "shared", file: "vmlinuz.raw", source: "/srv/f", vdc: "default" };
+  log.ok({ type: "task.cancel", taskId: log.ok({ type: "volume.import", volume, nodeId: "n1" }).taskIds![0]! });
+  t.same(log.state.volumes.find("byFile", "shared/vmlinuz.raw"), [before]);
+});
+
+t.test("an import is not the hand-placed file of that name that a snapshot remembers", async (t) => {
+  const log = cluster("shared");
+  stop(log);
+  const { disks } = log.vm("v").definition;
+  change(log, { disks: [...disks, inPlace("shared/f.raw")] });
+  run(log, snapshot("s"));
+  change(log, { disks });
+  importFile(log, "f", "f.raw");
+  run(log, rollback("s"));
+  t.same(listDisks(log), ["vda"]);
 });
