@@ -9,6 +9,7 @@ import { isReservedFileName } from "./names.ts";
 import { findAttachedVolume, findVolumes, isInternalVolume, parseCaptureSource, type Volume, listVmsWithTrashed } from "./volume.ts";
 import { savesOverSource } from "./sources.ts";
 import { isOwnDisk } from "./own-disk.ts";
+import { describeOtherVm } from "../access/vdc.ts";
 
 /** The rows of a file: one for each copy of an image, and none for a file that roost does not manage. */
 export function listFileRows(view: Pick<View, "volumes">, reference: string): Volume[] {
@@ -69,7 +70,7 @@ function findObstacle(view: View, vm: Vm, disk: DiskDefinition, nodeId: string |
     return "it belongs to a VM or a template, or is in the trash";
   const users = listVmsWithTrashed(view).filter((other) => listNeededFiles(other, vm).includes(reference));
   if (users.length > 0)
-    return `it is used in place, or saved to, by ${formatList(users.map(({ definition }) => definition.name).toSorted())}`;
+    return `it is used in place, or saved to, by ${formatList([...new Set(users.map((user) => describeOtherVm(user, vm.definition)))].toSorted())}`;
   if (nodeId === null) return null;
   const fileNodeId = findSaveNodeId(view, vm, disk) ?? nodeId;
   if (fileNodeId !== nodeId) return `it is stored on node ${view.nodes.get(fileNodeId)?.name ?? fileNodeId}, which the VM has left`;

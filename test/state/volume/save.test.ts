@@ -199,7 +199,7 @@ t.test("what must not be overwritten", async (t) => {
   t.match(create(toImage), { reason: /saved to, by v/ });
   log.create("reader", { disks: [{ ...diskIn("local"), source: IMAGE, sizeBytes: null, clone: false, readonly: true }] }, "off");
   t.match(log.refused({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null }), {
-    reason: /used in place, or saved to, by reader/,
+    reason: /used in place, or saved to, by VM reader/,
   });
   t.equal(log.vm("v").state, "running", "it is not even powered off");
 });
