@@ -196,7 +196,7 @@ t.test("what must not be overwritten", async (t) => {
   t.match(create({ ...diskIn("local"), save: "local/image-next" }), { reason: /reserves that name/ });
   t.match(create(toImage, toImage), { violations: [{ message: /only one disk/ }] });
   log.running("v", "n2", { disks: [toImage] });
-  t.match(create(toImage), { reason: /saved to, by v/ });
+  t.match(create(toImage), { reason: /saved to, by VM v/ });
   log.create("reader", { disks: [{ ...diskIn("local"), source: IMAGE, sizeBytes: null, clone: false, readonly: true }] }, "off");
   t.match(log.refused({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null }), {
     reason: /used in place, or saved to, by VM reader/,
