@@ -38,6 +38,7 @@ import { emulationFindings } from "./guest-performance.ts";
 import { holdFindings } from "./retention.ts";
 import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { type ListedFile, volumeFileFindings } from "./volume-files.ts";
+import { sharedFileFindings } from "./shared-files.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -93,6 +94,7 @@ export function* diagnose(view: View, inspections: readonly Inspection[]): Steps
     macFindings,
     () => volumeFindings(view, inspections),
     () => volumeFileFindings(view, inspections),
+    sharedFileFindings,
     heldTrashFindings,
     awaitedSurveyFindings,
     unsearchedPoolFindings,

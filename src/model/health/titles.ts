@@ -67,6 +67,7 @@ const TITLES = {
   "lost-detached-volume": ({ subject }) => `${capitalize(subject)} is missing`,
   "lost-domain": ({ name, where }) => `VM ${name} is missing on ${where}`,
   "damaged-volume": ({ subject }) => `A file of ${subject} is damaged`,
+  "shared-file": ({ subject }) => `${capitalize(subject)} uses a file that another VM writes to`,
   "external-snapshot": ({ subject }) => `${capitalize(subject)} has an external snapshot`,
   "lost-volume": ({ name }) => `A disk of VM ${name} is missing`,
   network: ({ name, where }) => `Network ${name} is not working on ${where}`,

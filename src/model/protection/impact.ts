@@ -79,6 +79,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "lost-volume": disks("missing"),
   "damaged-volume": disks("damaged"),
   "external-snapshot": disks("external snapshot"),
+  "shared-file": NOT_DATA,
   network: NOT_DATA,
   "newer-data": disks("may be outdated"),
   "no-backup": backups("none"),

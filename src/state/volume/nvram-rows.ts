@@ -42,7 +42,7 @@ function planRow(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
 /** The first file is named after its VM. The trash may have an earlier one of that name. */
 function chooseFile(tx: Transaction, vm: Vm, disk: DiskDefinition): string {
   const file = vmFileName(vm.id, disk);
-  if (tx.find("volumes", "byFile", volumeReference({ pool: disk.pool, file })).length === 0) return file;
+  if (tx.state.volumes.find("byFile", volumeReference({ pool: disk.pool, file })).length === 0) return file;
   const id = diskVolumeId(vm.id, disk);
   return successorFileName(id, newVolumeId(tx, `${id}-file`), disk.format);
 }

@@ -1,5 +1,6 @@
 /** In every kind of pool, the state keeps other VMs away from a volume that one VM writes to. */
 import t from "tap";
+import { sharedFileFindings } from "../../../src/model/health/shared-files.ts";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import { CommandLog, definition, diskIn, pool } from "../log.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
@@ -85,7 +86,9 @@ t.test("VMs that shared a disk in release 0.1.0 can still be changed, and can st
   const set = (vmId: string, changes: object): unknown =>
     log.ok({ type: "vm.set", vmId, definition: { ...log.vm(vmId).definition, ...changes } });
   for (const vmId of ["owner", "borrower"]) t.doesNotThrow(() => set(vmId, { cpus: 2 }));
+  t.match(sharedFileFindings(log.state), [{ about: { name: "borrower" }, what: /VM owner writes to/, do: /--remove-disk vdb/ }]);
   const { disks } = log.vm("borrower").definition;
   set("borrower", { disks: [] });
+  t.same(sharedFileFindings(log.state), []);
   t.throws(() => set("borrower", { disks }), /already used by VM owner/);
 });
