@@ -6,6 +6,7 @@ import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { expectDisk } from "../../model/volume/expected-file.ts";
 import { findInPlaceFile, isOmittedDisk } from "../../model/volume/own-disk.ts";
 import { findVmNodeId } from "../../model/volume/sources.ts";
+import type { StoragePool } from "../../storage/pool.ts";
 import { requirePool } from "../vm/disks/disks.ts";
 import { attachHostDisk, readDeviceBytes } from "../vm/disks/host-disks.ts";
 import type { CaptureContext } from "./context.ts";
@@ -24,10 +25,19 @@ export async function openInPlace(context: CaptureContext, disk: DiskDefinition)
   throw precondition("disk-lost", `${what} is missing: ${disk.source} no longer exists`, "put the file back, or restore a backup");
 }
 
-async function openHostDisk({ blockDevices = "", store }: CaptureContext, disk: DiskDefinition): Promise<Source> {
+async function openHostDisk(context: CaptureContext, disk: DiskDefinition): Promise<Source> {
+  const { blockDevices = "", store } = context;
   const name = disk.source ?? "";
   const location = await attachHostDisk(disk, { blockDevices, cephDisks: store.view().cephDisks });
-  return { disk, pool: null, name, location, sizeBytes: await readDeviceBytes(name) };
+  return { disk, pool: null, scratchPool: await chooseScratchPool(context), name, location, sizeBytes: await readDeviceBytes(name) };
+}
+
+/** That of another disk of the VM, or else any that works. */
+async function chooseScratchPool({ vm, pools }: CaptureContext): Promise<StoragePool> {
+  const all = await pools();
+  for (const pool of [...vm.definition.disks.flatMap((disk) => all.get(disk.pool) ?? []), ...all.values()])
+    if ((pool.staging ?? pool).files !== undefined && (await pool.status()).available) return pool;
+  throw precondition("pool-missing", "this node has no pool for the scratch file of a host block device", "see `roost pool list`");
 }
 
 /** A capture sees only the writes of its own VM, so those of another would mix two instants. */

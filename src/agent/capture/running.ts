@@ -197,7 +197,7 @@ export class RunningCapture {
     context.signal.addEventListener("abort", () => void finish(), { once: true });
     context.request.step("disks captured", "without pausing the guest");
     const { backup, hadIoError } = started;
-    if (backup !== null) this.#watch(backup.id, new Set(live.flatMap(({ pool }) => pool?.staging ?? pool ?? [])), hadIoError);
+    if (backup !== null) this.#watch(backup.id, new Set(live.map(getScratchPool)), hadIoError);
     const exported = live.map(({ disk, sizeBytes }, i) => ({ disk, sizeBytes, location: backup!.locations[i]!, bitmap: disks[i]!.bitmap }));
     return { ...instant, disks: [...exported, ...copies.map(toInstantDisk)] };
   }
@@ -205,8 +205,8 @@ export class RunningCapture {
   /** The new bitmap starts a moment before the backup's instant, so it can only list too many blocks. */
   async #prepareDisk(source: LiveDisk): Promise<BackupDisk> {
     const { target } = source.disk;
-    const { pool } = source;
-    const scratch = pool === null || (pool.staging ?? pool).files === undefined ? null : await reserveScratch(this.#context, pool);
+    const pool = getScratchPool(source);
+    const scratch = pool.files === undefined ? null : await reserveScratch(this.#context, pool);
     const bitmap = await trackChanges(this.#context, source, source.isInSource ? source.bitmaps : null, (change) =>
       this.#call("updating change tracking", (session) => session.changeBitmaps(this.#ref, target, change)),
     );
@@ -338,6 +338,11 @@ async function planCopy(context: CaptureContext, source: Source): Promise<FileCo
 
 function toInstantDisk({ source: { disk, sizeBytes, location }, file }: FileCopy): InstantDisk {
   return { disk, sizeBytes, location: { kind: "file", path: file.path, format: location.format }, bitmap: null };
+}
+
+function getScratchPool(source: Source): StoragePool {
+  const pool = source.pool ?? source.scratchPool;
+  return pool.staging ?? pool;
 }
 
 function hasSnapshots({ pool }: Source): boolean {

@@ -23,8 +23,8 @@ export interface PoolSource extends ReadableDisk {
   expected: ExpectedFile;
 }
 
-/** A host block device has no pool. */
-export type Source = PoolSource | (Omit<PoolSource, "pool" | "expected"> & { pool: null });
+/** A host block device has no pool, so its scratch file is in another. */
+export type Source = PoolSource | (Omit<PoolSource, "pool" | "expected"> & { pool: null; scratchPool: StoragePool });
 
 /** A disk that the VM will get at its next start. It has no volume yet, so its content is that of its image, or all zeros. */
 export interface PlannedSource {

@@ -322,7 +322,9 @@ class Adapter {
     const canHold = ({ pool, source, clone }: DiskDefinition): boolean => pool !== "" && (clone || !isForeignSource(this.#view, source));
     const pool = this.#request.pool ?? (current !== undefined && canHold(current) ? current.pool : undefined);
     if (pool !== undefined || canHold(disk)) return pool ?? this.#mapPool(disk.pool);
-    const fallback = this.#request.poolMap[disk.pool] ?? preferredPool(this.#view, this.#chooseVdc());
+    const beside = (this.#current?.definition ?? this.#request.manifest.config.definition).disks.find(isOwnDisk);
+    const fallback =
+      this.#request.poolMap[disk.pool] ?? (beside && this.#mapPool(beside.pool)) ?? preferredPool(this.#view, this.#chooseVdc());
     if (fallback === null) throw precondition("pool-missing", `there is no pool for disk ${disk.target}`, "choose one with `--pool`");
     return fallback;
   }
