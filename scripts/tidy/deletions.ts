@@ -125,6 +125,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "storage/staging.ts": 2,
   },
   requested: {
+    "state/node/inherited-pools.ts": 1,
     "agent/ceph/recovery.ts": 3,
     "cluster/joining/identity.ts": 1,
     "daemon/startup/abandon.ts": 1,

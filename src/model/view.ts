@@ -30,6 +30,7 @@ import type { Meter, MeteringClock, UsageRecord } from "./pricing/metering.ts";
 import type { StoredUserData } from "./vm/stored-user-data.ts";
 import type { ScheduleRun } from "./schedule/run.ts";
 import type { TrashClock, TrashTimer } from "./retention/trash.ts";
+import type { NodeRemains } from "./node/remains.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
 type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
@@ -41,6 +42,8 @@ export interface View extends ResourceTables {
   /** null before the first command of a cluster. */
   readonly cluster: Cluster | null;
   readonly nodes: ReadonlyMap<string, Node>;
+  /** By the ID of a removed node. */
+  readonly nodeRemains: ReadonlyMap<string, NodeRemains>;
   readonly vms: ReadonlyMap<string, Vm>;
   /** By id. */
   readonly services: ReadonlyMap<string, Service>;

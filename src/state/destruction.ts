@@ -90,6 +90,7 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   leases: null,
   meteringClock: null,
   meters: null,
+  nodeRemains: null,
   provider: null,
   requests: null,
   selfTests: null,
@@ -390,7 +391,7 @@ function listReplicaLosses(tx: Transaction, before: DiskReplica, after: DiskRepl
 /** A node that responds is removed only once it is empty. */
 function listNodeLosses(tx: Transaction, node: Node, after: Node | null): Loss[] {
   if (after?.removing === undefined || after.removing === node.removing) return [];
-  const wait = `bring ${node.name} back, and move its data to other nodes`;
+  const wait = `bring ${node.name} back, and move its data to other nodes; if only its system disk has failed, go on, and get the data back with \`roost docs reinstall\``;
   const vms = listNodeBoundVms(tx, node).map(({ id, definition: { name } }): Loss => {
     const hasReplica = (tx.state.diskReplicas.get(id)?.point ?? null) !== null;
     const rescue = hasReplica ? `first start ${name} from its disk replica with \`roost vm failover ${name}\`` : wait;

@@ -32,6 +32,7 @@ import { keepNeededName, recordWriter, releaseSources, keepGroups } from "./volu
 import { revokeJoinTokens } from "./cluster/join-tokens.ts";
 import { keepNvramRows } from "./volume/nvram-rows.ts";
 import { markRunningWritten } from "./volume/content.ts";
+import { rehomeChangedVm } from "./node/inherited-pools.ts";
 
 export const REACTIONS: Reactions = {
   tasks: {
@@ -53,6 +54,7 @@ export const REACTIONS: Reactions = {
     recordWriter,
     releaseSources: releaseSources("vms"),
     collectDeletedVm,
+    rehomeChangedVm,
     checkCaptures,
     moveBackgroundJobs,
     advanceSwitches: (tx, { key }) => advanceSwitches(tx, key),

@@ -39,6 +39,7 @@ import type { Meter, MeteringClock, UsageRecord } from "../model/pricing/meterin
 import type { TrashClock, TrashTimer } from "../model/retention/trash.ts";
 import type { UsageByVdc } from "../model/access/vdc.ts";
 import { isCanary } from "../model/self-test/canaries.ts";
+import type { NodeRemains } from "../model/node/remains.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Its key prefix on disk. Never reuse one. */
@@ -209,6 +210,7 @@ export const TABLES = {
     rows: () => new Table({ indexes: indexReferences(({ config }: Snapshot) => (config === null ? [] : [config.definition])) }),
     scheduler: "nothing",
   }),
+  nodeRemains: table({ prefix: "98", rows: () => new Table<NodeRemains>(), scheduler: "nothing" }),
   vmBackups: table({
     prefix: "61",
     rows: () =>

@@ -18,7 +18,12 @@ export interface OwnerProblem extends ForeignStorage {
 }
 
 /** The checking node, and what it knows of its cluster. */
-export type OwnerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName">;
+export type OwnerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName" | "maySucceed">;
+
+/** True if a take-over may replace the record of this owner. */
+export function isTakeOverAllowed(problem: OwnerProblem | null, { maySucceed }: OwnerContext): boolean {
+  return problem?.use === "none" && (problem.formerNodeId === undefined || maySucceed?.(problem.formerNodeId) !== false);
+}
 
 /** The record that this node writes when it claims storage for the pool. */
 export function toOwner(pool: Pool, nodeId: string): StorageOwner {
@@ -59,7 +64,11 @@ export function checkOwner(pool: Pool, found: StorageOwner, context: OwnerContex
   const other = nodeName(found.nodeId ?? "");
   if (other === null) {
     const reason = `was used by a node that has left the cluster (${found.nodeId ?? "?"}) and may contain its VM disks`;
-    return { use: "none", text: `${place} ${reason}; to use the ${noun} and its contents here, ${takeOver}` };
+    return {
+      use: "none",
+      ...(found.nodeId !== undefined && { formerNodeId: found.nodeId }),
+      text: `${place} ${reason}; to use the ${noun} and its contents here, ${takeOver}`,
+    };
   }
   const advice = hasFiles(pool)
     ? "if the nodes share this directory, create the pool with `--shared`"

@@ -353,6 +353,8 @@ export interface OpenOptions {
   takeOver?: boolean;
   /** With `takeOver`: the operator has consented to cutting other hosts off, as long as `OwnerProblem.evidence` is this. */
   acceptedEvidence?: string | undefined;
+  /** With `takeOver`: false for a removed node whose data the cluster would not give to this one. Its marker is the only proof, so it stays. */
+  maySucceed?: (formerNodeId: string) => boolean;
   /** How long a LUN that other hosts may be using must stay unchanged before it can be taken over, ms. Only tests set it. */
   quietMs?: number;
   /** Returns a member's name by ID, or null for a non-member. If absent, any node named in a marker counts as a member. */

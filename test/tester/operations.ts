@@ -386,7 +386,7 @@ const CLUSTER_OPERATIONS: Operations = {
       ),
   ],
   FenceNode: [1, (pick) => ((node) => [`power-off ${node}`, "wait 8000", `node fence ${node} --confirmed`])(pick.busyNode())],
-  DeleteNode: [1, (pick) => `replace-node ${pick.node()}`],
+  DeleteNode: [2, (pick) => `${pick.oneOf("replace-node", "reinstall-node")} ${pick.node()}`],
   ShutdownCluster: [1, (pick) => `shut-down ${pick.node()}`],
   StartCluster: [1, () => ["cluster shutdown --no-wait", "cluster start"]],
   RebootCluster: [2, (pick) => pick.oneOf(`rolling-reboot ${pick.node()}`, `cluster reboot ${pickConsents(pick)} --no-wait`)],

@@ -17,6 +17,7 @@ import { SWITCH_PROCEDURES } from "./procedures/switches.ts";
 import { UPGRADE_PROCEDURES } from "./procedures/upgrades.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
+import { type Volume, volumeNodeId } from "../../src/model/volume/volume.ts";
 
 const IDLE_LIMIT_MS = 10_000;
 
@@ -59,16 +60,22 @@ const PROCEDURES = {
 
   /** docs/how-to/nodes.md: a host fails for good, with its disks, and a new one gets its name. */
   async "replace-node"(run, hosts, node) {
-    for (const fault of ["fail-disk", "power-off"]) await run.step(`${fault} ${node}`);
-    await run.waitUntil(() => run.view.nodes.get(run.view.nodeIdByName.get(node)!)!.state !== "ready", RETURN_LIMIT_MS);
-    await run.require(`node delete ${node} --dead --confirmed --yes --wait`);
-    await run.require(`token create --voter > ${HOME}/token`);
-    hosts.boot(node);
-    hosts.deleteDataDirectory(node);
-    hosts.startAgent(node, ["join", `--token-file=${HOME}/token`]);
-    await run.step("repair");
-    const hasJoined = (): boolean => [...run.view.nodes.values()].filter(({ role }) => role === "voter").length === NODES.length;
-    if (!(await run.waitUntil(() => hasJoined() && run.areNodesUp, RETURN_LIMIT_MS))) run.fail(`stuck: ${node} has not joined`);
+    await run.step(`fail-disk ${node}`);
+    await rejoinAsNewNode(run, hosts, node);
+  },
+
+  /** docs/how-to/reinstall.md: only the system disk fails. */
+  async "reinstall-node"(run, hosts, node) {
+    const before = listLocalFiles(run, node);
+    await rejoinAsNewNode(run, hosts, node);
+    const findPool = () => run.view.nodes.get(run.view.nodeIdByName.get(node)!)!.info?.pools.find(({ foreign }) => foreign !== undefined);
+    if (!(await run.waitUntil(() => findPool() !== undefined, RETURN_LIMIT_MS))) run.fail(`stuck: ${node} has not reported its pool`);
+    await run.require(`pool take-over fast --node ${node} --yes --wait`);
+    // A VM that has failed over has other files.
+    const isReplaced = ({ id, file }: Volume): boolean => (run.view.volumes.get(id)?.file ?? file) !== file;
+    const after = listLocalFiles(run, node).map(({ id }) => id);
+    const lost = before.filter((volume) => !after.includes(volume.id) && !isReplaced(volume));
+    if (lost.length > 0) run.fail(`lost: ${lost.map(({ file }) => file).join(", ")} did not come back to ${node}`);
   },
 
   /** docs/how-to/cluster-shutdown.md */
@@ -201,4 +208,23 @@ async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand:
   }
   await run.step("repair");
   await areBack();
+}
+
+async function rejoinAsNewNode(run: Run, hosts: Hosts, node: string): Promise<void> {
+  await run.step(`power-off ${node}`);
+  await run.waitUntil(() => run.view.nodes.get(run.view.nodeIdByName.get(node)!)!.state !== "ready", RETURN_LIMIT_MS);
+  await run.require(`node delete ${node} --dead --confirmed --yes --wait`);
+  await run.require(`token create --voter > ${HOME}/token`);
+  hosts.boot(node);
+  hosts.deleteDataDirectory(node);
+  hosts.startAgent(node, ["join", `--token-file=${HOME}/token`]);
+  await run.step("repair");
+  const hasJoined = (): boolean => [...run.view.nodes.values()].filter(({ role }) => role === "voter").length === NODES.length;
+  if (!(await run.waitUntil(() => hasJoined() && run.areNodesUp, RETURN_LIMIT_MS))) run.fail(`stuck: ${node} has not joined`);
+}
+
+function listLocalFiles({ view }: Run, node: string): Volume[] {
+  const isLasting = ({ state, role, removed }: Volume): boolean =>
+    state === "ready" && removed === undefined && ["disk", "standalone", "imported", "snapshot"].includes(role.kind);
+  return [...view.volumes.values()].filter((volume) => isLasting(volume) && volumeNodeId(view, volume) === view.nodeIdByName.get(node));
 }

@@ -41,6 +41,7 @@ import { nodeName } from "../../model/node/name.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { isWritten } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import type { RemainingPool } from "../../model/node/remains.ts";
 
 /** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
 const NEW_POOL_MS = 60_000;
@@ -356,6 +357,13 @@ export class PoolManager {
       mayInitialise: marking !== "never" && !isGuestDisk,
       takeOver: marking === "take-over",
       acceptedEvidence: pool.takeOver?.evidence,
+      maySucceed: (formerId) => {
+        const left = this.#store
+          .view()
+          .nodeRemains.get(formerId)
+          ?.pools.find(({ poolId }) => poolId === pool.id);
+        return left === undefined || left.isReturned === true || left.heirId === this.#nodeId;
+      },
       hostDirs: this.#allowedDirs,
       ...this.#host,
       secrets: async () => (await this.#readSecrets?.(pool, cephEntity())) ?? {},
@@ -380,7 +388,9 @@ export class PoolManager {
     const knownSince = this.#known.takenOverAt(pool.id);
     if (pool.takeOver?.nodeId === this.#nodeId && pool.takeOver.index > (knownSince ?? 0)) return "take-over";
     if (this.#needsConsent(pool)) return "never";
-    return (pool.shared ? this.#shouldMark(pool) : knownSince === null && !this.#hasDisksIn(pool)) ? "if-unmarked" : "never";
+    return (pool.shared ? this.#shouldMark(pool) : knownSince === null && !this.#hasDisksIn(pool) && !this.#awaitsOldDisk(pool))
+      ? "if-unmarked"
+      : "never";
   }
 
   /** Whoever created the pool has not seen the disks of nodes that joined later. Naming such a node is consent too. */
@@ -396,6 +406,15 @@ export class PoolManager {
       vm.definition.disks.some((disk) => (isOwnDisk(disk) ? isWritten(view, vm, disk) : findLastRun(vm) !== undefined));
     const written = (vm: Vm): boolean => vm.homeNodeId === this.#nodeId && hasData(vm);
     return [...view.vms.values()].some((vm) => written(vm) && listRequiredPools(vm.definition).includes(name));
+  }
+
+  /** A reinstalled host may not have mounted its data disk yet. A pool in the data directory has gone with the system disk. */
+  #awaitsOldDisk({ id, path, kind }: Pool): boolean {
+    if (path === undefined && hasFiles({ kind })) return false;
+    const { nodeRemains, nodes } = this.#store.view();
+    const isNamesake = (nodeId: string): boolean => nodes.get(nodeId)?.name === nodes.get(this.#nodeId)?.name;
+    const isLeft = ({ poolId, isReturned }: RemainingPool): boolean => poolId === id && isReturned !== true;
+    return [...nodeRemains.values()].some(({ nodeId, pools }) => isNamesake(nodeId) && pools.some(isLeft));
   }
 
   /** Picks one of the reachable nodes that may use the pool, for work that only one node should do. */

@@ -20,6 +20,7 @@ const SEEN_BY_NODE = new Set([
   "detached-disk",
   "unreadable-disk",
   "lost-volume",
+  "removed-home",
   "damaged-volume",
   "lost-detached-volume",
   "lost-domain",

@@ -91,7 +91,7 @@ const NODE_INFO: Exported<NodeInfo> = {
   plugins: NODE_PLUGIN,
   pools: {
     ...keep("poolId", "lunId"),
-    foreign: keep("use", "evidence", "originalPoolId"),
+    foreign: keep("formerNodeId", "use", "evidence", "originalPoolId"),
     problem: SENTENCE,
     mount: { ...keep("type", "source", "at"), options: DROP },
     warnings: sentences("what", "do"),

@@ -1,7 +1,7 @@
 /** What snapshots and backups can leave behind, and the repairs that `roost doctor --fix` offers. Pure. */
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import { getSettings } from "../placement/constraints.ts";
-import { parseVmFileName } from "../volume/names.ts";
+import { canAdoptExpectedFile, findReclaimer, isAdoptable } from "./orphans.ts";
 import { findPoolByName, hasFiles } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import { findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
@@ -25,8 +25,19 @@ export function listRepairs(view: View, inspections: readonly Inspection[]): Rep
   const keep = formatDuration(getSettings(view)["trash.keepMs"]);
   const isInherited = ({ pool }: { pool: string }): boolean => hasInheritedVolumes(findPoolByName(view, pool));
   const adoptions = findOrphanedFiles(view, inspections)
-    .filter((file) => canAdoptExpectedFile(view, file.pool) || isAdoptable(view, file.pool, file.name))
+    .filter(
+      (file) =>
+        canAdoptExpectedFile(view, file.pool) || isAdoptable(view, file.pool, file.name) || findReclaimer(view, file.pool, file.name),
+    )
     .map((file): Repair => {
+      const owner = findReclaimer(view, file.pool, file.name)?.definition.name;
+      if (owner !== undefined)
+        return {
+          kind: "adopt",
+          file,
+          finding: file.finding,
+          description: `Give ${file.name} in ${file.finding.where} back to VM ${owner}`,
+        };
       const description =
         file.finding.code === "newer-data" || isInherited(file)
           ? `Register ${file.name} in ${file.finding.where} as volume ${recoveredVolumeName(file.name)}`
@@ -34,21 +45,6 @@ export function listRepairs(view: View, inspections: readonly Inspection[]): Rep
       return { kind: "adopt", file, finding: file.finding, description };
     });
   return [...listNodeRepairs(view, inspections), ...adoptions];
-}
-
-/**
- * Whether an orphan may become a volume although a VM expects a file with its name elsewhere. Without a recovery, such a file in a local pool
- * may be part of a migration.
- */
-export function canAdoptExpectedFile(view: Pick<View, "cluster" | "pools" | "poolIdByName">, poolName: string): boolean {
-  const pool = findPoolByName(view, poolName);
-  return view.cluster?.recoveredAtMs !== undefined || (pool?.shared === true && hasInheritedVolumes(pool));
-}
-
-/** False if a VM or a volume expects a file with this name, perhaps on another node. It may then be the only copy of data that is still wanted. */
-export function isAdoptable(view: Pick<View, "volumes" | "vms" | "trash">, pool: string, file: string): boolean {
-  const vmId = parseVmFileName(file) ?? "";
-  return !view.vms.has(vmId) && !view.trash.has(vmId) && ![...view.volumes.values()].some((one) => one.pool === pool && one.file === file);
 }
 
 function listNodeRepairs(view: View, inspections: readonly Inspection[]): Repair[] {

@@ -2,6 +2,8 @@
 import { formatDuration, formatDurationExact } from "../../base/units.ts";
 
 export const NODE_MESSAGES = {
+  "node-succeeds": (v: { fenceDevices: string[] }) =>
+    `it has the labels, zone, partition, pools and policies of the removed node with its name${v.fenceDevices.length === 0 ? "" : `, but not its fence device ${v.fenceDevices.join(", ")}`}`,
   "node-unreachable": (v: { node: string }) => `node ${v.node} is unreachable`,
   "certificate-lapsed": () => "its certificate expired while it was offline; run `roost join` on it with a new token",
   "certificate-renewed": (v: { validMs: number }) => `certificate renewed, valid for ${formatDuration(v.validMs)}`,

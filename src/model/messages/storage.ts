@@ -1,5 +1,6 @@
 /** Messages about pools, volumes, snapshots and disk replicas. */
 import { formatBytesExact, formatDuration } from "../../base/units.ts";
+import { formatCount } from "../../base/text/words.ts";
 import { type Pool, poolLocation } from "../pool/pool.ts";
 import { formatSaveHint } from "../volume/save.ts";
 
@@ -46,6 +47,9 @@ export const STORAGE_MESSAGES = {
   "stopped-during-move": () => "the VM stopped before the move finished",
   "replica-source-lost": (v: { home: string; holder: string }) => `its disks on ${v.home} are lost; its replica on ${v.holder} is kept`,
   "lun-identified": (v: { lunId: string }) => `its LUN has the identifier ${v.lunId}`,
+  "pool-data-returned": (v: { node: string; files: number }) =>
+    `${v.node} has taken over ${formatCount(v.files, "file")} of a removed node`,
+  "disks-returned": (v: { node: string }) => `its local disks are on ${v.node} now, which has taken them over from a removed node`,
   "pool-taken-over": (v: { node: string; location: string }) => `${v.node} will use ${v.location} with its current contents`,
   "pool-location": (v: Pick<Pool, "path" | "settings">) => poolLocation(v),
   "replica-failover-requested": (v: { lossMs: number }) => `failing over to its replica, which lacks ${formatDuration(v.lossMs)} of writes`,

@@ -23,7 +23,7 @@ export const TASK_MESSAGES = {
   "vm-was-deleted": () => "the VM was deleted",
   "choose-another-home": (v: { vm: string }) => `give the VM another node with \`roost vm migrate ${v.vm} --node NODE\``,
   "restore-lost-disks": (v: { vm: string }) =>
-    `its local disks are lost; if it has a replica, run \`roost vm failover ${v.vm}\`; otherwise replace them with \`roost restore ${v.vm}\`, or run \`roost vm delete ${v.vm}\``,
+    `its local disks were on a removed node; if they have survived, see \`roost docs reinstall\`; if it has a replica, run \`roost vm failover ${v.vm}\`; otherwise replace them with \`roost restore ${v.vm}\`, or run \`roost vm delete ${v.vm}\``,
   "handover-step": (v: { from: string; to: string }) => `from ${v.from} to ${v.to}; resuming the guest there`,
   "task-created": (v: { action: string; object: string; cause: string }) => `${v.action} ${v.object} (${v.cause})`,
   task: (v: { action: string; object: string; error: string }) => `${v.action} ${v.object}${formatDetail(v.error)}`,

@@ -279,6 +279,8 @@ const foreignStorageSchema = object({
   evidence: optional(text),
   /** For a copy of a LUN: the pool that was on the original. */
   originalPoolId: optional(text),
+  /** For a local pool: the node that has left the cluster, and whose marker the storage has. */
+  formerNodeId: optional(text),
   /** The directory is there, and only lacks its marker file. */
   isUnmarked: optional(oneOf(true)),
 });

@@ -254,6 +254,9 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
       if (vm.instance !== undefined) return rejection("home-node", node, "the VM's disk is in a cloud");
       if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
       const [device] = listHostDisks(vm.definition);
+      const former = context.view.nodes.get(vm.homeNodeId);
+      if (former?.state === "removed" && findLocalPool(context.view, vm.definition) !== null)
+        return rejection("home-node", node, `the VM's local disks were on the removed node ${former.name} (see \`roost docs reinstall\`)`);
       if (device !== undefined)
         return rejection("home-node", node, `the VM uses host block device ${device} of ${nodeName(context.view, vm.homeNodeId)}`);
       const pool = findLocalPool(context.view, vm.definition);

@@ -76,6 +76,8 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "key-unconfirmed": backups("key not saved"),
   "lost-detached-volume": "The volume belongs to no VM.",
   "lost-domain": NOT_DATA,
+  "removed-home": disks("on a removed node"),
+  "fence-device-lost": IN_HA_VERDICT,
   "lost-volume": disks("missing"),
   "damaged-volume": disks("damaged"),
   "external-snapshot": disks("external snapshot"),

@@ -36,3 +36,8 @@ export function checkErasable(node: Node | undefined, device: string): string | 
 export function describeLocalStorage(name: string): string {
   return `${isHostDisk({ source: name }) ? "host block device" : "pool"} ${name}`;
 }
+
+/** Names such as /dev/sdb can mean another disk after the host was reinstalled. */
+export function isStableDevicePath(path: string): boolean {
+  return /^\/dev\/disk\/by-(?:id|uuid|partuuid)\//.test(path);
+}

@@ -48,6 +48,8 @@ export interface MeasuredFile {
   lengthBytes: number;
   /** Another tool has redirected the guest's writes to these files of that node, newest first. */
   overlay?: { nodeName: string; paths: string[] };
+  /** Set when another node has taken its pool over: the last generation of its VM that wrote to it. An older copy of the pool lacks that mark. */
+  markedGeneration?: number;
   /** The stamps of overlays in the pool that were left over while a guest was seen writing to the file itself. */
   staleOverlays?: string[];
 }

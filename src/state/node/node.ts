@@ -33,6 +33,8 @@ import { consumeToken, grantsVote, isJoinUnconfirmed, requireToken, rollBackJoin
 import { queueAfterNodeBoot } from "../vm/start-order.ts";
 import { markVmUnknown, reassignCleanup } from "../vm/transitions.ts";
 import { type Command } from "../commands.ts";
+import { returnInheritedPools } from "./inherited-pools.ts";
+import { succeedNamesake } from "./succession.ts";
 
 const MAX_LISTED = 5;
 
@@ -85,7 +87,12 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
   if (tx.state.nodes.has(command.node.id)) throw alreadyExists("node", command.node.id);
   const namesake = tx.get("nodes", tx.state.nodeIdByName.get(command.node.name) ?? "");
   if (namesake !== undefined && namesake.state !== "removed") {
-    throw alreadyExists("node", command.node.name, "choose another name with `--name`");
+    const reinstall = `if this is that host after a reinstall, run \`roost node delete ${namesake.name} --dead --confirmed --wait\` on another node, and join again (see \`roost docs reinstall\`); otherwise `;
+    throw alreadyExists(
+      "node",
+      command.node.name,
+      `${isResponsive(namesake) && namesake.apiAddress !== command.node.apiAddress ? "" : reinstall}choose another name with \`--name\``,
+    );
   }
   requireAddresses(tx, command.node);
   requireUniqueAddresses(tx, command.node, "choose another address with `--listen` or `--advertise`");
@@ -142,7 +149,10 @@ export function confirmJoin(tx: Transaction, command: Command<"node.join-confirm
   // Only confirmed nodes can become voters (src/cluster/membership.ts). If the node was left out, the confirmation means that it begins again without
   // its old log and state (roost cluster rejoin). Its hello may have come first.
   const isLeaving = node.state === "removed" || node.removing !== undefined;
-  if (node.role === "none" && !isLeaving) tx.putNode({ ...node, role: "non-voter", stateWhy: msg("join-confirmed") });
+  if (node.role === "none" && !isLeaving) {
+    tx.putNode({ ...node, role: "non-voter", stateWhy: msg("join-confirmed") });
+    if (node.leftOut === undefined) succeedNamesake(tx, tx.requireNode(node.id));
+  }
   return { ids: [node.id], peerId: node.peerId };
 }
 
@@ -180,6 +190,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   markVmsUnknownIfBlind(tx, row);
   confirmShared(tx, node.id);
   recordLunIds(tx, node.id);
+  returnInheritedPools(tx, node.id);
   reassignCleanup(tx);
   return { ids: [node.id] };
 }
@@ -240,6 +251,7 @@ export function report(tx: Transaction, command: Command<"node.info">): CommandR
   markVmsUnknownIfBlind(tx, row);
   confirmShared(tx, node.id);
   recordLunIds(tx, node.id);
+  returnInheritedPools(tx, node.id);
   return { ids: [node.id] };
 }
 

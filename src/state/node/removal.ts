@@ -19,6 +19,8 @@ import { hasOnlySharedStorage, reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { removeNodeDisks } from "../ceph/ceph.ts";
 import { forgetNodeVolumes, listOnlyCopies } from "../volume/volumes.ts";
+import { markDropped } from "./inherited-pools.ts";
+import { recordRemains } from "./succession.ts";
 
 /** Maximum number of VMs to name in an error. */
 const MAX_LISTED = 10;
@@ -140,10 +142,12 @@ export function finishRemoval(tx: Transaction, command: Command<"node.removed">)
   const why = msg("node-removed", { actor: node.removing.actor });
   tx.putNode({ ...node, state: "removed", stateSinceMs: tx.atMs, stateWhy: why, role: "none", claimRevision: tx.index });
   tx.emitTransition("node.state", node, "removed", why);
+  recordRemains(tx, node.id);
   forgetNode(tx, node.id);
   if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);
   reassignCleanup(tx);
   forgetNodeVolumes(tx, node.id);
+  markDropped(tx, node.id);
   // Volumes that only this node could delete are gone with it.
   for (const vm of tx.rows("vms", (row) => row.state === "epilog" && row.claim === null && row.homeNodeId === node.id)) deleteVm(tx, vm);
   return { ids: [node.id] };

@@ -18,6 +18,7 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { findTaskUsing } from "../task/volumes.ts";
 import type { Command } from "../commands.ts";
+import { appointHeir, dismissHeir } from "../node/inherited-pools.ts";
 
 /** Marks a pool as shared once two nodes have reported it. */
 export function confirmShared(tx: Transaction, nodeId: string): void {
@@ -73,7 +74,9 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   if (status?.available === true) throw precondition("pool-already-used", `node ${node.name} is already using pool ${name}`);
   if (status?.foreign?.use === "active")
     throw precondition("pool-storage-in-use", `node ${node.name} cannot take over pool ${name}: ${status.problem}`);
-  const { evidence, originalPoolId = "" } = status?.foreign ?? {};
+  const { evidence, originalPoolId = "", formerNodeId } = status?.foreign ?? {};
+  dismissHeir(tx, pool.id, nodeId);
+  if (formerNodeId !== undefined) appointHeir(tx, formerNodeId, pool.id, nodeId);
   const request = {
     nodeId,
     index: tx.index,

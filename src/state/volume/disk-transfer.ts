@@ -90,7 +90,7 @@ export function startColdMigration(tx: Transaction, vm: Vm, home: Node, node: No
   const hasReplica = (tx.get("diskReplicas", vm.id)?.point ?? null) !== null;
   const orFailOver = hasReplica ? `, or start the VM from its replica with \`roost vm failover ${name}\`` : "";
   if (!isResponsive(home)) {
-    const hint = `bring the node back online${orFailOver}`;
+    const hint = `${home.state === "removed" ? "if its disks have survived, see `roost docs reinstall`" : "bring the node back online"}${orFailOver}`;
     throw precondition("node-unreachable", `the local disks of VM ${name} are on node ${home.name}, which is ${home.state}`, hint);
   }
   const lostPool = findLostPool(tx.state, vm);

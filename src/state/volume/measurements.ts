@@ -3,7 +3,7 @@ import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { msg } from "../../model/messages/message.ts";
 import { findPoolByName, isPoolAllowedOn } from "../../model/pool/pool.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { findDiskVolume, findLastRun, findMeasured } from "../../model/volume/expected-file.ts";
+import { expectVolume, findDiskVolume, findLastRun, findMeasured } from "../../model/volume/expected-file.ts";
 import { isInternalVolume, type MeasuredFile, type Volume, volumeName, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -69,17 +69,24 @@ export function recordOverlay(tx: Transaction, command: Command<"volume.overlay"
   return { ids: [] };
 }
 
-/** Forgets the length, the format and the overlay, so that the file is measured again. */
+/** Forgets the overlay, or else everything, so that the file is measured again. */
 export function acceptFile(tx: Transaction, { volumeId }: Command<"volume.accept-file">): CommandResult {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined || isInternalVolume(volume)) throw notFound("volume", volumeId);
   const name = listVolumeUsers(tx.state, volume).find(({ claim }) => claim !== null)?.definition.name;
   if (name !== undefined)
     throw precondition("volume-in-use", `VM ${name} has volume ${volumeName(volume)} open`, `stop it first with \`roost vm stop ${name}\``);
+  const measured = findMeasured(volume);
+  // Whoever has merged an overlay has not agreed to a shorter file.
+  const kept = measured?.overlay === undefined ? undefined : withoutOverlay(measured);
   // The revision ends the measurements that are under way.
-  putMeasured(tx, { ...volume, revision: tx.index }, undefined);
+  putMeasured(tx, { ...volume, revision: tx.index }, kept);
   tx.emit("volume.changed", volume.id, volumeName(volume), msg("file-accepted"));
   return { ids: [volume.id] };
+}
+
+function withoutOverlay({ overlay: _, ...measured }: MeasuredFile): MeasuredFile {
+  return measured;
 }
 
 /** A record belongs to its file. So it leaves a row that gets another file, and reaches the row that takes this one over. */
@@ -91,7 +98,9 @@ export function followFile(tx: Transaction, { before, after }: Change<Volume>): 
     return row === undefined || volumeReference(row) !== reference;
   };
   const isNewFile = before === undefined || volumeReference(before) !== reference;
-  putMeasured(tx, after, isNewFile ? findMeasured(tx.state.volumes.find("byFile", reference).find(hasLeft)) : undefined);
+  const former = isNewFile ? tx.state.volumes.find("byFile", reference).find(hasLeft) : undefined;
+  // TPM state may have shrunk since it was measured.
+  putMeasured(tx, after, former === undefined || expectVolume(former).content === "tpm" ? undefined : findMeasured(former));
 }
 
 /** Users have changed nothing, so the row keeps its revision. */

@@ -1,6 +1,6 @@
 /** Gives an orphaned file a row in the trash, so that it can still be restored before it is deleted. After a recovery, it becomes a volume. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { canAdoptExpectedFile, isAdoptable } from "../../model/health/repairs.ts";
+import { canAdoptExpectedFile, findReclaimer, isAdoptable } from "../../model/health/orphans.ts";
 import { deriveVolumeId, isGeneratedFileName } from "../../model/volume/names.ts";
 import type { Volume } from "../../model/volume/volume.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
@@ -15,11 +15,17 @@ import type { Loss } from "../../model/volume/data-loss.ts";
 import { MAX_NEWER_FILES } from "../../model/pool/survey.ts";
 import { findSurvey, predatesRecovery, recoveredVolumeName } from "../../model/volume/newer-data.ts";
 import { hasInheritedVolumes } from "../../model/pool/backing.ts";
+import { rehomeVm } from "../node/inherited-pools.ts";
 
 export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: Command<"volume.adopt-orphan">): CommandResult {
   // The name was reported by a node.
   if (!isGeneratedFileName(file)) throw invalid("file", `${JSON.stringify(file)} is not the name of a disk file`);
   const { shared } = getVolumePool(tx, { pool });
+  const owner = findReclaimer(tx.state, pool, file);
+  if (owner !== undefined && !shared) {
+    rehomeVm(tx, owner, tx.requireNode(nodeId).id);
+    return { ids: [] };
+  }
   const isKept = tx.requireCluster().recoveredAtMs !== undefined || hasInheritedVolumes(getVolumePool(tx, { pool }));
   const homes = locateKnownFiles(tx.state).get(`${pool}/${file}`) ?? [];
   const isExpectedHere = homes.some((home) => shared || (home ?? nodeId) === nodeId);

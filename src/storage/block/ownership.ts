@@ -4,7 +4,15 @@ import { assert, type RoostError, unavailable } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
-import { checkOwner, formatTakeOverCommand, isCopiedLun, type OwnerProblem, type StorageOwner, toOwner } from "../ownership.ts";
+import {
+  checkOwner,
+  formatTakeOverCommand,
+  isCopiedLun,
+  isTakeOverAllowed,
+  type OwnerProblem,
+  type StorageOwner,
+  toOwner,
+} from "../ownership.ts";
 import type { OpenOptions } from "../pool.ts";
 import { type Catalog, CatalogFile, createCatalog } from "./catalog.ts";
 import type { BlockStore } from "./store.ts";
@@ -41,7 +49,7 @@ export class Ownership {
     }
     this.problem = problem;
     if (problem === null) return;
-    const isAccepted = problem.use === "none" || (problem.use === "unknown" && problem.evidence === options.acceptedEvidence);
+    const isAccepted = isTakeOverAllowed(problem, options) || (problem.use === "unknown" && problem.evidence === options.acceptedEvidence);
     if (options.takeOver !== true || !isAccepted) throw toError(problem);
     if (this.#pool.shared) await this.#requireOtherHosts().expel(keys);
   }
@@ -52,7 +60,7 @@ export class Ownership {
     if (found === null) return options.mayInitialise ? { ...createCatalog(""), ...owner } : null;
     // Another cluster may have claimed a shared store since `admit` found it empty.
     const isAdmitted = !this.#pool.shared || this.problem !== null;
-    if (options.takeOver !== true || !isAdmitted || this.#check(found, options)?.use !== "none") return null;
+    if (options.takeOver !== true || !isAdmitted || !isTakeOverAllowed(this.#check(found, options), options)) return null;
     // The previous owner's nodes use nothing any more, and their unfinished devices are this node's to remove.
     const scratch = new Map([...found.scratch.keys()].map((device) => [device, options.nodeId]));
     // The marks in a copy are about the VMs that run on the original.

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { readFile } from "../../base/files/no-follow.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
 import type { Pool } from "../../model/pool/pool.ts";
-import { checkOwner, formatTakeOverCommand, type OwnerContext, type OwnerProblem } from "../ownership.ts";
+import { checkOwner, formatTakeOverCommand, isTakeOverAllowed, type OwnerContext, type OwnerProblem } from "../ownership.ts";
 import { errorCode } from "./errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
 
@@ -54,7 +54,7 @@ export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<v
 
 /** Gives the directory with its contents to this pool, unless a known node or pool uses it. */
 export async function takeOver(pool: PoolWithPath, viewer: OwnerContext): Promise<void> {
-  if ((await checkMarker(pool, viewer))?.use === "none")
+  if (isTakeOverAllowed(await checkMarker(pool, viewer), viewer))
     await writeAtomically(join(pool.path, MARKER_NAME), formatMarker(pool, viewer.nodeId), viewer.nodeId, { replace: true });
 }
 

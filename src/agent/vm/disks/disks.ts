@@ -62,7 +62,7 @@ import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
 import { toViolation } from "./violations.ts";
 import { withNewSwap } from "./swap.ts";
-import { checkNewerFiles } from "./newer-files.ts";
+import { checkInheritedFile, checkNewerFiles } from "./newer-files.ts";
 import { copyIntoFile, createBlankFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
 import { pick } from "../../../base/pick.ts";
 import { expectDisk, type ExpectedFile, expectRecreated, expectSource, getNodeId } from "../../../model/volume/expected-file.ts";
@@ -160,6 +160,10 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
   for (const disk of requested.disks.filter(isHostDisk))
     disks.push(toAttachment(disk, await attachHostDisk(disk, options?.hostDisks ?? {}), getCacheMode(disk, undefined)));
 
+  for (const { pool, expected } of plans) {
+    const older = await checkInheritedFile(vm, vmOwner(vm.id), pool, expected);
+    if (older !== null) throw new DiskOutdatedError({ kind: "precondition", code: "newer-generation", reason: older.reason }, older.hint);
+  }
   const marks = new Map<StoragePool, Mark>();
   for (const pool of writablePools(plans)) marks.set(pool, await pool.marks.add(vmOwner(vm.id), generation, lastAbandonedGeneration(vm)));
   for (const { volume, pool } of volumes) await markVolume(volume, pool);

@@ -32,7 +32,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
         if (options.fix === true && answer.repairs.length > 0) {
           await repair(io, session, answer.repairs, options.yes === true);
           answer = await diagnose(session);
-        }
+        } else if (options.fix === true && answer.findings.length > 0) io.err("None of these problems can be fixed automatically.\n");
         const { findings, checkedNodes, unreachableNodes } = answer;
         if (session.isStructured) {
           await session.print(session.json("DiagnoseResponse")(answer));

@@ -284,11 +284,13 @@ function addDelete(node: RoostCommand, io: Io): void {
         rejectShortPrefix("node", text, found);
         const { name } = found;
         const { dead = false, confirmed = false, keepDisks = false, yes = false, wait = false } = options;
-        const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can rejoin only as a new node, with a join token.`;
+        const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can rejoin only as a new node, with a join token (see \`roost docs reinstall\`).`;
         // --confirmed is already a confirmation, so do not ask again.
         await confirm(io, [loss], "Remove the node?", yes || confirmed);
         await changeNodes(session, [found], async (id) => {
           const answer = await session.call("NodeService", "DeleteNode", { node: id, dead, confirmed, keepDisks });
+          if (dead)
+            io.err(`If you reinstall the host, join it as ${name} again. \`roost docs reinstall\` shows how it gets its data back.\n`);
           if (answer.taskId !== "" && wait) await followTask(session, { id: answer.taskId, name });
           else if (answer.taskId !== "")
             io.err(`Its disks are being removed from the cluster storage. Follow that with \`roost task watch ${answer.taskId}\`.\n`);

@@ -5,14 +5,14 @@ import t, { type Test } from "tap";
 import { prepareDisks } from "../../../../src/agent/vm/disks/disks.ts";
 import { DiskLostError, DiskOutdatedError } from "../../../../src/agent/vm/disks/errors.ts";
 import { OverlayWatcher } from "../../../../src/agent/vm/disks/overlay-watcher.ts";
-import { createRecorder } from "../../../../src/agent/volume/measure.ts";
+import { createRecorder, createVolumeMeasurer } from "../../../../src/agent/volume/measure.ts";
 import { inspectNode } from "../../../../src/agent/node/inspect.ts";
 import { systemClock } from "../../../../src/base/clock.ts";
 import { DiskChainReader } from "../../../../src/hypervisor/libvirt/disk-chains.ts";
 import { domainName } from "../../../../src/hypervisor/libvirt/domain-mark.ts";
 import { keepLastStatuses, toKeptStatusPath } from "../../../../src/hypervisor/process/last-status.ts";
 import { volumeFileFindings } from "../../../../src/model/health/volume-files.ts";
-import type { DiskDefinition } from "../../../../src/model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../../../src/model/vm/vm.ts";
 import { findDiskVolume, listRawFileNames } from "../../../../src/model/volume/expected-file.ts";
 import type { Command } from "../../../../src/state/commands.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
@@ -168,4 +168,27 @@ t.test("a snapshot of a domain that ended while the agent was down keeps the VM 
   log.ok({ type: "volume.accept-file", volumeId: volume().id });
   await watcher.record(ID);
   await t.resolves(start());
+  t.match(volume().measured, { lengthBytes: 8_192 }, "the length is still known");
+});
+
+t.test("an old copy of an inherited pool is refused, and the pool itself is not", async (t) => {
+  const { log, pools, volume } = await setUpRunning(t);
+  const first = log.vm(ID);
+  const toGeneration = (generation: number): Vm => ({ ...first, generation, claim: { ...first.claim!, generation } });
+  const last = first.generation + 1;
+  const row = { ...volume(), measured: { ...volume().measured!, markedGeneration: last } };
+  const start = () => prepareDisks({ volumes: new Map([[row.id, row]]) }, toGeneration(last + 1), pools);
+  for (const attempt of ["first", "second"]) await t.rejects(start(), /is an older copy of the pool/, attempt);
+  await prepareDisks(log.state, toGeneration(last), pools);
+  await t.resolves(start());
+});
+
+t.test("a node measures a volume that has no record, as after an upgrade", async (t) => {
+  const { log, pools, store, volume } = await setUpRunning(t);
+  const { id: volumeId, measured } = volume();
+  log.ok({ type: "volume.measure", files: [{ volumeId, reference: measured!.reference, found: null }] }, { origin: "n1" });
+  const measurer = createVolumeMeasurer({ nodeId: "n1", store, pools: async () => pools, ready: Promise.resolve() });
+  t.equal(volume().measured, undefined);
+  for (const [, item] of measurer.select!()) await measurer.reconcile({ term: 0, signal: new AbortController().signal }, item);
+  t.same([volume().measured, [...measurer.select!()]], [measured, []]);
 });
