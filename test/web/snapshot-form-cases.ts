@@ -52,7 +52,7 @@ export function listSnapshotCases(run: (line: string) => Promise<void>): Record<
     "createService simple": {
       at: "/services",
       press: ["Create service"],
-      fill: { name: "farm", source: "template shop", count: "1" },
+      fill: { name: "farm", source: "template shop/shop", count: "1" },
       would: /farm/,
       shows: "farm-app-1",
       after: () => run("roost service delete farm --now --yes"),

@@ -38,6 +38,10 @@ import { isUnowned, Ownership } from "../../model/volume/owners.ts";
 import { listVolumeUsers } from "../../model/volume/users.ts";
 import { findDiskVolume } from "../../model/volume/expected-file.ts";
 
+function getImageId([first]: readonly Volume[]): string {
+  return first?.imageId ?? first?.id ?? "";
+}
+
 function toImage(view: View, name: string, copies: readonly Volume[], ownership = new Ownership(unfiltered(view))): Image {
   const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
   const ready = copies.filter(({ state }) => state === "ready");
@@ -45,7 +49,7 @@ function toImage(view: View, name: string, copies: readonly Volume[], ownership 
   const tenant = copies.flatMap((volume) => ownership.listWriters(volume)).find((vdc) => vdc !== DEFAULT_VDC);
   const users = new Set(copies.flatMap((volume) => listVolumeUsers(view, volume).map((vm) => vm.definition.name)));
   return {
-    id: first?.imageId ?? "",
+    id: getImageId(copies),
     name,
     state: ready.length > 0 ? "ready" : (first?.state ?? ""),
     sizeBytes: ready[0]?.sizeBytes ?? 0,
@@ -81,7 +85,7 @@ function listImages(view: View): Map<string, Volume[]> {
 /** Returns its copies. @param name or its ID */
 export function findImage(view: View, name: string): Volume[] {
   const images = listImages(view);
-  const copies = images.get(name) ?? [...images.values()].find(([first]) => first?.imageId === name);
+  const copies = images.get(name) ?? [...images.values()].find((one) => getImageId(one) === name);
   if (copies !== undefined) return copies;
   const hint = KNOWN_IMAGES.has(name)
     ? `download it with \`roost image import ${name}\``

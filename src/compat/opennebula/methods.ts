@@ -81,7 +81,7 @@ const NETWORKS = declareKind("VNET", { what: "network", fetch: fetchNetworks, ge
 const IMAGES = declareKind("IMAGE", {
   what: "image",
   fetch: async (call: Call) => (await call("ImageService", "ListImages", { consistency })).images,
-  getId: toNumericId,
+  getId: ({ name }) => toNumericId({ name }),
   toXml: toImage,
 });
 const TEMPLATES = declareKind("VMTEMPLATE", {
@@ -251,7 +251,7 @@ export const METHODS: Readonly<Record<string, Method>> = {
   "image.delete": {
     params: "Ib",
     async run({ call }, id: number) {
-      await call("ImageService", "DeleteImage", { image: (await IMAGES.find(call, id)).name, ...once() });
+      await call("ImageService", "DeleteImage", { image: (await IMAGES.find(call, id)).id, ...once() });
       return id;
     },
   },

@@ -109,7 +109,7 @@ export function toImage(image: Image__Output): object {
   const { name, vdc, state, sizeBytes, source, usedBy, createdAtMs } = image;
   const STATE = state === "ready" ? 1 : state === "deleting" ? 7 : 4;
   const details = { SIZE: toMib(sizeBytes), PATH: source, RUNNING_VMS: usedBy.length, REGTIME: toSeconds(createdAtMs), TEMPLATE: "" };
-  return { ID: toNumericId(image), ...toOwner(vdc), NAME: name, STATE, ...details };
+  return { ID: toNumericId({ name }), ...toOwner(vdc), NAME: name, STATE, ...details };
 }
 
 export function toTemplate(template: Template__Output): object {

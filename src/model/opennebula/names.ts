@@ -20,7 +20,10 @@ export function toRoostName(name: string): string {
   return toVmName(name) || name;
 }
 
-/** Networks, images and templates have no numbers. A hash (FNV-1a, 31 bits) is the same on every node and needs no state. */
+/**
+ * Networks, images and templates have no numbers. A hash (FNV-1a, 31 bits) is the same on every node and needs no state.
+ * Pass an image without its ID, because templates store the number of its name.
+ */
 export function toNumericId({ name, id = name }: Named): number {
   let hash = 0x81_1c_9d_c5;
   for (let i = 0; i < id.length; i++) hash = Math.imul(hash ^ id.charCodeAt(i), 0x01_00_01_93);

@@ -165,7 +165,11 @@ function convertDisk(disk: Section, isXen: boolean, { catalog, sizesInMib = fals
     type: type === "fs" || type === "block" ? "disk" : type,
     pool: disk.text("POOL"),
     source: source && (isDevice ? source : resolvePath(source, catalog.pools)),
-    image: readReference(disk, "IMAGE", catalog.images),
+    image: readReference(
+      disk,
+      "IMAGE",
+      catalog.images.map(({ name }) => ({ name })),
+    ),
     size: readSize(disk, sizesInMib || type === "swap" || type === "fs"),
     ...readAddress(disk, isXen),
     format: readFormat(disk) ?? defaultFormat,

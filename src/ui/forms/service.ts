@@ -60,7 +60,9 @@ export async function createService(): Promise<Form> {
   const fromFile = applyForm(EXAMPLE, 0, { title: "Create service", about, verb: "Create service" });
   const { images } = await read<ListImagesResponse__Output>("/images");
   const { templates } = await read<ListTemplatesResponse__Output>("/templates");
-  const sources = [...templates.map(({ name }) => `template ${name}`), ...images.map(({ name }) => `image ${name}`)];
+  // The API accepts a tenant's template only if its owner is named.
+  const names = templates.map(({ name, vdc }) => (vdc === "default" ? name : `${vdc}/${name}`));
+  const sources = [...names.map((name) => `template ${name}`), ...images.map(({ name }) => `image ${name}`)];
   const isShown = ({ type }: Texts): boolean => type === "simple";
   const isFromImage = (texts: Texts): boolean => isShown(texts) && texts["source"]?.startsWith("image") === true;
   return {
