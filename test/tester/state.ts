@@ -51,6 +51,7 @@ export class WatchedState {
   #senderLevel: number | undefined;
   /** That of the last entry that is not empty. */
   #lastChangeIndex = 0;
+  #hasRewound = false;
   readonly #switchBases: SwitchBase[] = [];
   /** For each level that has ended, its last committed index. */
   readonly #lastIndexByLevel = new Map<number, number>();
@@ -101,7 +102,9 @@ export class WatchedState {
     view.write({ table: "cluster", key: "self", row: { ...view.cluster!, level } });
     beginLevel(view, base.start);
     this.#position = { ...this.#position, index, term };
-    const different = findDifferentRow([...view.rows()], base.rows);
+    // After a rewind, its rings still have the events of the abandoned history.
+    const isComparable = ({ table }: RowChange): boolean => !this.#hasRewound || !(view.table(table) instanceof EventRing);
+    const different = findDifferentRow([...view.rows()].filter(isComparable), base.rows.filter(isComparable));
     if (different !== undefined) this.#fail(`divergence: level ${level} begins with a row ${different} that no migration explains`);
   }
 
@@ -113,6 +116,7 @@ export class WatchedState {
   /** Rows that stay keep their order, by which a script refers to them. */
   #rewind({ rows, index, term }: Survivor): void {
     const { view } = this;
+    this.#hasRewound = true;
     // A ring of events cannot go back, and need not: only the newest are read.
     const canRewind = ({ table }: RowChange): boolean => !(view.table(table) instanceof EventRing);
     const kept = new Set(rows.map(({ table, key }) => `${table} ${key}`));

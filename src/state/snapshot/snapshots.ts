@@ -1,8 +1,8 @@
 /** Appliers for snapshots, clones and templates. The copying is in ../volume/copy.ts. */
 import { alreadyExists, exhausted, invalid, precondition, type RoostError } from "../../base/errors.ts";
-import { formatCount, formatList } from "../../base/text/words.ts";
+import { formatCount } from "../../base/text/words.ts";
 import { isNvram, isTpmState } from "../../model/volume/nvram.ts";
-import { checkRollback, findUsedDisk, isTrashName, nameSnapshot, type Snapshot, SNAPSHOT_LIMITS } from "../../model/snapshot/snapshot.ts";
+import { checkRollback, isTrashName, nameSnapshot, type Snapshot, SNAPSHOT_LIMITS } from "../../model/snapshot/snapshot.ts";
 import { isTemplateInUse, templateImageName } from "../../model/snapshot/template.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
 import { findOwnerId, listNodesWithPool, type Volume, volumeName } from "../../model/volume/volume.ts";
@@ -28,7 +28,6 @@ import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume
 import { findCopyTask } from "../task/volumes.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
-import { describeOtherVm } from "../../model/access/vdc.ts";
 
 type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */
@@ -207,25 +206,12 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
   const cancel = { kind: "cancel", by: tx.envelope.actor } as const;
   const copy = state === "making" ? findCopyTask(tx, disks[0]?.volumeId ?? "") : undefined;
   if (copy !== undefined) return [updateTask(tx, copy, cancel).id];
-  requireFilesUnused(tx, snapshot);
   tx.emit(kind === "template" ? "template.deleted" : "snapshot.deleted", id, name, why);
   tx.put("snapshots", id, null);
   if (snapshot.inCloud !== undefined) return discardInstanceSnapshot(tx, snapshot);
   const imports = state === "making" ? disks.flatMap(({ volumeId }) => tx.listOpenTasks(volumeId)) : [];
   for (const task of imports) if (task.cancel === null) updateTask(tx, task, cancel);
   return discardSnapshotVolumes(tx, id, msg("part-of", { snapshot: nameSnapshot(snapshot) }));
-}
-
-function requireFilesUnused(tx: Transaction, snapshot: Snapshot): void {
-  // A disk that this command has dropped with its node is gone either way.
-  const disks = snapshot.disks.filter(({ volumeId }) => tx.get("volumes", volumeId) !== undefined);
-  const used = findUsedDisk(tx.state, { ...snapshot, disks });
-  if (used === undefined) return;
-  throw precondition(
-    "volume-in-use",
-    `${volumeName(used.volume)}, a disk of snapshot ${snapshot.name}, is in use by ${formatList(used.users.map((user) => describeOtherVm(user, snapshot)))}`,
-    "first detach it from these VMs with `roost vm set VM --remove-disk DISK`",
-  );
 }
 
 export function collectTemplate(tx: Transaction, { templateId }: Command<"template.collect">): CommandResult {
