@@ -48,6 +48,7 @@ export async function cloudCluster(t: Test) {
     vdc: "default",
     vmId: null,
     role: { kind: "imported" },
+    isPublic: true,
     state: "ready",
     source: "",
     createdAtMs: 0,
