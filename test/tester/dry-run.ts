@@ -70,6 +70,8 @@ export function compareRefusals(dry: CommandResult, real: CommandResult): string
   const isRefused = ({ code }: CommandResult): boolean => code !== EXIT.ok && code !== EXIT.goal;
   if (isRefused(dry) === isRefused(real)) return null;
   if (isExcused("answer of a guest agent", isRefused(real) && real.err.startsWith("error: the guest agent"))) return null;
+  if (isExcused("dry run that looks for a file", isRefused(dry) && /"vm-\d+-disk-named[^"]*" in pool .* not found/.test(dry.err)))
+    return null;
   return isRefused(dry) ? `only the dry run was refused: ${dry.err}` : `the dry run passed, but the command was refused: ${real.err}`;
 }
 
