@@ -33,6 +33,8 @@ export interface AttachedDisk {
   target: string;
   /** `source` alone holds the disk's data. False if its file was replaced, or during a move or a live restore. */
   isInSource: boolean;
+  /** QEMU writes to an overlay, such as another tool's snapshot. */
+  hasBacking: boolean;
   /** What the guest sees. Null: the size of `source`. */
   sizeBytes: number | null;
   /** roost's bitmaps. Null if the disk cannot have any. */

@@ -111,8 +111,9 @@ export class RunningCapture {
     return sources.flatMap((source) => {
       const found = attached.find(({ target }) => target === source.disk.target);
       if (found === undefined) return [];
-      // Only a move changes a network disk, and QEMU may reach it through a gateway, under another address.
-      const isInSource = hasSnapshots(source) ? !isMoving : found.isInSource;
+      // QEMU may reach a network disk through a gateway, under another address. Only a move or an external snapshot changes it.
+      const hasOverlay = found.hasBacking || (source.pool !== null && source.expected.measured?.overlay !== undefined);
+      const isInSource = hasSnapshots(source) ? !isMoving && !hasOverlay : found.isInSource;
       return { ...source, sizeBytes: found.sizeBytes ?? source.sizeBytes, isInSource, bitmaps: found.bitmaps };
     });
   }

@@ -88,7 +88,8 @@ async function openImage(view: View, vm: Vm, disk: DiskDefinition, pools: Pools)
   const { definition } = vm;
   if (disk.source === null && disk.sizeBytes !== null) return null;
   const pool = disk.source === null ? undefined : pools.get(parseVolumeReference(disk.source).pool);
-  const image = pool && (await openSource(disk, pool, expectSource(view, disk.source!, getNodeId(vm)), true));
+  const expected = expectSource(view, disk.source ?? "", getNodeId(vm));
+  const image = pool && (await openSource(disk, pool, expected, expected.measured?.overlay === undefined));
   if (image) return image;
   const hint = `start the VM once with \`roost vm start ${definition.name}\``;
   throw precondition("disk-not-created", `disk ${disk.target} of VM ${definition.name} has not been created yet`, hint);

@@ -47,7 +47,13 @@ export async function inspectDisks(
     const node = nodes.find((one) => disk.nodeNames.includes(one["node-name"]) && one.drv === disk.format);
     const isSame = "path" in source && source.path === disk.path && !detached.includes(target);
     const isInSource = isSame && !disk.hasBacking && !disk.isMirrored;
-    return { target, isInSource, sizeBytes: node?.image["virtual-size"] ?? null, bitmaps: node === undefined ? null : toBitmaps(node) };
+    return {
+      target,
+      isInSource,
+      hasBacking: disk.hasBacking,
+      sizeBytes: node?.image["virtual-size"] ?? null,
+      bitmaps: node === undefined ? null : toBitmaps(node),
+    };
   });
 }
 

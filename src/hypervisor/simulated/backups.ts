@@ -28,7 +28,7 @@ export class SimulatedBackups {
         run("inspectDisks", ref, null, async () => {
           const attached = toDomainDevices(await require(ref)).disks;
           return disks.flatMap(({ target }) =>
-            attached.includes(target) ? { target, isInSource: true, sizeBytes: null, bitmaps: null } : [],
+            attached.includes(target) ? { target, isInSource: true, hasBacking: false, sizeBytes: null, bitmaps: null } : [],
           );
         }),
       changeBitmaps: () => Promise.reject(new RoostError({ kind: "unsupported", what: "change tracking on a simulated hypervisor" })),

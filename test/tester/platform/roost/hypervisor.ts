@@ -207,7 +207,7 @@ const BACKUPS = {
       if (drive === undefined) return [];
       const { path, isDetached, mirror, image, bitmaps } = drive;
       const isInSource = path === formatDiskAddress(source) && !isDetached && mirror === null && image.backing === undefined;
-      return { target, isInSource, sizeBytes: image.sizeBytes, bitmaps };
+      return { target, isInSource, hasBacking: image.backing !== undefined, sizeBytes: image.sizeBytes, bitmaps };
     }),
   changeBitmaps: async (ref, target, change) => getQemu(ref).getDrive(target).changeBitmaps(change),
   async beginBackup(ref, disks) {
