@@ -53,10 +53,16 @@ export function findPolicy(view: View, text: string): Policy {
  * @param vdc decides between volumes of several vdcs that have the same name
  */
 export function findVolume(view: VolumeView & Pick<View, "nodes">, text: string, purpose: Purpose = "use", vdc?: string): Volume {
+  const byId = view.volumes.get(text);
+  // An overlay stays with its file, also when a rollback moves that into a snapshot. Only `accept-file` takes such a volume.
+  if (byId?.measured?.overlay !== undefined) return byId;
   const all = listVolumes(view);
   const named = all.filter((volume) => volumeReference(volume) === text || volume.name === text);
   const inVdc = preferRows(named, (volume) => volume.vdc === vdc);
-  const matches = preferRows(inVdc, (volume) => volume.name !== text || holdsName(volume));
+  // Within each vdc, because a tenant's volume must not take the place of an admin's that is in the trash.
+  const matches = [...Map.groupBy(inVdc, (volume) => volume.vdc).values()].flatMap((rows) =>
+    preferRows(rows, (volume) => volume.name !== text || holdsName(volume)),
+  );
   if (matches.length > 1) {
     const locate = ({ name, nodeId, vdc: owner, removed }: Volume): string =>
       name === text

@@ -11,6 +11,7 @@ import {
   describeOverlayRemedy,
   type ExpectedFile,
   type FoundFile,
+  mayBeConverted,
 } from "../model/volume/expected-file.ts";
 import type { ReadableDisk } from "./copy/disk-reader.ts";
 import type { AttachRequest, CallOptions, StoragePool, VolumeInfo } from "./pool.ts";
@@ -47,7 +48,19 @@ export async function verifyVolume(pool: StoragePool, expected: ExpectedFile): P
   const found = { ...info, isTruncated };
   const problem = describeDamage(expected, found);
   if (problem !== null) throw new VolumeDamagedError(pool, expected, found, problem);
+  if (mayBeConverted(expected, info) && (await pool.files?.looksLikeQcow2(expected.file)) === true)
+    throw convertedError(pool, expected, info);
   return info;
+}
+
+function convertedError({ pool }: StoragePool, expected: ExpectedFile, found: FoundFile): RoostError {
+  const reason = `volume ${formatVolumeLocation(pool, expected.file)} is in qcow2 format, not raw`;
+  const accept = expected.measured === undefined ? "" : `run \`roost volume accept-file ${expected.volume?.id ?? ""}\`, and `;
+  const hint =
+    expected.volume?.role.kind === "in-place"
+      ? `${accept}give the disk \`format: qcow2\` and the file a name that does not end in .raw; if it is a raw disk whose guest wrote that header, give the disk \`size: ${found.sizeBytes}B\``
+      : "convert it back with `qemu-img convert -f qcow2 -O raw FILE NEW_FILE`, and give the new file its name";
+  return precondition("volume-damaged", reason, hint);
 }
 
 /** @throws VolumeDamagedError; RoostError `precondition` for an overlay; the errors of `StoragePool.attach` */
@@ -70,6 +83,7 @@ export async function openVolume(
 export async function openFile(pool: StoragePool, expected: ExpectedFile): Promise<string> {
   // A file that was put there by hand can have any content.
   if (expected.format !== null) await verifyVolume(pool, expected);
+  if (expected.measured?.overlay !== undefined) await requireNoOverlay(pool, expected);
   return await pool.file(expected.file);
 }
 

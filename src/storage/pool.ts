@@ -175,6 +175,8 @@ export interface PoolFiles {
   version(name: string): Promise<FileVersion | null>;
   /** Those of these qcow2 images and TPM states whose own tables refer to data beyond their end. */
   listTruncated(names: readonly string[]): Promise<string[]>;
+  /** Whether it starts like a qcow2 image, whatever it is known as. */
+  looksLikeQcow2(name: string): Promise<boolean>;
   /** The images next to these volumes that name one of them as their backing file. */
   listOverlays(names: readonly string[]): Promise<OverlayFile[]>;
   /** Writes back the host's cache of a volume that may be in use. */

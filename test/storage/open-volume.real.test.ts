@@ -72,6 +72,16 @@ t.test("a file of another format, or a smaller image, has taken the volume's pla
   t.match(hint, "roost volume accept-file v.qcow2");
 });
 
+t.test("a raw disk that was converted is refused, but not one whose guest has written a qcow2 header", async (t) => {
+  const { dir, run, pool } = await setUp(t);
+  const expected = expectVolume(measuredVolume("p", "v.raw", "raw", 4 * MIB));
+  await writeFile(join(dir, "full"), Buffer.alloc(4 * MIB, 1));
+  run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", "full", "v.raw");
+  t.match((await errorOf(openVolume(pool, expected, READ))).message, /is in qcow2 format, not raw/);
+  await truncate(join(dir, "v.raw"), 4 * MIB);
+  await t.resolves(openVolume(pool, expected, READ));
+});
+
 t.test("a kernel is checked only if roost has imported it", async (t) => {
   const { dir, pool } = await setUp(t);
   await writeFile(join(dir, "vmlinuz"), "kern");

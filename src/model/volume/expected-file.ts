@@ -18,6 +18,7 @@ import {
   type Volume,
   volumeNodeId,
   volumeReference,
+  toDiskSize,
 } from "./volume.ts";
 import { listVolumeUsers } from "./users.ts";
 
@@ -29,6 +30,8 @@ interface Expectation {
   format: DiskDefinition["format"] | null;
   /** Absent: no node has measured it yet, or its owner may replace it at any time. */
   measured?: MeasuredFile | undefined;
+  /** For a writable disk in place: the size in its definition, which vouches for a raw file of that length. */
+  statedBytes?: number | null;
   /** Absent: the file has no row. */
   volume?: Volume | undefined;
   /** TPM state grows and shrinks by itself, and states its own length. `disposable`: it has nothing that must be kept, like swap. */
@@ -83,7 +86,14 @@ export function expectDisk(view: Rows, vm: Vm, disk: DiskDefinition): ExpectedFi
   const volume = findDiskVolume(view, vm, disk);
   const content = isTpmState(disk) ? "tpm" : disk.type === "swap" ? "disposable" : undefined;
   const measured = disk.readonly && volume?.role.kind === "in-place" ? undefined : findMeasured(volume);
-  return seal({ file: locateDisk(view, vm.id, disk).file, format: disk.format, measured, volume, content });
+  return seal({
+    file: locateDisk(view, vm.id, disk).file,
+    format: disk.format,
+    measured,
+    volume,
+    content,
+    ...(isOmittedDisk(disk) && { statedBytes: disk.sizeBytes }),
+  });
 }
 
 /** For the `POOL/FILE` that a disk is copied from, or that a VM boots, as that node has it. */
@@ -149,10 +159,19 @@ export function describeDamage({ measured, content }: ExpectedFile, { format, si
   return sizeBytes < measured.lengthBytes ? `was cut short: it has ${sizeBytes} of its ${measured.lengthBytes} bytes` : null;
 }
 
+/** A guest can write any header to a raw disk, but cannot change its length. So at a length that nothing explains, a qcow2 header is a real one. */
+export function mayBeConverted({ format, measured, volume, statedBytes, content }: ExpectedFile, { sizeBytes }: FoundFile): boolean {
+  if (format !== "raw" || content !== undefined || volume === undefined || measured?.lengthBytes === 0) return false;
+  const known = [measured?.lengthBytes, volume.sizeBytes, statedBytes].filter((bytes) => typeof bytes === "number");
+  const isChecked = volume.role.kind === "in-place" ? statedBytes !== undefined : known.length > 0;
+  return isChecked && known.every((bytes) => toDiskSize(bytes) !== toDiskSize(sizeBytes));
+}
+
 /** The way to go on with a damaged file, to follow other remedies. Empty if there is none. */
 export function describeAcceptance({ volume, measured, content }: ExpectedFile, { sizeBytes, isTruncated }: FoundFile): string {
   if (volume === undefined || isInternalVolume(volume) || content === "tpm") return "";
-  if (isTruncated === true) return "; to salvage the rest of a qcow2 file, copy it with `qemu-img convert`, and give the copy its name";
+  if (isTruncated === true)
+    return "; to salvage the rest of a qcow2 file, copy it with `qemu-img convert -f qcow2 -O qcow2 FILE NEW_FILE`, and give the copy its name";
   return measured === undefined || sizeBytes === 0 ? "" : `; to use the file as it is now, run \`roost volume accept-file ${volume.id}\``;
 }
 

@@ -4,7 +4,7 @@
  */
 import { alreadyExists, precondition } from "../../base/errors.ts";
 import { getVdcName, type Vdc } from "../../model/access/vdc.ts";
-import { DEFAULT_VDC, isSameSpec, listDefinitions, type Vm } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, isSameSpec, listDefinitions, type Vm, type DiskDefinition } from "../../model/vm/vm.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { isUnowned } from "../../model/volume/owners.ts";
 import { chooseSourceRow, findVmNodeId, getSourceId, listSources, type Source } from "../../model/volume/sources.ts";
@@ -17,6 +17,7 @@ import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { listVolumeUses } from "./uses.ts";
 import { splitReference } from "../../model/vm/validator.ts";
+import { findMeasured } from "../../model/volume/expected-file.ts";
 
 type NewFile = Pick<Volume, "id" | "pool" | "file" | "nodeId" | "vdc" | "image" | "isPublic">;
 
@@ -113,11 +114,20 @@ export function recordWriter(tx: Transaction, { before, after }: Change<Vm>): vo
   const vdc = getVdcName(after.definition);
   for (const source of listDefinitions(after).flatMap(listSources)) {
     if (source.kind !== "in-place" || !isWriting({ access: getSourceAccess(source) })) continue;
-    const row = locateFile(tx, after, source, nodeId);
+    const found = locateFile(tx, after, source, nodeId);
+    const row = found && before === undefined && after.adoptedFrom !== undefined ? vouchForFormat(tx, found, source.disk!) : found;
     if (row === undefined || after.claim === null || (row.writerVdc ?? (isUnowned(row) ? null : row.vdc)) === vdc) continue;
     // An admin updates a public image in this way.
     if (row.image === undefined || vdc !== DEFAULT_VDC) tx.put("volumes", row.id, { ...row, writerVdc: vdc, revision: tx.index });
   }
+}
+
+/** An adopted VM has used the file in this format, so a node can measure it before roost first starts that VM. */
+function vouchForFormat(tx: Transaction, volume: Volume, { format }: DiskDefinition): Volume {
+  if (!isForeign(volume) || findMeasured(volume) !== undefined) return volume;
+  const row = { ...volume, format, measured: { reference: volumeReference(volume), format, lengthBytes: 0 } };
+  tx.put("volumes", row.id, row);
+  return row;
 }
 
 function locateFile(tx: Transaction, vm: Vm, source: Source, nodeId: string): Volume | undefined {

@@ -72,7 +72,7 @@ export function recordOverlay(tx: Transaction, command: Command<"volume.overlay"
 /** Forgets the overlay, or else everything, so that the file is measured again. */
 export function acceptFile(tx: Transaction, { volumeId }: Command<"volume.accept-file">): CommandResult {
   const volume = tx.get("volumes", volumeId);
-  if (volume === undefined || isInternalVolume(volume)) throw notFound("volume", volumeId);
+  if (volume === undefined || (isInternalVolume(volume) && findMeasured(volume)?.overlay === undefined)) throw notFound("volume", volumeId);
   const name = listVolumeUsers(tx.state, volume).find(({ claim }) => claim !== null)?.definition.name;
   if (name !== undefined)
     throw precondition("volume-in-use", `VM ${name} has volume ${volumeName(volume)} open`, `stop it first with \`roost vm stop ${name}\``);

@@ -13,7 +13,7 @@ import { createFileMarks } from "./mark-files.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import { readMount } from "./mount.ts";
 import { isNetworkMount } from "../../model/pool/mount.ts";
-import { isTruncated } from "../images/truncation.ts";
+import { isTruncated, hasQcow2Magic } from "../images/truncation.ts";
 import { findOverlays } from "./overlays.ts";
 
 /** What file systems without reflinks answer. */
@@ -76,6 +76,10 @@ export class DirFiles implements PoolFiles {
       return truncated;
     };
     return await this.#run("checking the length of images", scan, SCAN_TIMEOUT_MS);
+  }
+
+  looksLikeQcow2(name: string): Promise<boolean> {
+    return this.#dir.withPool(`inspecting ${name}`, async () => await hasQcow2Magic(await this.#dir.locate(name)));
   }
 
   listOverlays(names: readonly string[]): Promise<OverlayFile[]> {

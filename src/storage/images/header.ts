@@ -184,7 +184,7 @@ export function requireUsableImage(
       `${name} is in ${actual} format, not ${format}`,
       actual === "raw"
         ? "set format: raw"
-        : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw",
+        : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw and give the disk its `size`",
     );
   if (header.trouble !== null && !(mayHaveBacking && header.hasBacking === true))
     throw invalid("name", `${name} cannot be used: ${header.trouble}`, describeConversion(actual));

@@ -23,6 +23,11 @@ export async function isTruncated(path: string, kind: "qcow2" | "tpm"): Promise<
   return (await file.stat()).size < neededBytes;
 }
 
+export async function hasQcow2Magic(path: string): Promise<boolean> {
+  await using file = await open(path, "r");
+  return (await read(file, 0, QCOW2_MAGIC.length)).toString("latin1") === QCOW2_MAGIC;
+}
+
 async function measure(path: string, kind: "qcow2" | "tpm"): Promise<number> {
   await using file = await open(path, "r");
   const { size } = await file.stat();
