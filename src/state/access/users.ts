@@ -198,6 +198,9 @@ export function remove(tx: Transaction, { userId }: Command<"user.delete">): Com
   };
   tx.put("users", userId, { ...past, ...(createdIn !== undefined && { createdIn }), revision: tx.index });
   removeUserSubscriptions(tx, name);
+  // No user can have this name, so a namesake does not revive the schedule.
+  for (const schedule of tx.rows("schedules", ({ author }) => author === name))
+    tx.put("schedules", schedule.id, { ...schedule, author: `${name}(deleted)`, revision: tx.index });
   tx.emit("user.deleted", userId, name, msg("deleted"));
   return { ids: [userId] };
 }
