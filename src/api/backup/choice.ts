@@ -72,11 +72,11 @@ export class BackupChooser {
 
 /** A tenant chooses among their own backups, also in a store that is no longer shared with them. Other stores are none of their concern. */
 function toChoiceView(view: View): ChoiceView {
-  const { cluster, vms, vmIdByName, vmBackups } = view;
+  const { cluster, vms, trash, vmIdByName, vmBackups } = view;
   const { nodes, backupStores: all } = unfiltered(view);
   const used = new Set([...vmBackups.values()].map(({ storeId }) => storeId));
   const backupStores = new Map([...all].filter(([id]) => view.backupStores.has(id) || used.has(id)));
-  return { cluster, vms, vmIdByName, vmBackups, nodes, backupStores };
+  return { cluster, vms, trash, vmIdByName, vmBackups, nodes, backupStores };
 }
 
 /** The intact copies of a backup in other stores, or its original. */

@@ -91,10 +91,12 @@ function requireIntendedTemplate(
   throw precondition("template-of-tenant", `template ${name} belongs to vdc ${vdc}`, `if you mean that one, name it as ${vdc}/${name}`);
 }
 
-function toDerivation(view: View, { kind, definition }: Origin, { name, vdc, labels }: ReceivedDefinition): Derivation {
+function toDerivation(view: View, { kind, id, definition }: Origin, { name, vdc, labels }: ReceivedDefinition): Derivation {
   if (kind === "template") return { purpose: "template" };
-  // Under the original's name, it takes the original's place.
-  return { purpose: "clone", newcomer: { view, name, vdc: vdc || getVdcName(definition), labels, isBeside: name !== definition.name } };
+  // Under the last name of an original that is gone, it takes that one's place.
+  const original = view.snapshots.get(id)?.source ?? { id, name: definition.name };
+  const isBeside = view.vms.has(original.id) || name !== original.name;
+  return { purpose: "clone", newcomer: { view, name, vdc: vdc || getVdcName(definition), labels, isBeside } };
 }
 
 function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequest__Output): Origin | null {

@@ -15,7 +15,7 @@ import { getBackupVolumeId, isLeftOutOfBackups } from "../../model/backup/conten
 import { isNodeLost } from "../../state/node/transitions.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { planMachine } from "./adopted-machine.ts";
-import { findDefaultNetwork } from "../../model/network/tenancy.ts";
+import { findDefaultNetwork, canUseNetwork } from "../../model/network/tenancy.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
@@ -111,6 +111,13 @@ function requireValid(definition: VmDefinition, { backup, vmId, isDiskList = fal
   );
 }
 
+/** Another cluster's vdcs are matched by name, but that cluster may have given the name to another tenant. */
+function isOfEarlierVdc({ vmBackups }: View, { foreign, foreignClusterId, vdc, vdcId, atMs }: VmBackup): boolean {
+  if (foreign !== true || vdcId === undefined) return false;
+  const namesakes = [...vmBackups.values()].filter((one) => one.foreignClusterId === foreignClusterId && one.vdc === vdc);
+  return namesakes.some((one) => one.vdcId !== undefined && one.vdcId !== vdcId && one.atMs > atMs);
+}
+
 class Adapter {
   readonly warnings = new Set<string>();
   /** The disks of the VM that is being replaced which backups leave out, or which this one has. They stay as they are. */
@@ -119,6 +126,7 @@ class Adapter {
   readonly #request: ConfigRequest;
   /** The VM that is being replaced. */
   readonly #current: Vm | undefined;
+  #isOfEarlierVdc: boolean | undefined;
 
   constructor(view: View, request: ConfigRequest) {
     this.#view = view;
@@ -126,13 +134,28 @@ class Adapter {
     this.#current = view.vms.get(request.vmId);
     const { disks = [] } = (request.isDiskList === true ? undefined : (this.#current?.nextDefinition ?? this.#current?.definition)) ?? {};
     this.keptDisks = disks.filter(
-      (disk) => (isLeftOutOfBackups(disk) || (isOwnDisk(disk) && this.#wasLeftOut(disk))) && this.#canKeep(disk),
+      (disk) => (isLeftOutOfBackups(disk) || (isOwnDisk(disk) && this.#wasLeftOut(disk) && !this.#isStored(disk))) && this.#canKeep(disk),
     );
   }
 
   /** True if the backup's disk is not restored, because the VM keeps the one that has its target or its volume. */
   isKept({ target, volumeId }: { target: string; volumeId?: string | undefined }): boolean {
     return this.keptDisks.some((disk) => disk.target === target || getBackupVolumeId(this.#request.vmId, disk) === volumeId);
+  }
+
+  #isStored(disk: DiskDefinition): boolean {
+    return this.#request.manifest.disks.some(({ volumeId }) => volumeId === getBackupVolumeId(this.#request.vmId, disk));
+  }
+
+  /** The restore would detach that volume, and pass over its data. */
+  #rejectDisplaced(kept: DiskDefinition, volumeId: string | undefined): void {
+    const { vmId, backup } = this.#request;
+    const moved = this.#current?.definition.disks.find(
+      (disk) => !this.keptDisks.includes(disk) && disk.target !== kept.target && getBackupVolumeId(vmId, disk) === volumeId,
+    );
+    if (moved === undefined) return;
+    const reason = `${kept.target} of backup ${backup.id} is now ${moved.target}, and the present ${kept.target} is left out of backups`;
+    throw precondition("target-taken", reason, `first detach the present ${kept.target}, or restore the disks with \`--disk\``);
   }
 
   #wasLeftOut({ target }: DiskDefinition): boolean {
@@ -271,8 +294,11 @@ class Adapter {
   #chooseVdc(): string {
     const { vdc } = this.#request.backup;
     if (this.#current !== undefined) return getVdcName(this.#current.definition);
-    if (vdc === DEFAULT_VDC || this.#request.wholeView.vdcs.has(vdc)) return vdc;
-    this.warnings.add(`vdc ${vdc} does not exist, so the VM is in vdc ${DEFAULT_VDC}`);
+    const exists = this.#request.wholeView.vdcs.has(vdc);
+    if (vdc === DEFAULT_VDC || (exists && !(this.#isOfEarlierVdc ??= isOfEarlierVdc(this.#request.wholeView, this.#request.backup))))
+      return vdc;
+    const why = exists ? `the backup is of an earlier vdc named ${vdc}` : `vdc ${vdc} does not exist`;
+    this.warnings.add(`${why}, so the VM is in vdc ${DEFAULT_VDC}`);
     return DEFAULT_VDC;
   }
 
@@ -311,6 +337,7 @@ class Adapter {
     const adapted = originals.flatMap((disk) => {
       const kept = this.keptDisks.find(({ target }) => target === disk.target);
       const stored = this.#request.manifest.disks.find(({ target }) => target === disk.target);
+      if (kept !== undefined) this.#rejectDisplaced(kept, stored?.volumeId);
       if (kept !== undefined) return keep(kept);
       return stored !== undefined && this.isKept(stored) ? [] : (this.#adaptDisk(disk) ?? []);
     });
@@ -405,12 +432,16 @@ class Adapter {
     if (mapped !== undefined && !this.#view.networkIdByName.has(mapped))
       throw invalid("network_map", `network ${JSON.stringify(mapped)} not found`, "list networks with `roost network list`");
     if (mapped !== undefined) return { network: mapped, bridge: "" };
-    if (network !== undefined && this.#view.networkIdByName.has(network)) return { network, bridge: "" };
+    // Another vdc may have taken the name.
+    const found = findNetworkByName(this.#view, network ?? "");
+    if (network !== undefined && found !== null && canUseNetwork(found, this.#chooseVdc())) return { network, bridge: "" };
     const hasBridge = [...this.#view.nodes.values()].some(({ state, info }) => state !== "removed" && info?.bridges.includes(bridge));
     if (network === undefined && hasBridge) return { bridge };
     const fallback = findDefaultNetwork(this.#view, this.#chooseVdc());
     const outcome = fallback === null ? "its NIC was removed" : `its NIC is in network ${fallback}`;
-    this.warnings.add(`${network === undefined ? "bridge" : "network"} ${name} does not exist, so ${outcome}`);
+    this.warnings.add(
+      `${network === undefined ? "bridge" : "network"} ${name} ${found === null ? "does not exist" : "belongs to another vdc"}, so ${outcome}`,
+    );
     return fallback === null ? null : { network: fallback, bridge: "" };
   }
 }

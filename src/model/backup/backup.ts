@@ -32,7 +32,7 @@ export interface IndexEntry extends BackupSummary {
   vmId: string;
   vmName: string;
   vdc: string;
-  /** As in the manifest. The index does not store it, because a vdc with backups cannot be deleted. */
+  /** As in the manifest. The index stores it only for another cluster's backup, because a vdc with backups cannot be deleted. */
   vdcId?: string;
   /** The name of the schedule whose retention applies. Absent for a manual backup. */
   schedule?: string;

@@ -6,12 +6,12 @@ import { notFound, precondition, type RoostError } from "../../base/errors.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
 import { compareBackups, isCopy, isDateInDoubt, isIntact, isSameBackup, type VmBackup } from "./backup.ts";
-import { findLastNamed } from "./names.ts";
+import { findLastNamed, getNamedAtMs } from "./names.ts";
 import type { SkipReason } from "./skipped.ts";
 import { type BackupStoreRow, isStoreReadable, listStoreNodes } from "./store.ts";
 import { isCanary } from "../self-test/canaries.ts";
 
-export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "backupStores">;
+export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "trash" | "vmIdByName" | "vmBackups" | "backupStores">;
 
 export interface ChoiceOptions {
   /** Only backups in this store. */
@@ -98,7 +98,14 @@ function findOwner(view: ChoiceView, name: string, inScope: readonly VmBackup[],
   // If its backups are all damaged, those of a VM that had the name before it are still not wanted.
   const clusterId = inScope[0] && getClusterId(view, inScope[0]);
   const last = findLastNamed(inScope.filter((backup) => getClusterId(view, backup) === clusterId));
-  return last && { vmId: last.vmId, clusterId: getClusterId(view, last), exists: false };
+  if (last === undefined) return undefined;
+  // A later VM of that name may have no backup.
+  const later = [...view.trash.values()].find(
+    ({ vm, atMs }) =>
+      vm.definition.name === name && atMs > getNamedAtMs(last) && ![vm.id, ...(vm.formerIds ?? [vm.instanceId])].includes(last.vmId),
+  );
+  if (later !== undefined && ownId.startsWith(cluster)) return { vmId: later.vm.id, clusterId: ownId, exists: false };
+  return { vmId: last.vmId, clusterId: getClusterId(view, last), exists: false };
 }
 
 export function getClusterId({ cluster }: Pick<View, "cluster">, { foreign, foreignClusterId = "unknown" }: VmBackup): string {
@@ -218,9 +225,10 @@ function explainNoBackup(view: ChoiceView, name: string, skipped: readonly Skipp
   if (unreachable !== undefined) return toUnreachableError(view, name, unreachable, false);
   const [newest] = skipped;
   const isOfOtherVm = ({ reason }: SkippedBackup): boolean => reason === "other-cluster" || reason === "other-vm";
-  if (newest === undefined || !skipped.every(isOfOtherVm) || !view.vmIdByName.has(name))
+  const isTrashed = [...view.trash.values()].some(({ vm }) => vm.definition.name === name);
+  if (newest === undefined || !skipped.every(isOfOtherVm) || !(view.vmIdByName.has(name) || isTrashed))
     return precondition("no-intact-backup", `there is no intact backup of VM ${name} to choose`, toHint(name));
   const owner = newest.reason === "other-cluster" ? "another cluster's VM" : "an earlier VM";
-  const reason = `backup ${newest.backup.id} is not of the current VM ${name}, but of ${owner} with that name`;
+  const reason = `backup ${newest.backup.id} is not of the ${view.vmIdByName.has(name) ? "current" : "last"} VM ${name}, but of ${owner} with that name`;
   return precondition("backup-of-other-vm", reason, toHint(name));
 }

@@ -54,7 +54,7 @@ const CLAIM: Exported<Claim> = {
 };
 
 const VM: Exported<Vm> = {
-  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId"),
+  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId", "formerIds"),
   ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
   ...forFields(VM_DEFINITION, "definition", "nextDefinition", "reservedDefinition"),
   plugging: { disks: DISK, nics: NIC },

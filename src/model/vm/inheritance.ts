@@ -240,7 +240,7 @@ function deriveDisks(disks: DiskDefinition[], derivation: Derivation): DiskDefin
     );
     const present =
       alike?.find(({ volumeId }) => volumeId !== undefined && volumeId === disk.volumeId) ??
-      alike?.find(({ target }) => target === disk.target);
+      alike?.find(({ target, volumeId }) => target === disk.target && (volumeId === undefined || disk.volumeId === undefined));
     return derivePart(isOwnDisk(disk) ? OWN_DISK : DISK_IN_PLACE, disk, present, derivation);
   });
 }

@@ -24,3 +24,8 @@ export function hasDataToKeep({ definition, homeNodeId, claim, instance, restore
 export function canRunAgain({ desired }: Vm): boolean {
   return !desired.deleted || desired.keepDisks === true;
 }
+
+/** Ends the name that a VM has while it is purged from the trash. */
+export function formatPurgeSuffix(vmId: string): string {
+  return `-deleted-${vmId.slice(0, 8)}`;
+}

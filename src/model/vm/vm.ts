@@ -376,6 +376,8 @@ interface VmIdentity {
   /** A small number in order of creation. It breaks ties in HA order. */
   number: number;
   createdAtMs: number;
+  /** The IDs under which it was backed up before it was restored in its own place. Those backups follow its name too. */
+  formerIds?: string[];
   /** Set if the VM belongs to a service. */
   member?: Membership;
   /** Set while the VM exists in a cloud. */

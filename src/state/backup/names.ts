@@ -5,15 +5,22 @@ import type { Vm } from "../../model/vm/vm.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import { requestNameRecords } from "./store-tasks.ts";
+import { formatPurgeSuffix } from "../../model/vm/trash.ts";
 
 /** A VM that is renamed, undeleted or deleted is the last to have had its name, whichever VM has the newest backup with it. */
 export function renameBackups(tx: Transaction, { key: vmId, before, after }: Change<Vm>): void {
   if (before?.definition.name === after?.definition.name) return;
-  const { name } = (after ?? before!).definition;
-  const own = listAllBackups(tx, vmId);
+  const { definition, formerIds = [] } = after ?? before!;
+  const { name } = definition;
+  // A VM that is purged from the trash has a name of roost's until it is gone.
+  if (name.endsWith(formatPurgeSuffix(vmId))) return;
+  const inherited = formerIds
+    .filter((id) => tx.get("vms", id) === undefined && tx.get("trash", id) === undefined)
+    .flatMap((id) => listAllBackups(tx, id).filter(({ vmName }) => vmName === before?.definition.name));
+  const own = [...listAllBackups(tx, vmId), ...inherited];
   if (own.length === 0) return;
   const ownMs = getNamedAtMs(findLastNamed(own)!);
-  const rival = findLastNamed(tx.find("vmBackups", "byVmName", name).filter((one) => one.vmId !== vmId && one.foreign !== true));
+  const rival = findLastNamed(tx.find("vmBackups", "byVmName", name).filter((one) => !own.includes(one) && one.foreign !== true));
   const rivalMs = rival === undefined ? -1 : getNamedAtMs(rival);
   if (rivalMs < ownMs && own.every(({ vmName }) => vmName === name)) return;
   requestRecords(tx, setName(tx, own, { vmId, name, atMs: Math.max(Math.round(tx.atMs), ownMs + 1, rivalMs + 1) }));

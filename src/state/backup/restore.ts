@@ -97,7 +97,8 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
   // At once, so that no second restore takes the same identity.
   const vm = { ...tx.requireVm(vmId), ...(config.instanceId !== undefined && { instanceId: config.instanceId }) };
   if (into.kind === "new-vm") {
-    tx.putVm(vm);
+    const formerIds = [...new Set([backup.vmId, config.instanceId ?? backup.vmId])];
+    tx.putVm(backup.vmName === config.definition.name && !tx.state.vms.has(backup.vmId) ? { ...vm, formerIds } : vm);
     return result;
   }
   const { pattern, timeoutMs } = into;

@@ -90,6 +90,7 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
       ...(schedule && { schedule }),
       ...(description && { description }),
       ...pickOrigin(entry),
+      ...(entry.foreign === true && entry.vdcId !== undefined && { vdcId: entry.vdcId }),
       ...pickFreezeError(entry),
       ...pickVolumeIds(entry),
       isFound: true as const,

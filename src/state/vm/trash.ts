@@ -6,7 +6,7 @@ import { alreadyExists, notFound, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { isUnclaimed } from "../../model/ha/claim.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
-import type { TrashedVm } from "../../model/vm/trash.ts";
+import { formatPurgeSuffix, type TrashedVm } from "../../model/vm/trash.ts";
 import { VM_LIMITS, type Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -130,7 +130,7 @@ export function purge(tx: Transaction, { vmIds, snapshotIds = [] }: Command<"tra
 export function purgeVm(tx: Transaction, vmId: string): Task {
   const { vm } = takeFromTrash(tx, vmId, msg("purged"));
   // The VM gets another name, because another VM may have its name, or take it while this one waits for a node.
-  const definition = { ...vm.definition, name: `${vm.definition.name}-deleted-${vm.id.slice(0, 8)}` };
+  const definition = { ...vm.definition, name: vm.definition.name + formatPurgeSuffix(vm.id) };
   const row: Vm = { ...vm, definition, desired: { ...vm.desired, power: "off", how: "force", deleted: true } };
   tx.putVm(row);
   const task = enqueue(tx, { action: "delete", vm: row, cause: msg("purged") });

@@ -82,6 +82,15 @@ await t.test("an undeleted VM has its name after the one that stood in for it", 
   t.equal((await openInNewCluster(t, world.contents)).choose("db"), "first");
 });
 
+await t.test("a VM that is purged from the trash leaves its backups under its own name", async (t) => {
+  const world = await setUp(t);
+  const vmId = await world.createBackedUp("db");
+  await world.delete(vmId, true);
+  await world.run({ type: "trash.purge", vmIds: [vmId] });
+  t.equal(world.state.vmBackups.get("db")!.vmName, "db");
+  t.equal((await openInNewCluster(t, world.contents)).choose("db"), "db");
+});
+
 await t.test("a backup in the trash is renamed too", async (t) => {
   const world = await setUp(t);
   const vmId = await world.createBackedUp("a");

@@ -81,6 +81,13 @@ interface Case {
 
 const CASES: Record<string, Case> = {
   "the original comes before its copy": { change: ({ backUp }) => backUp(COPY, 2_000, { storeId: "far" }), takes: NEW },
+  "a later VM of that name is in the trash, and has no backup": {
+    change: ({ state, web }) => {
+      const vm = { ...web, id: "vm-later", instanceId: "vm-later", definition: { ...web.definition, name: "db" } };
+      state.write({ table: "trash", key: vm.id, row: { vm, atMs: 3_000, policyIds: [], by: "test" } });
+    },
+    says: /is not of the last VM db, but of an earlier VM/,
+  },
   "a damaged backup": { change: ({ backUp }) => backUp(NEW, 2_000, { damaged: ["vda"] }), takes: OLD, says: /b{12} in nas: damaged/ },
   "a backup that a scan has missed": { change: ({ backUp }) => backUp(NEW, 2_000, { missing: true }), takes: OLD, says: /no longer in/ },
   "a manifest that is gone": { change: ({ manifests }) => manifests.delete(NEW), takes: OLD, says: /no longer in the store/ },
