@@ -385,7 +385,10 @@ async function checkLeftovers(run: Run): Promise<void> {
   const isRecovered = view.cluster?.recoveredAtMs !== undefined;
   // The name of a device has dots for the dashes in that of its volume.
   const isOfLostFile = (file: string): boolean => [...testbed.lostFiles].some((lost) => file.includes(basename(lost).replaceAll("-", ".")));
-  const mayBeForgotten = (file: string): boolean => run.filesAtRecovery.has(file) || (isRecovered && isOfLostFile(file));
+  // A device that was taken over is named after the other hypervisor's disk.
+  const mayBeOfLostImport = (file: string): boolean => testbed.lostFiles.size > 0 && /-vm\.\d+\.disk\.\d+\/checkpoint\//.test(file);
+  const mayBeForgotten = (file: string): boolean =>
+    run.filesAtRecovery.has(file) || (isRecovered && (isOfLostFile(file) || mayBeOfLostImport(file)));
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
     file === TAGS_NAME ||

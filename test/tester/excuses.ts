@@ -63,7 +63,7 @@ export const EXCUSES = {
   "policy that names a tenant's VM":
     "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
   "upkeep of the task queue":
-    "A tenant's command may queue a store's garbage collection, free a slot for a waiting task, or push a finished one out of the history.",
+    "A tenant's command may queue a store's garbage collection or its record of names, free a slot for a waiting task, or push a finished one out of the history.",
   "removal from before the protection":
     "Deletion protection refuses requests. It does not take back one that was accepted earlier (docs/how-to/delete-vms.md).",
   "disk that was never added":

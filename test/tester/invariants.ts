@@ -43,7 +43,7 @@ export function findVdc(row: object): string | undefined {
 /** Every command may write to the others. */
 const OWNED_TABLES = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
 /** The fields of the cluster's row and of the nodes' rows that count everybody's VMs, tasks and claims. */
-const COUNTERS = { revision: 0, nextVmNumber: 0, nextTaskNumber: 0, claimRevision: 0 };
+const COUNTERS = { revision: 0, nextVmNumber: 0, nextTaskNumber: 0, claimRevision: 0, namesChangedRevision: 0 };
 
 /** A tenant's command changes only the tenant's rows, and never takes their vdc further over a quota. */
 function watchTenants(view: State, fail: Fail): Watcher {
@@ -85,7 +85,11 @@ function watchTenants(view: State, fail: Fail): Watcher {
     return ({ changes }) => {
       for (const { table, key, row } of changes.filter((change) => tables.has(change.table))) {
         const old = tables.get(table)!.get(key) as object | undefined;
-        if ((table === "cluster" || table === "nodes") && isDeepStrictEqual({ ...old, ...COUNTERS }, { ...row, ...COUNTERS })) continue;
+        if (
+          (table === "cluster" || table === "nodes" || table === "backupStores") &&
+          isDeepStrictEqual({ ...old, ...COUNTERS }, { ...row, ...COUNTERS })
+        )
+          continue;
         if (table === "policies" && isMembershipChange(old as Policy | undefined, row, user)) continue;
         for (const version of [old, row]) {
           const owner = version ? (findOwner(key, version as object) ?? "the cluster") : user;
@@ -110,7 +114,7 @@ function copyRows(rows: TableRows<unknown>): Map<string, unknown> {
 }
 
 function isUpkeep(before: Task | undefined, after: Task | null): boolean {
-  if (before === undefined) return after?.action === "collect-garbage";
+  if (before === undefined) return after?.action === "collect-garbage" || after?.action === "record-names";
   return after === null ? before.endedAtMs !== null : before.state === "waiting" && after.endedAtMs === null;
 }
 

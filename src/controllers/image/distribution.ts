@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { listMissingCopies } from "../../model/image/image.ts";
+import { ignore } from "../../base/failures.ts";
 
 /** Minimum delay before a failed copy is retried. */
 const RETRY_MS = 60_000;
@@ -21,7 +22,10 @@ export function createImageController(store: Store, { clock, newId }: { clock: C
         const key = `${name} ${nodeId}`;
         if (requestedMs.has(key)) continue;
         requestedMs.set(key, nowMs);
-        await store.propose({ type: "image.copy", volumeId: newId(), name, nodeId }, { actor: "images", term });
+        // It is refused while a VM writes to the image.
+        await store
+          .propose({ type: "image.copy", volumeId: newId(), name, nodeId }, { actor: "images", term })
+          .catch(ignore("precondition", null));
       }
     },
   };

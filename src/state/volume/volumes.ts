@@ -21,7 +21,7 @@ import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNameAvailable, takeName } from "./foreign-files.ts";
-import { requireUnused } from "./uses.ts";
+import { requireUnused, requireUsesCompatible } from "./uses.ts";
 import { getSourceId } from "../../model/volume/sources.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
@@ -132,14 +132,17 @@ export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"
   const outdated = tx.state.volumes
     .find("byFile", volumeReference(from))
     .filter((row) => row.nodeId === nodeId && row.state === "deleting");
-  return startVolumeTask(
+  const result = startVolumeTask(
     tx,
     "copy-image",
     { ...from, id: volumeId, groupId: getSourceId(from), nodeId, sizeBytes: null, copy: true },
     nodeId,
     msg("copy-of-image", { image: name, node: tx.requireNode(nodeId).name }),
-    { uses: outdated.map(({ id }) => ({ kind: "volume", id, access: "shared" })) },
+    { uses: [from, ...outdated].map(({ id }) => ({ kind: "volume", id, access: "shared" })) },
   );
+  // The leader's commands pass no check at their end.
+  requireUsesCompatible(tx);
+  return result;
 }
 
 /** Creates the row of a new volume, and the task that fills it. */
