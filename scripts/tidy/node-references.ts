@@ -12,7 +12,7 @@ export type Fate =
   | "heir"
   /** It is a name, so it means the successor by itself. */
   | "name"
-  /** It does not pass on, and `roost doctor` says what to do. */
+  /** It does not pass on, and `roost doctor` or an error says what to do. */
   | "reported"
   /** The removal ends it, or waits for its end. */
   | "ends"
@@ -45,7 +45,12 @@ type Records = "nodeRemains" | "history" | "events" | "activity" | "audit" | "re
 type NamedReference = { [Table in Exclude<TableName, Records>]: `${Table}.${Paths<Rows[Table]>}` }[Exclude<TableName, Records>];
 
 /** References that their field's name does not give away. */
-type HiddenReference = `nodes.${"id" | "labels" | "zone" | "partition"}` | "fencing.devices" | "hostDevices.match" | "pools.settings";
+type HiddenReference =
+  | `nodes.${"id" | "labels" | "zone" | "partition"}`
+  | `vms.${"definedOn" | "adoptedFrom"}`
+  | "fencing.devices"
+  | "hostDevices.match"
+  | "pools.settings";
 
 export const NODE_REFERENCES: Record<Exclude<NamedReference, `cluster.settings.${string}`> | HiddenReference, Fate> = {
   ...forFields(
@@ -70,9 +75,12 @@ export const NODE_REFERENCES: Record<Exclude<NamedReference, `cluster.settings.$
   ),
   // A device could power off another machine. `roost storage recover` adopts the disks.
   ...forFields("reported" as const, "fencing.devices", "cephDisks.nodeId"),
+  // Its state went with the system disk. A start that needs it says so.
+  "vms.adoptedFrom": "reported",
   // The leader chooses another node for each of these.
   ...forFields(
     "ends" as const,
+    "vms.definedOn",
     "vms.claim.nodeId",
     "vms.migration.claim.nodeId",
     "edges.nodeId",

@@ -1,6 +1,6 @@
 /**
  * The only way to a volume's data from outside this directory (test/tidy.test.ts). It compares the file with what the cluster has recorded, and
- * refuses one that is shorter, of another format, or under another tool's overlay. QEMU would accept each of these, and show zeros or old data.
+ * refuses one that is shorter, of another format, outdated, or under another tool's overlay. QEMU would accept each of these, and show zeros or old data.
  */
 import { notFound, precondition, RoostError } from "../base/errors.ts";
 import { shellQuote } from "../base/text/shell-quote.ts";
@@ -15,6 +15,8 @@ import {
 } from "../model/volume/expected-file.ts";
 import type { ReadableDisk } from "./copy/disk-reader.ts";
 import type { AttachRequest, CallOptions, StoragePool, VolumeInfo } from "./pool.ts";
+import { ignore } from "../base/failures.ts";
+import { vmOwner } from "../model/volume/names.ts";
 
 export interface OpenRequest extends Omit<AttachRequest, "format"> {
   /** The caller needs no data that is in an overlay, or gets it from the QEMU that has the overlay open. Ignored with `exclusive`. */
@@ -46,11 +48,25 @@ export async function verifyVolume(pool: StoragePool, expected: ExpectedFile): P
   const hasStructure = info.format === "qcow2" || expected.content === "tpm";
   const isTruncated = info.isTruncated ?? (hasStructure && (await pool.files?.listTruncated([expected.file]))?.length === 1);
   const found = { ...info, isTruncated };
-  const problem = describeDamage(expected, found);
+  const problem = describeDamage(expected, found) ?? (await checkInheritedFile(pool, expected));
   if (problem !== null) throw new VolumeDamagedError(pool, expected, found, problem);
   if (mayBeConverted(expected, info) && (await pool.files?.looksLikeQcow2(expected.file)) === true)
     throw convertedError(pool, expected, info);
   return info;
+}
+
+/**
+ * An old copy of a pool's disk has the same marker and the same files as the disk itself, but not the mark of the VM's last run. A file that was
+ * moved into the pool after that run is in no mark at all.
+ */
+async function checkInheritedFile({ marks }: StoragePool, { file, measured }: ExpectedFile): Promise<string | null> {
+  if (measured?.lastRun === undefined) return null;
+  const { vmId, generation, earlier } = measured.lastRun;
+  if (await marks.check(vmOwner(vmId), generation - 1, "none above").then(() => false, ignore("conflict", true))) return null;
+  for (const one of earlier)
+    if ((await marks.read(vmOwner(vmId), one))?.volumes.includes(file) === true)
+      return "is from before the VM's last run, so this storage is an older copy of the pool";
+  return null;
 }
 
 function convertedError({ pool }: StoragePool, expected: ExpectedFile, found: FoundFile): RoostError {

@@ -47,7 +47,7 @@ function listHostFiles({ vm, nodeId }: CaptureContext): HostFile[] {
   if (tpm !== undefined && hasOwnTpm !== true) files.push({ disk: toNvramDisks("", { tpm: true })[0]!, path: tpm.path });
   // Only the host that has reported these paths may act on them.
   if (files.length === 0 || vm.adoptedFrom === nodeId) return files;
-  const hint = `move it back to that node with \`roost vm migrate ${name} --node NODE\``;
+  const hint = `move it back to that node with \`roost vm migrate ${name} --node NODE\`; if that was removed or reinstalled, restore the VM from a backup, or create a new VM from its disks`;
   throw precondition("uses-host-resources", `the UEFI or TPM state of VM ${name} is on the node from which it was adopted`, hint);
 }
 

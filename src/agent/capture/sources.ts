@@ -10,10 +10,11 @@ import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { type Pools, requirePool, vmOwner } from "../vm/disks/disks.ts";
+import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { expectDisk, type ExpectedFile, expectSource, getNodeId } from "../../model/volume/expected-file.ts";
 import { openVolume } from "../../storage/open-volume.ts";
 import { diskLostError, toDiskError } from "../vm/disks/errors.ts";
+import { vmOwner } from "../../model/volume/names.ts";
 
 /** A disk and the volume that holds its content. */
 export interface PoolSource extends ReadableDisk {

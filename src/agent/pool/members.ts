@@ -6,7 +6,7 @@ import { isPoolAllowedOn } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { PoolMembers, VolumeHolder } from "../../storage/pool.ts";
-import { vmOwner } from "../vm/disks/disks.ts";
+import { vmOwner } from "../../model/volume/names.ts";
 
 const READ_TIMEOUT_MS = 5_000;
 

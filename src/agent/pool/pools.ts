@@ -393,9 +393,10 @@ export class PoolManager {
       : "never";
   }
 
-  /** Whoever created the pool has not seen the disks of nodes that joined later. Naming such a node is consent too. */
+  /** Whoever created the pool has not seen the disks of nodes that joined later. Naming such a node is consent too, but inheriting a name is not. */
   #needsConsent(pool: Pool): boolean {
-    if (pool.nodeIds !== undefined) return false;
+    const isSuccessor = [...this.#store.view().nodeRemains.values()].some(({ successorId }) => successorId === this.#nodeId);
+    if (pool.nodeIds !== undefined && !isSuccessor) return false;
     const { joinedAtMs = Infinity } = this.#store.view().nodes.get(this.#nodeId) ?? {};
     return isOnWholeDisk(pool) && !pool.shared && joinedAtMs > pool.createdAtMs && this.#known.takenOverAt(pool.id) === null;
   }

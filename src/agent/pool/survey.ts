@@ -11,11 +11,11 @@ import { locateKnownFiles } from "../../model/health/doctor.ts";
 import { isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { isGeneratedFileName } from "../../model/volume/names.ts";
+import { isGeneratedFileName, vmOwner } from "../../model/volume/names.ts";
 import { MAX_NEWER_FILES, type NodeSurvey, type PoolSurvey } from "../../model/pool/survey.ts";
 import { findContinuedDisk, findSurvey, predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { type Pools, vmOwner } from "../vm/disks/disks.ts";
+import { type Pools } from "../vm/disks/disks.ts";
 
 /** Until every pool has been listed, and has no unknown files left. */
 const INTERVAL_MS = 30_000;

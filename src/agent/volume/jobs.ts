@@ -34,7 +34,7 @@ import {
 } from "../../storage/pool.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
 import { tryImageCopies } from "../transfer/volumes.ts";
-import { vmOwner, volumeMarkOwner } from "../vm/disks/disks.ts";
+import { volumeMarkOwner } from "../vm/disks/disks.ts";
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { chooseFormat, hasFiles } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
@@ -42,6 +42,7 @@ import { copyIntoFile, createBlankFile, type FileWriter, reportBytes, stampInMar
 import { listOpenTasks } from "../../model/task/conflicts.ts";
 import { expectNewFile, expectSource, expectVolume } from "../../model/volume/expected-file.ts";
 import { growVolume, openVolume } from "../../storage/open-volume.ts";
+import { vmOwner } from "../../model/volume/names.ts";
 
 type Call = JobContext;
 

@@ -164,12 +164,12 @@ class Adapter {
     return disk !== undefined && isOwnDisk(disk) && disk.backup === false && disks.every((one) => one.target !== target);
   }
 
-  /** A disk on a failed node would keep the VM from being restored anywhere else. */
+  /** A disk on a failed node would keep the VM from being restored anywhere else, where its name may mean other data. */
   #canKeep(disk: DiskDefinition): boolean {
     const { wholeView, skipMissing } = this.#request;
     const home = wholeView.nodes.get(this.#current!.homeNodeId ?? "");
     const isLocal = isHostDisk(disk) || isLocalPool(wholeView, findInPlaceFile(disk)?.pool ?? disk.pool);
-    if (home === undefined || !isLocal || !isNodeLost(home) || (!isOwnDisk(disk) && home.state === "removed")) return true;
+    if (home === undefined || !isLocal || !isNodeLost(home)) return true;
     if (skipMissing || home.state === "removed") return false;
     const reason = `backups leave out disk ${disk.target}, which is on node ${home.name}, and that is ${home.state}`;
     throw precondition("not-in-backup", reason, "restore the VM without that disk's data by passing `--skip-missing`");
@@ -377,7 +377,8 @@ class Adapter {
       this.warnings.add(`${target} was left out of the backup, so the VM gets ${isBlank ? "an empty disk in its place" : "no such disk"}`);
       return isBlank ? { ...disk, source: null, pool: this.#choosePool(disk, current) } : null;
     }
-    if (!isOwnDisk(disk) && current?.source === source && !current.clone && !isLeftOutOfBackups(current)) {
+    const isUnchanged = !isOwnDisk(disk) && current?.source === source && !current.clone && !isLeftOutOfBackups(current);
+    if (isUnchanged && (current.readonly || this.#canKeep(current))) {
       if (!current.readonly) this.warnings.add(`${target} (${source}) is not part of the backup, and keeps its current data`);
       return current;
     }

@@ -17,15 +17,7 @@ import type { NetworkReconciler } from "../../agent/network/networks.ts";
 import { createNicUpHook } from "../../agent/network/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
 import { ProbeRunner } from "../../agent/node/custom-probes.ts";
-import {
-  requirePool,
-  poolsHealthy,
-  cleanDisks,
-  vmOwner,
-  prepareDisks,
-  type PrepareOptions,
-  rollbackPrepare,
-} from "../../agent/vm/disks/disks.ts";
+import { requirePool, poolsHealthy, cleanDisks, prepareDisks, type PrepareOptions, rollbackPrepare } from "../../agent/vm/disks/disks.ts";
 import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vm/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vm/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vm/operations.ts";
@@ -89,6 +81,7 @@ import { createRecorder, createVolumeMeasurer, measureVolumes } from "../../agen
 import { listAttachedVolumes } from "../../model/volume/volume.ts";
 import { logFailure } from "../../base/failures.ts";
 import { growDiskInUse, locateCopy } from "../../agent/vm/disks/open-disk.ts";
+import { vmOwner } from "../../model/volume/names.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 

@@ -392,7 +392,7 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
         ...(hasInheritedVolumes(view.pools.get(poolId)) && describeInheritedFile(name, where)),
         ...(mayBeNewer && describeNewerFile(view, name, where)),
-        ...describeExpectedFile(view, pool, name, where),
+        ...describeExpectedFile(view, pool, name, nodeId, where),
       };
       found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
     }
@@ -400,14 +400,20 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
 }
 
 /** For a file whose name a VM or volume has, but on another node. */
-function describeExpectedFile(view: View, pool: string, file: string, where: string): Partial<Pick<Finding, "what" | "do">> {
+function describeExpectedFile(
+  view: View,
+  pool: string,
+  file: string,
+  nodeId: string,
+  where: string,
+): Partial<Pick<Finding, "what" | "do">> {
   const stranded = findReclaimer(view, pool, file)?.definition.name;
   if (stranded !== undefined)
     return {
       what: `the file is in ${where}, and is a disk of VM ${stranded}, whose node was removed`,
       do: "give it back to the VM with `roost doctor --fix`",
     };
-  if (canAdoptExpectedFile(view, pool) || isAdoptable(view, pool, file)) return {};
+  if (canAdoptExpectedFile(view, { pool, name: file, nodeId }) || isAdoptable(view, pool, file)) return {};
   return {
     what: `the file is in ${where}, but its VM or volume expects it on another node`,
     do: "`roost doctor --fix` leaves it alone, because it may be part of a migration, or the only copy of its data; if its VM runs and has its data, delete the file",

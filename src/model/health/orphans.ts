@@ -6,22 +6,34 @@ import type { Vm } from "../vm/vm.ts";
 import { listHostDisks } from "../volume/host-disk.ts";
 import { parseVmFileName } from "../volume/names.ts";
 import { findInPlaceFile } from "../volume/own-disk.ts";
-import { findAttachedVolume } from "../volume/volume.ts";
+import { findAttachedVolume, type Volume } from "../volume/volume.ts";
 import { isStranded } from "./removed-nodes.ts";
+import type { NodeRemains } from "../node/remains.ts";
 
 /**
- * Whether an orphan may become a volume although a VM expects a file with its name elsewhere. Without a recovery, such a file in a local pool
- * may be part of a migration.
+ * Whether an orphan may become a volume although a VM expects a file with its name elsewhere. Without a recovery or a take-over, such a file in a
+ * local pool may be part of a migration.
  */
-export function canAdoptExpectedFile(view: Pick<View, "cluster" | "pools" | "poolIdByName">, poolName: string): boolean {
+export function canAdoptExpectedFile(
+  view: View,
+  { pool: poolName, name, nodeId }: { pool: string; name: string; nodeId: string },
+): boolean {
   const pool = findPoolByName(view, poolName);
-  return view.cluster?.recoveredAtMs !== undefined || (pool?.shared === true && hasInheritedVolumes(pool));
+  if (view.cluster?.recoveredAtMs !== undefined) return true;
+  if (pool?.shared === true) return hasInheritedVolumes(pool);
+  const { migration, diskMove } = view.vms.get(parseVmFileName(name) ?? "") ?? {};
+  const isInherited = ({ pools }: NodeRemains): boolean => pools.some(({ poolId, heirId }) => poolId === pool?.id && heirId === nodeId);
+  const hasRow = [...view.volumes.values()].some((row) => row.pool === poolName && row.file === name);
+  return !hasRow && (migration ?? diskMove) === undefined && [...view.nodeRemains.values()].some(isInherited);
 }
 
 /** False if a VM or a volume expects a file with this name, perhaps on another node. It may then be the only copy of data that is still wanted. */
 export function isAdoptable(view: Pick<View, "volumes" | "vms" | "trash">, pool: string, file: string): boolean {
   const vmId = parseVmFileName(file) ?? "";
-  return !view.vms.has(vmId) && !view.trash.has(vmId) && ![...view.volumes.values()].some((one) => one.pool === pool && one.file === file);
+  // Several nodes can have an orphan with this name.
+  const isWanted = (one: Volume): boolean =>
+    one.pool === pool && one.file === file && (one.wasOrphan !== true || one.removed === undefined);
+  return !view.vms.has(vmId) && !view.trash.has(vmId) && ![...view.volumes.values()].some(isWanted);
 }
 
 /**

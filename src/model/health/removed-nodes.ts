@@ -43,7 +43,7 @@ function listStranded(view: View, vm: Vm): Finding[] {
       ? []
       : [`name ${formatList(unstable)} in its definition by a path in /dev/disk/by-id, because the old one may now be another disk`]),
   ];
-  const giveUp = `otherwise run \`roost vm failover ${name}\` if it has a replica, or \`roost restore ${name}\`, or \`roost vm delete ${name}\``;
+  const giveUp = `otherwise run \`roost vm failover ${name}\` if it has a replica, or \`roost restore ${name}\`, or give it empty disks with \`roost vm replace-disk ${name} DISK\`, or \`roost vm delete ${name}\``;
   return [
     {
       code: "removed-home",

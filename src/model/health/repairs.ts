@@ -26,8 +26,7 @@ export function listRepairs(view: View, inspections: readonly Inspection[]): Rep
   const isInherited = ({ pool }: { pool: string }): boolean => hasInheritedVolumes(findPoolByName(view, pool));
   const adoptions = findOrphanedFiles(view, inspections)
     .filter(
-      (file) =>
-        canAdoptExpectedFile(view, file.pool) || isAdoptable(view, file.pool, file.name) || findReclaimer(view, file.pool, file.name),
+      (file) => canAdoptExpectedFile(view, file) || isAdoptable(view, file.pool, file.name) || findReclaimer(view, file.pool, file.name),
     )
     .map((file): Repair => {
       const owner = findReclaimer(view, file.pool, file.name)?.definition.name;

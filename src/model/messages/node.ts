@@ -2,8 +2,10 @@
 import { formatDuration, formatDurationExact } from "../../base/units.ts";
 
 export const NODE_MESSAGES = {
-  "node-succeeds": (v: { fenceDevices: string[] }) =>
-    `it has the labels, zone, partition, pools and policies of the removed node with its name${v.fenceDevices.length === 0 ? "" : `, but not its fence device ${v.fenceDevices.join(", ")}`}`,
+  "node-succeeds": (v: { fenceDevices: string[]; skippedPolicies: string[] }) => {
+    const missing = [...v.fenceDevices.map((name) => `fence device ${name}`), ...v.skippedPolicies.map((name) => `policy ${name}`)];
+    return `it has the labels, zone, partition, pools and policies of the removed node with its name${missing.length === 0 ? "" : `, but not its ${missing.join(", ")}`}`;
+  },
   "node-unreachable": (v: { node: string }) => `node ${v.node} is unreachable`,
   "certificate-lapsed": () => "its certificate expired while it was offline; run `roost join` on it with a new token",
   "certificate-renewed": (v: { validMs: number }) => `certificate renewed, valid for ${formatDuration(v.validMs)}`,

@@ -28,8 +28,8 @@ export interface NodeRemains {
 
 export interface RemainingPool {
   poolId: string;
-  /** `wasDropped`: its row went with the node. Empty once they are back. */
-  volumes: { row: Volume; wasDropped: boolean }[];
+  /** `wasDropped`: its row went with the node. `hadCopy`: another node had its image too. Empty once they are back. */
+  volumes: { row: Volume; wasDropped: boolean; hadCopy: boolean }[];
   /** The node that has found the removed node's marker in this pool, and was told to take the storage over. */
   heirId?: string;
   /** The heir has opened the pool, and the rows are back. */

@@ -12,6 +12,11 @@ export function newVolumeFileName(id: string, format: DiskDefinition["format"]):
   return `vol-${id}.${format}`;
 }
 
+/** Under this name, pools keep the generation marks of a VM. */
+export function vmOwner(vmId: string): string {
+  return `vm-${vmId}`;
+}
+
 /** The part of a UUID that a volume's later files share. */
 const LINEAGE_LENGTH = 13;
 

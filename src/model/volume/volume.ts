@@ -48,8 +48,8 @@ export interface MeasuredFile {
   lengthBytes: number;
   /** Another tool has redirected the guest's writes to these files of that node, newest first. */
   overlay?: { nodeName: string; paths: string[] };
-  /** Set when another node has taken its pool over: the last generation of its VM that wrote to it. An older copy of the pool lacks that mark. */
-  markedGeneration?: number;
+  /** Set when another node has taken its pool over: the last run that wrote to it, and earlier ones. An older copy of the pool lacks the last one's mark. */
+  lastRun?: { vmId: string; generation: number; earlier: number[] };
   /** The stamps of overlays in the pool that were left over while a guest was seen writing to the file itself. */
   staleOverlays?: string[];
 }

@@ -11,17 +11,18 @@ import { hasPool } from "../../model/node/choose.ts";
 import type { NodeRemains, RemainingPool } from "../../model/node/remains.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
 import type { Snapshot } from "../../model/snapshot/snapshot.ts";
-import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
+import { listDefinitions, type Vm, type DiskDefinition } from "../../model/vm/vm.ts";
 import { findLastRun, findMeasured } from "../../model/volume/expected-file.ts";
 import { isStableDevicePath, listHostDisks } from "../../model/volume/host-disk.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
-import { findInPlaceFile } from "../../model/volume/own-disk.ts";
-import { findOwnerId, holdsName, type Volume, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
+import { findInPlaceFile, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { findOwnerId, holdsName, type Volume, volumeNodeId, volumeReference, diskVolumeId } from "../../model/volume/volume.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
 import { isNameTaken } from "../volume/volumes.ts";
 import { getSourceId } from "../../model/volume/sources.ts";
+import { listDataDisks } from "../../model/volume/data-disks.ts";
 
 type LocalData = Pick<NodeRemains, "pools" | "snapshots" | "trash" | "userData" | "replicas" | "vdcIds">;
 
@@ -34,8 +35,13 @@ export function describeLocalData(tx: Transaction, nodeId: string): LocalData {
   const isHere = (volumeId: string): boolean => volumes.some(({ id }) => id === volumeId);
   const homed = tx.rows("vms", ({ homeNodeId }) => homeNodeId === nodeId);
   const poolNames = new Set([...volumes.map(({ pool }) => pool), ...homed.flatMap((vm) => listLocalPoolNames(tx.state, vm))]);
+  const imagesElsewhere = new Set(
+    tx.rows("volumes", (row) => row.state === "ready" && !isHere(row.id)).flatMap(({ image }) => image ?? []),
+  );
   const pools = [...poolNames].toSorted().flatMap((name) => {
-    const rows = volumes.filter(({ pool }) => pool === name).map((row) => ({ row, wasDropped: false }));
+    const rows = volumes
+      .filter(({ pool }) => pool === name)
+      .map((row) => ({ row, wasDropped: false, hadCopy: imagesElsewhere.has(row.image ?? "") }));
     const pool = findPoolByName(tx.state, name);
     return pool === undefined ? [] : { poolId: pool.id, volumes: rows };
   });
@@ -66,7 +72,7 @@ export function markDropped(tx: Transaction, nodeId: string): void {
   const remains = tx.get("nodeRemains", nodeId)!;
   const pools = remains.pools.map((pool) => ({
     ...pool,
-    volumes: pool.volumes.map(({ row }) => ({ row, wasDropped: tx.get("volumes", row.id) === undefined })),
+    volumes: pool.volumes.map((file) => ({ ...file, wasDropped: tx.get("volumes", file.row.id) === undefined })),
   }));
   tx.put("nodeRemains", nodeId, { ...remains, pools, trash: remains.trash.filter(({ vm }) => tx.get("trash", vm.id) === undefined) });
 }
@@ -102,7 +108,7 @@ export function returnInheritedPools(tx: Transaction, heirId: string): void {
       remains,
       files.map(({ row }) => row),
     );
-    const restored = files.flatMap(({ row, wasDropped }) => (wasDropped ? (restoreVolume(tx, row, heirId) ?? []) : []));
+    const restored = files.flatMap((file) => (file.wasDropped ? (restoreVolume(tx, file, heirId) ?? []) : []));
     const snapshots = remains.snapshots.map((snapshot) => restoreSnapshot(tx, remains, snapshot, restored));
     for (const volume of restored) settleSnapshotVolume(tx, volume);
     restoreReplicas(tx, remains, restored, heirId);
@@ -147,7 +153,7 @@ function restoreUserData(tx: Transaction, userData: NodeRemains["userData"], id 
   if (Object.hasOwn(userData, id) && tx.get("userData", id) === undefined) tx.put("userData", id, userData[id]!);
 }
 
-function restoreVolume(tx: Transaction, old: Volume, heirId: string): Volume | null {
+function restoreVolume(tx: Transaction, { row: old, hadCopy }: RemainingPool["volumes"][number], heirId: string): Volume | null {
   const sourceId = getSourceId(old);
   if (old.vmId !== null || (old.role.kind === "in-place" && !tx.isReferenced("bySource", sourceId))) return null;
   // Such a row has kept the name for the VMs that need the file.
@@ -170,7 +176,7 @@ function restoreVolume(tx: Transaction, old: Volume, heirId: string): Volume | n
   tx.put("volumes", volume.id, volume);
   // Its VM was stopped when the node was removed.
   if (volume.role.kind === "memory") moveToTrash(tx, volume);
-  if (volume.image !== undefined && volume.role.kind !== "snapshot") settleImageCopy(tx, volume);
+  if (volume.image !== undefined && volume.role.kind !== "snapshot") settleImageCopy(tx, volume, hadCopy);
   return tx.get("volumes", volume.id) ?? null;
 }
 
@@ -182,17 +188,25 @@ function moveToTrash(tx: Transaction, volume: Volume): void {
   tx.put("volumes", volume.id, { ...volume, removed: { vm: "", atMs: tx.atMs }, revision: tx.index });
 }
 
-/** The image's name may have been given to other data since. */
-function settleImageCopy(tx: Transaction, volume: Volume): void {
+/** The image may have been deleted since, and its name may have been given to other data. */
+function settleImageCopy(tx: Transaction, volume: Volume, hadCopy: boolean): void {
   const others = tx.rows("volumes", ({ id, image, state }) => image === volume.image && id !== volume.id && state !== "deleting");
   const isSame = (other: Volume): boolean =>
     volume.checksum === undefined
       ? isDeepEqual(other.source, volume.source) && other.checksum === undefined
       : other.checksum === volume.checksum;
-  const { image: _image, copy: _copy, ...file } = volume;
-  if (others.length === 0) tx.put("volumes", volume.id, { ...file, image: volume.image! });
-  else if (others.every((other) => volumeReference(other) === volumeReference(volume) && other.vdc === volume.vdc && isSame(other)))
-    tx.put("volumes", volume.id, { ...volume, ...(getSourceId(others[0]!) !== volume.id && { groupId: getSourceId(others[0]!) }) });
+  const isSameImage = (other: Volume): boolean =>
+    volumeReference(other) === volumeReference(volume) && other.vdc === volume.vdc && isSame(other);
+  const { image: _image, imageId: _id, copy: _copy, ...file } = volume;
+  const { copy: _, ...original } = volume;
+  const [first] = others;
+  if (first === undefined && !hadCopy) tx.put("volumes", volume.id, original);
+  else if (first !== undefined && others.every(isSameImage))
+    tx.put("volumes", volume.id, {
+      ...volume,
+      ...(first.imageId !== undefined && { imageId: first.imageId }),
+      ...(getSourceId(first) !== volume.id && { groupId: getSourceId(first) }),
+    });
   else if (volume.copy === true) discardVolume(tx, { ...file, copy: true }, msg("image-overwritten"));
   else moveToTrash(tx, { ...file, role: { kind: "standalone" } });
 }
@@ -290,8 +304,12 @@ function findHeirId(tx: Transaction, vm: Vm): string | undefined {
     remains.pools.find(({ poolId, isReturned }) => isReturned === true && poolId === findPoolByName(tx.state, name)?.id)?.heirId;
   const pools = listLocalPoolNames(tx.state, vm);
   const successor = tx.get("nodes", remains.successorId ?? "");
-  const heirId =
-    pools.length === 0 ? (successor?.witness === true ? undefined : successor?.id) : pools.map(findHeir).find((id) => id !== undefined);
+  const hasData = (disk: DiskDefinition): boolean =>
+    isOwnDisk(disk)
+      ? pools.includes(disk.pool) && tx.get("volumes", diskVolumeId(vm.id, disk))?.isGivenUp !== true
+      : !disk.readonly && pools.includes(findInPlaceFile(disk)?.pool ?? "");
+  const isFree = successor?.witness !== true && ![...vm.definition.disks, ...listDataDisks(vm.definition)].some(hasData);
+  const heirId = pools.map(findHeir).find((id) => id !== undefined) ?? (isFree ? successor?.id : undefined);
   if (
     tx.get("nodes", heirId ?? "")?.state === "removed" ||
     !mayUseForeignDisks(vm, heirId === remains.successorId, (name) => !pools.includes(name) || findHeir(name) === heirId)
@@ -307,11 +325,12 @@ function mayUseForeignDisks({ definition }: Vm, isSuccessor: boolean, isSameStor
 }
 
 function moveHome(tx: Transaction, vm: Vm, heirId: string): Vm {
-  const run = findLastRun(vm);
-  for (const volume of run?.nodeId === vm.homeNodeId ? tx.rows("volumes", ({ vmId }) => vmId === vm.id) : []) {
+  const { nodeId, generation = 0 } = findLastRun(vm) ?? {};
+  const earlier = [...new Set(vm.history.map((entry) => entry.generation))].filter((one) => one < generation);
+  for (const volume of nodeId === vm.homeNodeId ? tx.rows("volumes", ({ vmId }) => vmId === vm.id) : []) {
     const measured = findMeasured(volume);
     if (measured !== undefined && findPoolByName(tx.state, volume.pool)?.shared === false)
-      tx.put("volumes", volume.id, { ...volume, measured: { ...measured, markedGeneration: run!.generation } });
+      tx.put("volumes", volume.id, { ...volume, measured: { ...measured, lastRun: { vmId: vm.id, generation, earlier } } });
   }
   const desired = vm.desired.nodeId === null ? vm.desired : { ...vm.desired, nodeId: heirId };
   const isPinned = vm.desired.nodeId === vm.homeNodeId || listLocalPoolNames(tx.state, vm).length > 0;

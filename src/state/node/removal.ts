@@ -20,7 +20,7 @@ import type { Command } from "../commands.ts";
 import { removeNodeDisks } from "../ceph/ceph.ts";
 import { forgetNodeVolumes, listOnlyCopies } from "../volume/volumes.ts";
 import { markDropped } from "./inherited-pools.ts";
-import { recordRemains } from "./succession.ts";
+import { recordRemains, releaseAdoptedVms } from "./succession.ts";
 
 /** Maximum number of VMs to name in an error. */
 const MAX_LISTED = 10;
@@ -142,6 +142,7 @@ export function finishRemoval(tx: Transaction, command: Command<"node.removed">)
   const why = msg("node-removed", { actor: node.removing.actor });
   tx.putNode({ ...node, state: "removed", stateSinceMs: tx.atMs, stateWhy: why, role: "none", claimRevision: tx.index });
   tx.emitTransition("node.state", node, "removed", why);
+  releaseAdoptedVms(tx, node.id);
   recordRemains(tx, node.id);
   forgetNode(tx, node.id);
   if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);

@@ -10,6 +10,7 @@ import type { Node } from "../../model/node/node.ts";
 import type { NodeRemains } from "../../model/node/remains.ts";
 import type { Transaction } from "../transaction.ts";
 import { describeLocalData, rehomeVms } from "./inherited-pools.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 
 /** Call it before anything of the node is dropped. */
 export function recordRemains(tx: Transaction, nodeId: string): void {
@@ -18,6 +19,13 @@ export function recordRemains(tx: Transaction, nodeId: string): void {
     .flatMap(({ id, target }) => (target.kind === "nodes" && target.nodeIds.includes(nodeId) ? { id, nodeIds: target.nodeIds } : []));
   const fenceDevices = (tx.get("fencing", nodeId)?.devices ?? []).map(({ name }) => name);
   tx.put("nodeRemains", nodeId, { nodeId, policies, fenceDevices, ...describeLocalData(tx, nodeId) });
+}
+
+/** An adopted VM no longer has to run on the removed node first. */
+export function releaseAdoptedVms(tx: Transaction, nodeId: string): void {
+  const release = ({ definedOn: _, ...vm }: Vm): Vm => ({ ...vm, desired: { ...vm.desired, nodeId: null } });
+  for (const vm of tx.rows("vms", ({ definedOn }) => definedOn === nodeId)) tx.putVm(release(vm));
+  for (const row of tx.rows("trash", ({ vm }) => vm.definedOn === nodeId)) tx.put("trash", row.vm.id, { ...row, vm: release(row.vm) });
 }
 
 /** For a node whose join has just been confirmed. */
@@ -38,12 +46,12 @@ export function succeedNamesake(tx: Transaction, node: Node): void {
     tx.put("nodeRemains", earlier.nodeId, { ...earlier, successorId: node.id });
   if (node.witness === true) return;
   passPools(tx, former.id, node.id);
-  passPolicies(tx, remains.policies, node.id);
+  const skippedPolicies = passPolicies(tx, remains.policies, node.id);
   for (const vm of tx.rows("vms", ({ desired }) => desired.nodeId === former.id))
     tx.putVm({ ...vm, desired: { ...vm.desired, nodeId: node.id } });
   rehomeVms(tx, former.id);
   const { fenceDevices } = remains;
-  tx.emit("node.edited", node.id, node.name, msg("node-succeeds", { fenceDevices }), node.id);
+  tx.emit("node.edited", node.id, node.name, msg("node-succeeds", { fenceDevices, skippedPolicies }), node.id);
 }
 
 /** The revision stays, because other nodes need not open the pool again. */
@@ -52,13 +60,17 @@ function passPools(tx: Transaction, formerId: string, nodeId: string): void {
     tx.put("pools", pool.id, { ...pool, nodeIds: pool.nodeIds!.map((id) => (id === formerId ? nodeId : id)) });
 }
 
-/** Leaves out a policy in which an admin has put other nodes in the removed one's place. */
-function passPolicies(tx: Transaction, policies: NodeRemains["policies"], nodeId: string): void {
+/** Returns the names of those that it leaves out, because an admin has put other nodes in the removed one's place. */
+function passPolicies(tx: Transaction, policies: NodeRemains["policies"], nodeId: string): string[] {
+  const skipped: string[] = [];
   for (const { id, nodeIds } of policies) {
     const policy = tx.get("policies", id);
     if (policy?.target.kind !== "nodes") continue;
-    const known = nodeIds.flatMap((one) => [one, tx.get("nodeRemains", one)?.successorId]);
-    if (!policy.target.nodeIds.every((one) => known.includes(one))) continue;
-    tx.put("policies", id, { ...policy, target: { ...policy.target, nodeIds: [...policy.target.nodeIds, nodeId] }, revision: tx.index });
+    const others = tx.rows("nodeRemains", (remains) => remains.policies.some((one) => one.id === id));
+    const known = [...nodeIds, ...others.map(({ successorId }) => successorId)];
+    const target = { ...policy.target, nodeIds: [...policy.target.nodeIds, nodeId] };
+    if (policy.target.nodeIds.every((one) => known.includes(one))) tx.put("policies", id, { ...policy, target, revision: tx.index });
+    else skipped.push(policy.name);
   }
+  return skipped;
 }

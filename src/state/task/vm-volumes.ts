@@ -78,7 +78,19 @@ function detach(tx: Transaction, vm: Vm, volumeId: string, atMs = tx.atMs): void
     return tx.emit("vm.disk", vm.id, name, msg("disk-removed", { volume: volumeReference(volume) }));
   }
   tx.put("volumes", volumeId, isLost ? null : row);
+  if (isLost && volume.role.kind === "standalone") markDetached(tx, nodeId!, row);
   tx.emit("vm.disk", vm.id, name, msg(isLost ? "volume-lost" : "volume-detached", { volume: volumeName(volume) }));
+}
+
+/** For a named volume that was detached from a VM of the removed node, and has lost its row. It returns with its pool. */
+function markDetached(tx: Transaction, nodeId: string, volume: Volume): void {
+  const remains = tx.get("nodeRemains", nodeId);
+  if (remains === undefined) return;
+  const pools = remains.pools.map((pool) => ({
+    ...pool,
+    volumes: pool.volumes.map((file) => (file.row.id === volume.id ? { ...file, row: volume, wasDropped: true } : file)),
+  }));
+  tx.put("nodeRemains", nodeId, { ...remains, pools });
 }
 
 /** The VM's disks were prepared, or this was undone. Disks to which a guest may have written stay. */

@@ -29,7 +29,7 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
   const isKept = tx.requireCluster().recoveredAtMs !== undefined || hasInheritedVolumes(getVolumePool(tx, { pool }));
   const homes = locateKnownFiles(tx.state).get(`${pool}/${file}`) ?? [];
   const isExpectedHere = homes.some((home) => shared || (home ?? nodeId) === nodeId);
-  if (canAdoptExpectedFile(tx.state, pool) ? isExpectedHere : !isAdoptable(tx.state, pool, file))
+  if (isExpectedHere || !(canAdoptExpectedFile(tx.state, { pool, name: file, nodeId }) || isAdoptable(tx.state, pool, file)))
     throw precondition("not-an-orphan", `${pool}/${file} belongs to a VM or a volume`);
   const wanted = recoveredVolumeName(file);
   const name = isNameTaken(tx, DEFAULT_VDC, wanted) ? `${wanted}-${tx.index % 10_000}` : wanted;

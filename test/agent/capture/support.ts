@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Captures } from "../../../src/agent/capture/captures.ts";
 import type { CaptureDeps } from "../../../src/agent/capture/context.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "../../../src/agent/capture/contract.ts";
-import { prepareDisks, vmOwner } from "../../../src/agent/vm/disks/disks.ts";
+import { prepareDisks } from "../../../src/agent/vm/disks/disks.ts";
 import { detachVolumes, recordClients } from "../../../src/agent/vm/disks/pool-access.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -23,6 +23,7 @@ import { oneNode } from "../../support/cluster/one-node.ts";
 import { blockWriterDisk } from "../../support/real/block-writer.ts";
 import { createPool } from "../../support/cluster/commands.ts";
 import { runUnconfined } from "../../support/real/programs.ts";
+import { vmOwner } from "../../../src/model/volume/names.ts";
 
 export const MIB = 2 ** 20;
 export const DISK_BYTES = 32 * MIB;

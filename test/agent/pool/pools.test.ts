@@ -222,6 +222,11 @@ t.test("a pool formats no disk of a witness, or of a node that joined later", as
     { available: false, problem: /to format its \/dev\/absent, run `roost pool take-over fast --node n1`/ },
   ]);
   t.match(await pools.listOpen(), [{ devices: { options: { mayInitialise: false } } }]);
+
+  const remains = { policies: [], fenceDevices: [], vdcIds: {}, pools: [], snapshots: [], trash: [], userData: {}, replicas: [] };
+  store.state.write({ table: "nodeRemains", key: "old", row: { ...remains, nodeId: "old", successorId: nodeId } });
+  store.state.write({ table: "pools", key: "p", row: { ...pool, createdAtMs: node.joinedAtMs - 1, nodeIds: [nodeId], revision: 2 } });
+  t.match(await pools.statuses(), [{ problem: /run `roost pool take-over fast/ }], "nor of one that has only inherited its place");
 });
 
 t.test("a node lets go of a pool that leaves it out, or that was deleted while its agent was down", async (t) => {

@@ -557,3 +557,17 @@ t.test("a network mapping that applies to no NIC is reported", async (t) => {
   ]);
   t.match(await listUnused({ disks: ["vda"], volume: "files", networkMap: { default: "none" } }), [/no NIC is restored/]);
 });
+
+t.test("a restore does not take a removed node's block device to another node", async (t) => {
+  const { root, vm, backUp, state } = await setUp(t);
+  const app = vm("app");
+  const [first] = app.definition.disks;
+  const { volumeId: _, ...device } = { ...first!, target: "vdc", pool: "", source: "/dev/sdb", clone: false, sizeBytes: null };
+  const disks = [...app.definition.disks, device];
+  backUp("b", { disks });
+  const [node] = state.nodes.values();
+  state.write({ table: "nodes", key: "gone", row: { ...node!, id: "gone", name: "gone", state: "removed" } });
+  const row = { ...app, state: "stopped" as const, claim: null, homeNodeId: "gone", definition: { ...app.definition, disks } };
+  state.write({ table: "vms", key: app.id, row });
+  t.match(await catchError(root("RestoreBackup", { backup: "b", replace: true })), { code: "not-in-backup", reason: mentions("/dev/sdb") });
+});

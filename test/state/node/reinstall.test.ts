@@ -27,13 +27,13 @@ function setUp(): CommandLog {
   return log;
 }
 
-function remove(log: CommandLog): void {
-  log.suspect(OLD);
+function remove(log: CommandLog, nodeId = OLD): void {
+  log.suspect(nodeId);
   log.ok(
-    { type: "node.delete", nodeId: OLD, dead: true, proof: { kind: "operator", nodeId: OLD, user: "root" } },
+    { type: "node.delete", nodeId, dead: true, proof: { kind: "operator", nodeId, user: "root" } },
     { acceptedLosses: listLossIds(log) },
   );
-  log.ok({ type: "node.removed", nodeId: OLD });
+  log.ok({ type: "node.removed", nodeId });
 }
 
 function listLossIds({ state }: CommandLog): string[] {
@@ -154,4 +154,45 @@ t.test("a join under the name of a node that is down says how to reinstall it", 
   t.throws(() => log.join(NEW, { name: OLD }));
   const node = { id: NEW, name: OLD, zone: "", labels: {}, apiAddress: "x:1", peerAddress: "x:2", level: INFO.level };
   t.match(JSON.stringify(log.apply({ type: "node.join", tokenId: `t-${NEW}`, secretHash: "hash", node })), "roost node delete n3 --dead");
+});
+
+t.test("a named volume comes back although it was detached meanwhile", async (t) => {
+  const log = setUp();
+  log.ok({ type: "volume.attach", volumeId: "data", vmId: "web", bus: "virtio", readonly: false });
+  remove(log);
+  log.ok({ type: "vm.desire", vmId: "web", action: "delete", nodeId: null });
+  t.notOk(log.state.volumes.has("data"));
+  log.join(NEW, { name: OLD });
+  takeOver(log, NEW, OLD_DISK);
+  t.match(log.state.volumes.get("data"), { name: "data", nodeId: NEW, vmId: null });
+});
+
+t.test("a VM whose disks are given up starts on the successor", async (t) => {
+  const log = setUp();
+  remove(log);
+  log.join(NEW, { name: OLD });
+  log.ok({ type: "vm.replace-disks", vmId: "web", targets: ["vda"] });
+  t.equal(log.vm("web").homeNodeId, NEW);
+});
+
+t.test("an adopted VM that has never run does not wait for the removed node", async (t) => {
+  const log = setUp();
+  log.state.write({ table: "vms", key: "web", row: { ...log.vm("web"), definedOn: OLD } });
+  remove(log);
+  log.join(NEW, { name: OLD });
+  takeOver(log, NEW, OLD_DISK);
+  log.place("web", NEW);
+  t.equal(log.vm("web").claim?.nodeId, NEW);
+});
+
+t.test("two hosts that are reinstalled together both return to their policy", async (t) => {
+  const log = CommandLog.withNodes(4);
+  const target = { kind: "nodes" as const, nodeIds: ["n2", OLD] };
+  const row = { id: "p", name: "p", enabled: true, members: [], strength: "must-not" as const, weight: 0, target, revision: 1 };
+  log.state.write({ table: "policies", key: "p", row });
+  remove(log, "n2");
+  remove(log);
+  log.join("new2", { name: "n2" });
+  log.join(NEW, { name: OLD });
+  t.match(log.state.policies.get("p")?.target, { nodeIds: ["new2", NEW] });
 });

@@ -3,7 +3,6 @@
 import "../../support/real/private-network.ts";
 import t, { type Test } from "tap";
 import { sleep } from "../../../src/base/async/timeout.ts";
-import { vmOwner } from "../../../src/agent/vm/disks/disks.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import type { VolumeLocation } from "../../../src/storage/pool.ts";
 import { realNode } from "../../agent/capture/real-node.ts";
@@ -12,6 +11,7 @@ import { countBlocks } from "../../support/real/block-writer.ts";
 import { cephMissing, startCeph } from "../../support/real/ceph.ts";
 import { faultOf } from "../support.ts";
 import { openOnTwoNodes, qemuIo } from "./support.ts";
+import { vmOwner } from "../../../src/model/volume/names.ts";
 
 const INCREMENTAL = { vda: Number, vdb: Number };
 

@@ -38,7 +38,7 @@ import {
   isGivenUp,
   isWritten,
 } from "../../../model/volume/volume.ts";
-import { isGeneratedFileName } from "../../../model/volume/names.ts";
+import { isGeneratedFileName, vmOwner } from "../../../model/volume/names.ts";
 import { findInPlaceFile, isOwnDisk } from "../../../model/volume/own-disk.ts";
 import type { View } from "../../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
@@ -62,12 +62,12 @@ import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
 import { toViolation } from "./violations.ts";
 import { withNewSwap } from "./swap.ts";
-import { checkInheritedFile, checkNewerFiles } from "./newer-files.ts";
+import { checkNewerFiles } from "./newer-files.ts";
 import { copyIntoFile, createBlankFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
 import { pick } from "../../../base/pick.ts";
 import { expectDisk, type ExpectedFile, expectRecreated, expectSource, getNodeId } from "../../../model/volume/expected-file.ts";
 import type { ReadableDisk } from "../../../storage/copy/disk-reader.ts";
-import { growVolume, openFile, openVolume } from "../../../storage/open-volume.ts";
+import { growVolume, openFile, openVolume, verifyVolume } from "../../../storage/open-volume.ts";
 import { type Measurement, type RecordMeasurements, toMeasurements } from "../../volume/measure.ts";
 import { diskLostError, DiskOutdatedError, toDiskError } from "./errors.ts";
 
@@ -160,10 +160,9 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
   for (const disk of requested.disks.filter(isHostDisk))
     disks.push(toAttachment(disk, await attachHostDisk(disk, options?.hostDisks ?? {}), getCacheMode(disk, undefined)));
 
-  for (const { pool, expected } of plans) {
-    const older = await checkInheritedFile(vm, vmOwner(vm.id), pool, expected);
-    if (older !== null) throw new DiskOutdatedError({ kind: "precondition", code: "newer-generation", reason: older.reason }, older.hint);
-  }
+  // The mark of this generation would make an old copy of a pool look current.
+  for (const step of plans.filter(({ expected }) => expected.measured?.lastRun !== undefined))
+    await verifyVolume(step.pool, step.expected).catch((error: unknown) => Promise.reject(toDiskError(vm, step, error)));
   const marks = new Map<StoragePool, Mark>();
   for (const pool of writablePools(plans)) marks.set(pool, await pool.marks.add(vmOwner(vm.id), generation, lastAbandonedGeneration(vm)));
   for (const { volume, pool } of volumes) await markVolume(volume, pool);
@@ -560,10 +559,6 @@ function writablePools(plans: readonly DiskPlan[]): Set<StoragePool> {
 /** The pool of a disk's volume. For a source that is used in place, the pool of the source. */
 function diskPoolName(disk: DiskDefinition): string {
   return (findInPlaceFile(disk) ?? disk).pool;
-}
-
-export function vmOwner(vmId: string): string {
-  return `vm-${vmId}`;
 }
 
 /**

@@ -6,8 +6,9 @@ import type { Controller } from "../../../cluster/controller.ts";
 import { chooseNode } from "../../../model/node/choose.ts";
 import { listRequiredPools } from "../../../model/placement/constraints.ts";
 import type { View } from "../../../model/view.ts";
-import { type Pools, vmOwner } from "./disks.ts";
+import { type Pools } from "./disks.ts";
 import { fenceEarlierGenerations } from "./pool-access.ts";
+import { vmOwner } from "../../../model/volume/names.ts";
 
 interface Effects {
   nodeId: string;

@@ -17,8 +17,6 @@ import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import type { StoragePool } from "../../../storage/pool.ts";
 import { toClusterGeneration } from "../../../model/cluster/cluster.ts";
-import { ignore } from "../../../base/failures.ts";
-import type { ExpectedFile } from "../../../model/volume/expected-file.ts";
 
 /** All VMs start at once after a recovery, and the files in question are older than it. So each pool is listed once. */
 const listings = new WeakMap<StoragePool, { recoveredAtMs: number; files: Promise<string[]> }>();
@@ -99,26 +97,4 @@ function listFiles(pool: StoragePool, recoveredAtMs: number): Promise<string[]> 
   );
   listings.set(pool, { recoveredAtMs, files });
   return files;
-}
-
-/**
- * An old copy of a pool's disk has the same marker and the same files as the disk itself, but not the mark of the VM's last run. Call this before
- * a newer mark is added. A file that was moved into the pool after that run is in no mark at all.
- */
-export async function checkInheritedFile(
-  vm: Vm,
-  owner: string,
-  pool: StoragePool,
-  { file, measured, volume }: ExpectedFile,
-): Promise<Objection | null> {
-  const last = measured?.markedGeneration;
-  if (last === undefined || volume === undefined) return null;
-  if (await pool.marks.check(owner, last - 1, "none above").then(() => false, ignore("conflict", true))) return null;
-  for (const generation of new Set(vm.history.map((entry) => entry.generation).filter((one) => one < last)))
-    if ((await pool.marks.read(owner, generation))?.volumes.includes(file) === true)
-      return {
-        reason: `${formatVolumeLocation(pool.pool, file)} is from before the last run of VM ${vm.definition.name}, so this storage is an older copy of the pool`,
-        hint: `attach the disk that the removed node had last; to start from the older data, run \`roost volume accept-file ${volume.id}\``,
-      };
-  return null;
 }

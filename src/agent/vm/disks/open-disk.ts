@@ -6,12 +6,13 @@ import { expectDisk, expectVolume } from "../../../model/volume/expected-file.ts
 import { locateDisk, type Volume } from "../../../model/volume/volume.ts";
 import { openVolume, verifyVolume, VolumeDamagedError } from "../../../storage/open-volume.ts";
 import type { Hypervisor } from "../../hypervisor.ts";
-import { type Pools, vmOwner } from "./disks.ts";
+import { type Pools } from "./disks.ts";
 import { toDiskError } from "./errors.ts";
 import type { DomainRef } from "../../../hypervisor/driver.ts";
 import { hasFiles } from "../../../model/pool/pool.ts";
 import { formatDiskAddress } from "../../../model/volume/disk.ts";
 import type { CallOptions, StoragePool, VolumeLocation } from "../../../storage/pool.ts";
+import { vmOwner } from "../../../model/volume/names.ts";
 
 export interface Host {
   view: () => Pick<View, "volumes">;

@@ -167,7 +167,7 @@ export function buildAdoptedXml(hardware: string, spec: DomainSpec, options: Dom
     throw precondition(
       "uses-host-resources",
       `the VM's imported hardware uses resources of its original host: ${formatList(unexpected)}`,
-      "start it on the node from which it was adopted, or create a new VM from its disks",
+      "start it on the node from which it was adopted; if that was removed or reinstalled, restore the VM from a backup, or create a new VM from its disks",
     );
   domain[":@"] = { "@_type": getAttributes(domain)["@_type"] ?? "qemu" };
   return writeXml([domain]);

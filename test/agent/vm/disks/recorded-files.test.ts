@@ -13,13 +13,14 @@ import { domainName } from "../../../../src/hypervisor/libvirt/domain-mark.ts";
 import { keepLastStatuses, toKeptStatusPath } from "../../../../src/hypervisor/process/last-status.ts";
 import { volumeFileFindings } from "../../../../src/model/health/volume-files.ts";
 import type { DiskDefinition, Vm } from "../../../../src/model/vm/vm.ts";
-import { findDiskVolume, listRawFileNames } from "../../../../src/model/volume/expected-file.ts";
+import { findDiskVolume, listRawFileNames, expectVolume } from "../../../../src/model/volume/expected-file.ts";
 import type { Command } from "../../../../src/state/commands.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
 import { CommandLog, diskIn, pool } from "../../../state/log.ts";
 import { errorOf, poolRow } from "../../../storage/support.ts";
 import { waitFor } from "../../../../scripts/lab/wait.ts";
 import { deferAsync } from "../../../../src/base/defer.ts";
+import { openVolume } from "../../../../src/storage/open-volume.ts";
 
 const ID = "0b5c1f0e-0000-4000-8000-000000000001";
 const OWN: DiskDefinition = { ...diskIn("shared"), format: "raw", sizeBytes: 8_192 };
@@ -176,9 +177,10 @@ t.test("an old copy of an inherited pool is refused, and the pool itself is not"
   const first = log.vm(ID);
   const toGeneration = (generation: number): Vm => ({ ...first, generation, claim: { ...first.claim!, generation } });
   const last = first.generation + 1;
-  const row = { ...volume(), measured: { ...volume().measured!, markedGeneration: last } };
+  const row = { ...volume(), measured: { ...volume().measured!, lastRun: { vmId: ID, generation: last, earlier: [first.generation] } } };
   const start = () => prepareDisks({ volumes: new Map([[row.id, row]]) }, toGeneration(last + 1), pools);
   for (const attempt of ["first", "second"]) await t.rejects(start(), /is an older copy of the pool/, attempt);
+  await t.rejects(openVolume(pools.get(row.pool)!, expectVolume(row), { exclusive: false }), /older copy/, "nor is it copied");
   await prepareDisks(log.state, toGeneration(last), pools);
   await t.resolves(start());
 });
