@@ -188,7 +188,7 @@ t.test("a backup of a schedule that is run by hand", async (t) => {
 });
 
 t.test("a run that the cluster no longer keeps does not stay in progress", async (t) => {
-  await page.route("**/v1/backup-schedules/nightly/runs*", (route) => route.fulfill({ json: { runs: [] } }));
+  await page.route("**/v1/backup-schedules/*/runs*", (route) => route.fulfill({ json: { runs: [] } }));
   await open("/backup-schedules", "Run nightly now");
   await submitForm(page);
   t.match(await readAlert("The result of the run of nightly is unknown"), "no longer");

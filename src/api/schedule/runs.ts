@@ -42,7 +42,9 @@ function triggerRun(kind: ScheduleKind): ApiHandlers<"ScheduleService">["RunSche
       scheduleId: findScheduleId(view, kind, name),
     }));
     if (context.isDryRun) context.onLosses?.(listRunLosses(context.store.view(), id));
-    return { id };
+    const view = context.store.view();
+    const schedules = kind === "schedule" ? view.schedules : view.backupSchedules;
+    return { id, schedule: schedules.get(name)?.name ?? name };
   };
 }
 

@@ -13,13 +13,15 @@ export function noteStartedTasks(response: unknown): void {
   if (ids.length > 0) newTaskIds.value = [...newTaskIds.peek(), ...ids];
 }
 
-/** A schedule starts the tasks of a run later, so the run is followed instead. Its id here is `/schedules/NAME/runs#ID`. */
+/** A schedule starts the tasks of a run later, so the run is followed instead. Its id here is `/schedules/SCHEDULE/runs#ID#NAME`. */
 export function noteStartedRun(path: string, response: unknown): void {
-  if (/schedules\/[^/]+\/run$/.test(path)) noteStartedTasks({ task: `${path}s#${(response as { id: string }).id}` });
+  if (!/schedules\/[^/]+\/run$/.test(path)) return;
+  const { id, schedule } = response as { id: string; schedule: string };
+  noteStartedTasks({ task: `${path}s#${id}#${schedule}` });
 }
 
 /** Returns null for the id of a task. */
 export function parseRunId(id: string): { path: string; kind: string; schedule: string; runId: string } | null {
-  const [, path, kind = "", schedule = "", runId = ""] = /^(\/([^/]+)s\/([^/]+)\/runs)#(.*)$/.exec(id) ?? [];
+  const [, path, kind = "", runId = "", schedule = ""] = /^(\/([^/]+)s\/[^/]+\/runs)#(.*)#(.*)$/.exec(id) ?? [];
   return path === undefined ? null : { path, kind, schedule, runId };
 }

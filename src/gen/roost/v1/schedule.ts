@@ -117,6 +117,8 @@ export type RunScheduleRequest = Sent<RunScheduleRequest__Output>;
 export interface RunScheduleResponse__Output {
   /** The id of the run. */
   id: string;
+  /** The schedule's name. */
+  schedule: string;
 }
 export type RunScheduleResponse = Sent<RunScheduleResponse__Output>;
 
@@ -146,5 +148,7 @@ export type RunBackupScheduleRequest = Sent<RunBackupScheduleRequest__Output>;
 export interface RunBackupScheduleResponse__Output {
   /** The id of the run. */
   id: string;
+  /** The schedule's name. */
+  schedule: string;
 }
 export type RunBackupScheduleResponse = Sent<RunBackupScheduleResponse__Output>;
