@@ -68,7 +68,8 @@ export function isBackupMissingOrBack({ kind }: Event): boolean {
 
 export function compareRefusals(dry: CommandResult, real: CommandResult): string | null {
   const isRefused = ({ code }: CommandResult): boolean => code !== EXIT.ok && code !== EXIT.goal;
-  if (isRefused(dry) === isRefused(real)) return null;
+  // A command ends with 255 if it reboots its own host.
+  if (isRefused(dry) === isRefused(real) || real.code === 255) return null;
   if (isExcused("answer of a guest agent", isRefused(real) && real.err.startsWith("error: the guest agent"))) return null;
   if (isExcused("dry run that looks for a file", isRefused(dry) && /"vm-\d+-disk-named[^"]*" in pool .* not found/.test(dry.err)))
     return null;

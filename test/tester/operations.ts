@@ -548,6 +548,5 @@ export const NOT_COVERED: Readonly<Record<string, readonly Method[]>> = {
   "is called only by the web server, which is not simulated": ["EndSession"],
   "has no command, because nothing in the resource can be changed": ["SetPeering", "SetNatGateway", "SetSubscription"],
   "is called only by the Terraform provider and the OpenNebula API": ["DefineTemplate"],
-  "gives up data, which the model would have to follow block by block": ["AcceptVolumeFile"],
   "is only for benchmarks": ["Put"],
 };

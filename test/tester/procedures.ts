@@ -73,6 +73,7 @@ const PROCEDURES = {
     await run.require(`pool take-over fast --node ${node} --yes --wait`);
     // A VM that has failed over has other files.
     const isReplaced = ({ id, file }: Volume): boolean => (run.view.volumes.get(id)?.file ?? file) !== file;
+    await run.waitUntil(() => findPool() === undefined, RETURN_LIMIT_MS);
     const after = listLocalFiles(run, node).map(({ id }) => id);
     const lost = before.filter((volume) => !after.includes(volume.id) && !isReplaced(volume));
     if (lost.length > 0) run.fail(`lost: ${lost.map(({ file }) => file).join(", ")} did not come back to ${node}`);

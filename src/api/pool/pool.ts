@@ -8,6 +8,9 @@ import { type ApiHandlers, propose, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { waitForNodes } from "../wait-for-nodes.ts";
 
+/** A block pool has to be opened again first. */
+const TAKE_OVER_TIMEOUT_MS = 10_000;
+
 export const poolService: ApiHandlers<"PoolService"> = {
   async ListPoolDrivers() {
     const drivers = Object.entries(POOL_DRIVERS).map(([kind, { about, settings }]) => ({
@@ -33,7 +36,7 @@ export const poolService: ApiHandlers<"PoolService"> = {
     const first = chooseNode(view.nodes.values(), { state: "responsive", role: "host", where: (node) => isPoolAllowedOn(row, node.id) });
     const nodeId = request.node === "" && first !== undefined ? first.id : findNode(view, request.node).id;
     await propose(context, { type: "pool.take-over", name: request.name, nodeId }, request.requestId);
-    await waitForNodes(context, (node) => hasPool(node, id), nodeId);
+    await waitForNodes(context, (node) => hasPool(node, id), nodeId, TAKE_OVER_TIMEOUT_MS);
     const after = context.store.view();
     const pool = after.pools.get(id);
     return { pool: pool === undefined ? null : POOL.toMessage(pool, after) };

@@ -33,7 +33,7 @@ t.test("each refusal suggests a way forward", async (t) => {
   copy = null;
   await type("vm move-disks web --pool vms", "vm start web", "volume list");
   copy = { ok: true };
-  await type("task cancel t9 --wait", "vm move-disks web --pool vms --wait", "volume list", "vm apply -f web.yaml");
+  await type("task cancel t6 --wait", "vm move-disks web --pool vms --wait", "volume list", "vm apply -f web.yaml");
   await type(
     "vm move-disks web --pool local --dry-run",
     "vm migrate web --node n1",

@@ -95,7 +95,8 @@ t.test("an export goes to a voter, keeps its cloud, and leaves the image alone w
   t.match((await run("cloud delete aws --yes")).err, `is used by task ${id}`);
   await roost(`task cancel ${id}`);
   t.equal(store.state.volumes.get("debian")?.state, "ready");
-  store.state.write({ table: "volumes", key: "debian", row: { ...store.state.volumes.get("debian")!, vdc: "acme" } });
+  const { isPublic: _, ...image } = store.state.volumes.get("debian")!;
+  store.state.write({ table: "volumes", key: "debian", row: { ...image, vdc: "acme" } });
   t.match((await run("image export debian --cloud aws")).err, /image debian is private/);
 });
 
