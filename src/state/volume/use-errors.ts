@@ -90,7 +90,7 @@ function suggestRemedy(wanted: Use, { holder, access, source, taskId }: Use): st
   if (access === "replace") return `wait for the tasks in \`roost vm tasks ${name}\``;
   if (wanted.access === "capture") return `first run \`roost vm stop ${name} --wait\``;
   if (wanted.source?.kind === "copy")
-    return `to copy it, stop ${name} and create an image with \`roost image import NAME --from-vm ${name}\`, or use \`roost vm clone\``;
+    return `to copy it, stop ${name} and create an image with \`roost image import NAME --from-vm ${name}\`, or clone it with \`roost vm clone ${name}\``;
   if (source === undefined) return "use a copy from `roost volume clone`, or first detach it with `roost volume detach`";
   if (source.kind === "copy") return `first let ${name} make its copy with \`roost vm start ${name}\`, or delete it`;
   if (source.kind === "save") return `first run \`roost vm set ${name} --save ${source.slot}=no\``;

@@ -18,7 +18,7 @@ const VERB_LABELS: Readonly<Record<string, string>> = {
 };
 
 const VM_VERBS =
-  "start stop restart pause unpause suspend resume migrate move-disks move-home edit failover replace-disk protect unprotect";
+  "start stop restart pause unpause suspend resume migrate move-disks move-home edit failover replace-disk protect unprotect clone";
 
 /** By the words after `roost`. */
 // oxfmt-ignore
@@ -40,7 +40,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "pool": ["Pools", "/pools", "take-over"],
   "storage": ["Cluster storage", "/cluster-storage", "init recover rotate-keys"],
   "storage disk": ["Cluster storage", "/cluster-storage", "add replace"],
-  "volume": ["Volumes", "/volumes", "attach detach clone import resize undelete"],
+  "volume": ["Volumes", "/volumes", "attach detach clone import resize undelete accept-file"],
   "image": ["Images", "/images", "import"],
   "template": ["Templates", "/templates"],
   "snapshot": ["Snapshots", "/snapshots", "copy"],

@@ -52,6 +52,7 @@ async function setUp(t: Test, task: Partial<Task>) {
     tasksByNode: new Map([["b", new Set(["t"])]]),
     vms: new Map(),
     trash: new Map(),
+    snapshots: new Map(),
   } as unknown as View;
   const listeners = new Set<(change: Change) => void>();
   const store = {

@@ -96,7 +96,7 @@ t.test("no VM can begin to write to a file that will be overwritten", async (t) 
       nodeId: null,
       power: "on",
     } as const;
-    t.match(JSON.stringify(log.refused({ type: "vm.create", vms: [vm] })), "will overwrite it");
+    t.match(JSON.stringify(log.refused({ type: "vm.create", vms: [vm] })), "will save a disk to it");
   });
 });
 

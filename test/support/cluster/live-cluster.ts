@@ -55,7 +55,16 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
     source: "",
   } as const;
   for (const [name, gib] of Object.entries(IMAGES)) {
-    const row = { ...ready, id: name, file: `image-${name}`, image: name, sizeBytes: gib * 2 ** 30, createdAtMs: store.nowMs, revision: 1 };
+    const row = {
+      ...ready,
+      id: name,
+      file: `image-${name}`,
+      image: name,
+      isPublic: true as const,
+      sizeBytes: gib * 2 ** 30,
+      createdAtMs: store.nowMs,
+      revision: 1,
+    };
     store.state.write({ table: "volumes", key: name, row });
   }
   for (const nodeId of nodeIds) {
