@@ -19,6 +19,7 @@ const GENERIC_CODES = {
 
 /** Codes of a release that nothing raises any more. They stay in the list, so that none is reused with another meaning. */
 const RETIRED_CODES = [
+  { code: "competing-restart", reason: "PRECONDITION", why: "A restart books its place, so it cannot lose it to another." },
   { code: "disk-of-suspended-vm", reason: "PRECONDITION", why: "No VM can use another VM's disk, whether or not that is suspended." },
   { code: "file-name-clash", reason: "PRECONDITION", why: "Every file of a disk gets an unused name." },
   { code: "old-files-in-the-way", reason: "PRECONDITION", why: "Every file of a disk gets an unused name." },

@@ -71,6 +71,7 @@ export const NODE_REFERENCES: Record<Exclude<NamedReference, `cluster.settings.$
     "services.roles.definition.ha.replicaNode",
     "vms.definition.ha.replicaNode",
     "vms.nextDefinition.ha.replicaNode",
+    "vms.fallbackDefinition.ha.replicaNode",
     "vms.reservedDefinition.ha.replicaNode",
   ),
   // A device could power off another machine. `roost storage recover` adopts the disks.
@@ -81,6 +82,7 @@ export const NODE_REFERENCES: Record<Exclude<NamedReference, `cluster.settings.$
   ...forFields(
     "ends" as const,
     "vms.definedOn",
+    "vms.booking.nodeId",
     "vms.claim.nodeId",
     "vms.migration.claim.nodeId",
     "edges.nodeId",

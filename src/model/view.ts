@@ -122,6 +122,8 @@ export interface View extends ResourceTables {
   readonly usage?: Usage;
   /** Index: VM ids by the nodes of their claims. A migrating VM has two. */
   readonly claimsByNode: ReadonlyMap<string, ReadonlySet<string>>;
+  /** Index: VM ids by the nodes of their bookings. Absent: only `usage` counts them. */
+  readonly bookingsByNode?: ReadonlyMap<string, ReadonlySet<string>>;
   /** Tasks by id: the unfinished ones, and the newest of the finished ones. */
   readonly tasks: ReadonlyMap<string, Task>;
   /**

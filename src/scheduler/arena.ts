@@ -2,7 +2,6 @@
  * The nodes as a flat array of numbers, sorted by id, so that a decision touches no objects. Decisions read it and placements update it. It is
  * built once per plan, or carried over from plan to plan (cache.ts).
  */
-import { listClaims } from "../model/ha/claim.ts";
 import {
   computeUsage,
   getNodeLimits,
@@ -19,11 +18,12 @@ import { getSettings } from "../model/placement/constraints.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 import { getVmSize, type Vm } from "../model/vm/vm.ts";
+import { listHolds, type Hold } from "../model/placement/holds.ts";
 
 /** Columns of `cells`. Hard capacity limits, MiB and vCPUs; Infinity if there is none. */
 export const LIMIT_MEMORY = 0;
 export const LIMIT_CPUS = 1;
-/** Held by claims and in-flight plans. */
+/** Held by claims, bookings and in-flight plans. */
 export const USED_MEMORY = 2;
 export const USED_CPUS = 3;
 /** Held by claims, and by stopped VMs on their home node. */
@@ -219,18 +219,20 @@ export function freeCapacity(arena: Arena): { memory: Float64Array; cpus: Float6
   };
 }
 
-/** Adds the VM's present claims and place to the sums (`sign` 1), or takes them out (-1). */
+/** Adds what the VM holds and its place to the sums (`sign` 1), or takes them out (-1). */
 export function adjustForVm(arena: Arena, vm: Vm, sign: 1 | -1): void {
-  const size = getVmSize(vm);
-  const memory = sign * size.memoryMib;
-  const cpus = sign * size.cpus;
-  for (const claim of listClaims(vm)) {
-    const claimed = arena.indexOf.get(claim.nodeId);
-    if (claimed !== undefined) applyDelta(arena, claimed, sharedCpuLimit(arena, -sign * (claim.cpus?.length ?? 0)), memory, cpus, 0, 0);
-  }
+  adjustForHolds(arena, listHolds(vm), sign);
+  const { memoryMib, cpus } = getVmSize(vm);
   const place = placedNodeId(vm);
   const placed = place === null ? undefined : arena.indexOf.get(place);
-  if (placed !== undefined) applyDelta(arena, placed, 0, 0, 0, memory, cpus);
+  if (placed !== undefined) applyDelta(arena, placed, 0, 0, 0, sign * memoryMib, sign * cpus);
+}
+
+export function adjustForHolds(arena: Arena, holds: readonly Hold[], sign: 1 | -1): void {
+  for (const { nodeId, memoryMib, cpus, pinnedCpus } of holds) {
+    const i = arena.indexOf.get(nodeId);
+    if (i !== undefined) applyDelta(arena, i, sharedCpuLimit(arena, -sign * pinnedCpus.length), sign * memoryMib, sign * cpus, 0, 0);
+  }
 }
 
 /** Adds a VM of this size to node `i` (1), or takes it away (-1). */

@@ -6,7 +6,7 @@ import { requiredMachineType } from "../model/vm/machine-layout.ts";
 import { findTargetBlocker } from "../model/placement/migration-blockers.ts";
 import type { Node } from "../model/node/node.ts";
 import { getAwaitedHome } from "../model/cluster/shutdown.ts";
-import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools, rejection } from "../model/placement/constraints.ts";
+import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools, rejection, listOwnNodes } from "../model/placement/constraints.ts";
 import type { PlacementContext, Rejection } from "../model/placement/constraints.ts";
 import { getSpaceLevel } from "../model/pool/pool.ts";
 import { findAttachedVolume } from "../model/volume/volume.ts";
@@ -45,7 +45,8 @@ export interface Filter {
 /** Keys of the model's fixed checks. The answer of a check that is missing here depends on the node alone. */
 const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => string>> = {
   "requested-node": (_context, vm) => vm.desired.nodeId ?? "",
-  "node-not-ready": (_context, vm) => (vm.isCanary === true ? "canary" : ""),
+  "node-not-ready": ({ view }, vm) =>
+    [vm.isCanary === true ? "canary" : "", ...listOwnNodes(view, vm).filter((id) => view.nodes.get(id)?.state === "disabled")].join(),
   "start-order": (context, vm) => describeStartWait(context.view, vm) ?? "",
   outage: (context, vm) => getAwaitedHome(context.view, vm) ?? "",
   target: (_context, vm) => findTarget(vm) ?? "",

@@ -1,7 +1,7 @@
 /** The VMs of one request as the planners see them: numbers, and a class that carries the answers of the fixed filters. */
 import { checkRank } from "../model/expression/check.ts";
 import { evaluateRank, nodeValue, type Value } from "../model/expression/evaluate.ts";
-import { fits, nodeUsage, type PinnedCpus, sumClaims } from "../model/placement/capacity.ts";
+import { fits, nodeUsage, type PinnedCpus, sumHolds } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/placement/hash.ts";
 import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib } from "../model/placement/cpu-pinning.ts";
 import { isHardPolicy, type LocationOverrides, otherMemberNodes, satisfiesPolicy } from "../model/placement/policy.ts";
@@ -148,7 +148,7 @@ function canFollow(context: FilterContext, arena: Arena, vm: Vm, companions: rea
   if (companions.length === 0) return true;
   const { view, usage, pinning } = context;
   const node = arena.nodes[i]!;
-  const counted = usage === undefined ? sumClaims(view, node.id) : nodeUsage(usage, node.id);
+  const counted = usage === undefined ? sumHolds(view, node.id) : nodeUsage(usage, node.id);
   const memoryMib = arena.cells[i * WIDTH + USED_MEMORY]! - counted.memoryMib;
   const cpus = arena.cells[i * WIDTH + USED_CPUS]! - counted.cpus;
   const inFlight = new Map([[node.id, { ...context.inFlight?.get(node.id), memoryMib, cpus }]]);

@@ -8,7 +8,16 @@ import { getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 import { getVmSize, type PendingReason, type Vm } from "../model/vm/vm.ts";
 import { type Arena, buildArena, copyColumn, CPUS, LIMIT_MEMORY, markArena, MEMORY, rewindArena, USED_MEMORY, WIDTH } from "./arena.ts";
-import { type Attempt, attemptValue, compareValues, countPlaced, liftItem, placeGreedily, topUp } from "./batch/attempt.ts";
+import {
+  type Attempt,
+  attemptValue,
+  compareValues,
+  countPlaced,
+  liftItem,
+  placeGreedily,
+  topUp,
+  listLiftedHolds,
+} from "./batch/attempt.ts";
 import { reachesBound } from "./batch/upper-bound.ts";
 import { certify, playback } from "./explain/record.ts";
 import { packOnFewestNodes } from "./batch/fewest-nodes.ts";
@@ -259,8 +268,7 @@ function improveByRepack(arena: Arena, items: readonly Item[], attempt: Attempt,
 
 /** True if a requested VM holds capacity that another could use. The search cannot use it, because it does not order migrations. */
 function holdsCapacity(arena: Arena, items: readonly Item[], request: PlanRequest): boolean {
-  if (request.kind === "migrate") return false;
-  const held = new Set(items.map((item) => (item.vm.claim === null ? undefined : arena.indexOf.get(item.vm.claim.nodeId))));
+  const held = new Set(items.flatMap((item) => listLiftedHolds(item, request.kind).map(({ nodeId }) => arena.indexOf.get(nodeId))));
   return items.some((item) => item.class.eligible.some((i) => held.has(i)));
 }
 

@@ -33,6 +33,8 @@ import { revokeJoinTokens } from "./cluster/join-tokens.ts";
 import { keepNvramRows } from "./volume/nvram-rows.ts";
 import { markRunningWritten } from "./volume/content.ts";
 import { rehomeChangedVm } from "./node/inherited-pools.ts";
+import { followDiskChanges, settleClusterRuns, settleNextRun, settleNodeRuns } from "./vm/next-run.ts";
+import { bookCompanions } from "./vm/bookings.ts";
 
 export const REACTIONS: Reactions = {
   tasks: {
@@ -44,9 +46,12 @@ export const REACTIONS: Reactions = {
     recordScheduledTask,
     releaseSources: releaseSources("tasks"),
   },
-  nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention },
+  nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention, settleNodeRuns },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
+    followDiskChanges,
+    settleNextRun,
+    bookCompanions,
     keepNvramRows,
     markRunningWritten,
     endDiskTransfers,
@@ -100,7 +105,7 @@ export const REACTIONS: Reactions = {
   ceph: { advanceStorageTasks },
   leases: { markCanary: markCanary("leases"), meter: (tx, { key }) => meterRow(tx, "leases", key) },
   users: { revokeJoinTokens },
-  cluster: { updateRates },
+  cluster: { updateRates, settleClusterRuns },
 };
 
 /** For what must not see a command half settled. */

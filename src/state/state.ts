@@ -39,6 +39,7 @@ export class State extends AllTables implements View {
   readonly nodeIdByName = this.nodes.idByName;
   readonly vmIdByName = this.vms.idByName;
   readonly claimsByNode = this.vms.indexes.byNode;
+  readonly bookingsByNode = this.vms.indexes.byBookedNode;
   readonly usage = this.vms.usage;
   readonly taskIndex = this.tasks.index;
   readonly tasksByObject = this.taskIndex.byObject;

@@ -1,6 +1,5 @@
 /** No procedure takes a service's last ready member, or a VM's last way to fail over, unless the user has accepted that. */
 import type { Consent } from "../../src/model/disruption/cost.ts";
-import { findLocalPool } from "../../src/model/placement/constraints.ts";
 import { checkLossAllowed } from "../../src/model/replica/replica.ts";
 import { isStaying } from "../../src/model/service/service.ts";
 import type { View } from "../../src/model/view.ts";
@@ -52,19 +51,6 @@ export function watchRestarts(view: View, fail: Fail): Watcher {
         else if (vm.pendingReasons.some(({ code }) => code === "ha-reserve"))
           fail(`disruption: a drain has shut down ${vm.definition.name}, and the failover reserve keeps it from starting`);
       }
-    };
-  };
-}
-
-/** A restart does not stop a VM whose disks tie it to a node that takes no VMs. */
-export function watchRequestedRestarts(view: View, fail: Fail): Watcher {
-  return ({ command }) => {
-    if (command.type !== "vm.desire" || !command.action.endsWith("restart")) return;
-    return () => {
-      const { definition, nextDefinition, claim } = view.vms.get(command.vmId)!;
-      const isTied = nextDefinition !== undefined && findLocalPool(view, nextDefinition) !== null;
-      if (isTied && view.nodes.get(claim?.nodeId ?? "")?.state === "disabled")
-        fail(`disruption: a restart stops ${definition.name}, which cannot start again`);
     };
   };
 }

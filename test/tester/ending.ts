@@ -26,6 +26,7 @@ import { checkRestored } from "../../src/model/backup/dependencies.ts";
 import { formatText } from "../../src/model/messages/format.ts";
 import { isSaved } from "../../src/model/vm/memory-image.ts";
 import { DEFAULT_VDC } from "../../src/model/vm/vm.ts";
+import { REFUSED_CPUS } from "./platform/qemu.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -157,6 +158,8 @@ async function healStorage(run: Run): Promise<void> {
 
 /** Their guests check the disks. A start may fail over a lost file, but must never find other data. */
 async function startStoppedVms(run: Run): Promise<void> {
+  for (const { definition } of run.view.vms.values())
+    if (definition.cpus === REFUSED_CPUS) await run.roost(`vm set ${definition.name} --cpus 1 --yes`);
   const checkTasks = run.expectTasksToSucceed();
   for (const { state, definition, member } of run.view.vms.values())
     if (state === "stopped" && !member) await run.roost(`vm start ${definition.name}`);

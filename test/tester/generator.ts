@@ -14,6 +14,7 @@ import { isStep, type Run } from "./run.ts";
 import { replaceIds, WAIT } from "./script.ts";
 import { chooseSwitch } from "./switch-steps.ts";
 import { NODES } from "./testbed.ts";
+import { chooseRestartScene } from "./restarts.ts";
 
 const RULES = new Map(Object.values(METHODS).flatMap((methods) => Object.entries(methods)));
 /** The methods that no run has reached yet share this additional weight. */
@@ -54,6 +55,8 @@ const FIRST_SWITCHING_SEED = 1_000;
 const SWITCH_PERCENTS = [0, 1, 1, 2, 1, 0, 10];
 /** From the same seed on, runs use CDs, kernels and files in place. The seed chooses how often. */
 const FILE_PERCENTS = [0, 35, 0, 35, 15, 35, 0, 35, 0, 15, 35];
+/** The same for restarts on full nodes, with refused hardware, and under policies between VMs. */
+const RESTART_PERCENTS = [0, 2, 8];
 /** What meets a file that has been damaged. */
 const DAMAGE_WORK: readonly Method[] = [
   "StartVm",
@@ -87,6 +90,7 @@ export class Generator {
   readonly #storyPercent: number;
   readonly #switchPercent: number;
   readonly #filePercent: number;
+  readonly #restartPercent: number;
   readonly #focus: Focus;
   /** The next steps, if they belong to the last one. They all concern the VM in focus. */
   #plan: Choose[] = [];
@@ -111,6 +115,7 @@ export class Generator {
     const canSwitch = seed >= FIRST_SWITCHING_SEED && run.testbed.hosts !== null;
     this.#switchPercent = canSwitch ? SWITCH_PERCENTS[seed % SWITCH_PERCENTS.length]! : 0;
     this.#filePercent = canSwitch ? FILE_PERCENTS[seed % FILE_PERCENTS.length]! : 0;
+    this.#restartPercent = canSwitch ? RESTART_PERCENTS[seed % RESTART_PERCENTS.length]! : 0;
   }
 
   next(): string[] {
@@ -157,6 +162,7 @@ export class Generator {
     if (listLockedStores(view).length > 0 && pick.chance(5))
       return [pick.oneOf(`skip-hours ${pick.oneOf(13, 13, 37)}`, `attack-store ${pick.oneOf(...listLockedStores(view)).name}`)];
     if (pick.chance(1)) return [`check-restart-policy ${pick.vm("running")}`];
+    if (this.#restartPercent > 0 && pick.chance(this.#restartPercent)) return this.#toLines(pick, chooseRestartScene(pick), [""]);
     if (pick.chance(this.#storyPercent)) return this.#startStory(pick);
     if (pick.chance(10)) return this.#chooseReversible(pick);
     return this.#chooseOperation();

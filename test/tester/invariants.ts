@@ -12,7 +12,7 @@ import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm/
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { withDisks } from "../../src/state/volume/copy-into-vm.ts";
-import { watchEvictions, watchGroups, watchReplicas, watchRequestedRestarts, watchRestarts } from "./disruptions.ts";
+import { watchEvictions, watchGroups, watchReplicas, watchRestarts } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
@@ -20,6 +20,7 @@ import { matchesSelector } from "../../src/model/vm/selector.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { TableRows } from "../../src/state/table.ts";
 import { IDENTITY_INVARIANTS } from "./identity.ts";
+import { RESTART_INVARIANTS } from "./restarts.ts";
 
 type Fail = (violation: string) => void;
 
@@ -439,7 +440,6 @@ export const INVARIANTS = [
   watchEvictions,
   watchGroups,
   watchRestarts,
-  watchRequestedRestarts,
   watchReplicas,
   watchLastCopies,
   watchFailovers,
@@ -447,6 +447,7 @@ export const INVARIANTS = [
   watchSlots,
   watchInstances,
   ...IDENTITY_INVARIANTS,
+  ...RESTART_INVARIANTS,
 ];
 
 /** True if the VM's vdc uses more than its quota of something that a deletion frees at once. */

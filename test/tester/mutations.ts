@@ -75,10 +75,25 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "stuck",
     script: "disk-that-only-qemu-holds.txt",
   },
-  "a restart stops a VM that cannot start again": {
-    edits: [["state/vm/vm.ts", "requireRestartNode(tx, vm, vm.nextDefinition);", "if (!MUTATED) $&"]],
-    causes: "disruption",
+  "a restart books capacity that its node does not have": {
+    edits: [["state/vm/bookings.ts", "if (checkPlacement(", "if (!MUTATED && checkPlacement("]],
+    causes: "capacity",
     script: "restart-on-a-disabled-node.txt",
+  },
+  "an unplanned start applies pending changes": {
+    edits: [["model/vm/next-run.ts", "const proven = vm.fallbackDefinition ??", "$& (MUTATED ? vm.nextDefinition : undefined) ??"]],
+    causes: "restart",
+    script: "restart-with-a-refused-change.txt",
+  },
+  "the end of a claim books nothing": {
+    edits: [["state/vm/transitions.ts", "return { ...proven, booking:", "if (MUTATED) return proven; $&"]],
+    causes: "restart",
+    script: "crash-on-a-full-node.txt",
+  },
+  "placements overlook bookings": {
+    edits: [["model/placement/holds.ts", "if (booking === undefined) return holds;", "if (MUTATED) return holds; $&"]],
+    causes: "capacity",
+    script: "crash-on-a-full-node.txt",
   },
   "the source of a migration destroys its guest although the handover was refused": {
     edits: [["agent/vm/status-reporter.ts", 'observed.kind === "handed-over"', "!MUTATED && $&"]],

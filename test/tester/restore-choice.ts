@@ -94,7 +94,7 @@ export class RestoreChoices {
         const problem = checkTaken(taken, currentIds.get(name) ?? findLastId(name), listOfName(name));
         if (problem !== null) fail(`took ${taken.id}, ${problem}`);
       }
-      if (code === EXIT.ok || this.#restored.length > 0 || !/backup store/.test(err)) return;
+      if (code === EXIT.ok || this.#restored.length > 0 || !/backup store/.test(err.slice(err.indexOf("error: ")))) return;
       if (isExcused("restore from a store that was not scanned", /not been scanned/.test(err))) return;
       if (isExcused("restore on a node that is not a voter", /is not a voter/.test(err))) return;
       const copy = findReachableCopy(listOfName(subject), (storeId) => readable.includes(storeId) && this.#canRead(storeId));

@@ -2,7 +2,7 @@
 import { MIB } from "../../base/units.ts";
 import { type Ceph, DAEMON_PORTS, formatMonitorHosts, listNodeDisks } from "../../model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../model/pool/storage-policy.ts";
-import { getNodeLimits, sumClaims } from "../../model/placement/capacity.ts";
+import { getNodeLimits, sumHolds } from "../../model/placement/capacity.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { STARTUP_TIMEOUTS } from "../../storage/ceph/timeouts.ts";
@@ -43,7 +43,7 @@ export function canEndTrial(view: View, { profile, monitors }: Ceph): boolean {
   return [...view.nodes.values()].every((node) => {
     const daemons = { hasMonitor: monitors.some(({ nodeId }) => nodeId === node.id), disks: listNodeDisks(view, node.id).length };
     const addedMib = computeCephMemoryMib("production", daemons) - computeCephMemoryMib("trial", daemons);
-    return addedMib === 0 || addedMib <= getNodeLimits(node, getSettings(view)).memoryMib - sumClaims(view, node.id).memoryMib;
+    return addedMib === 0 || addedMib <= getNodeLimits(node, getSettings(view)).memoryMib - sumHolds(view, node.id).memoryMib;
   });
 }
 

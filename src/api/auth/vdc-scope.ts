@@ -83,6 +83,7 @@ const SHARED = [
   // Capacity, addresses and task slots are shared between tenants.
   "usage",
   "claimsByNode",
+  "bookingsByNode",
   "leases",
   "vdcUsage",
   "slots",

@@ -6,7 +6,7 @@ import type { BlockDevice } from "../../agent/ceph/disks.ts";
 import { formatBytes, formatDuration, formatMib } from "../../base/units.ts";
 import type { HostDisk__Output, StoragePlan__Output, StorageProblem__Output } from "../../gen/roost/v1/cluster_storage.ts";
 import type { Node } from "../../model/node/node.ts";
-import { getNodeLimits, sumClaims } from "../../model/placement/capacity.ts";
+import { getNodeLimits, sumHolds } from "../../model/placement/capacity.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { type Ceph, checkCephVersion, findCeph, VERSION_HINT } from "../../model/ceph/ceph.ts";
 import { findFullestDisk } from "../../model/ceph/capacity.ts";
@@ -148,7 +148,7 @@ export class StoragePlanner {
     if (address === "")
       this.addProblem(node, isNeeded, `it has no address in ${network ?? "the cluster network"}`, "give it one, or bring the link up");
     const neededMib = computeCephMemoryMib(profile, { hasMonitor, disks });
-    const freeMib = Math.max(0, getNodeLimits(node, getSettings(this.#view)).memoryMib - sumClaims(this.#view, node.id).memoryMib);
+    const freeMib = Math.max(0, getNodeLimits(node, getSettings(this.#view)).memoryMib - sumHolds(this.#view, node.id).memoryMib);
     if (neededMib > freeMib)
       this.addProblem(
         node,

@@ -127,6 +127,7 @@ export function toBriefVm(view: View, vm: Vm): VmMessage {
     revision: vm.revision,
     hold: vm.desired.hold,
     requestedNode: nodeName(view, vm.desired.nodeId),
+    bookedNode: nodeName(view, vm.booking?.nodeId ?? null),
     unpinnedReason: vm.claim?.unpinned ?? "",
     addresses: [...listDisplayAddresses(vm.definition.nics, getGuest(vm)), ...listDisplayAddresses6(view, vm.definition.nics)],
     quiescedBy: getGuest(vm).quiesced?.owner ?? "",

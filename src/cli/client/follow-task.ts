@@ -8,6 +8,7 @@ import type { Session } from "./session.ts";
 import { formatSpeed, formatTaskLine } from "../output/task.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import type { Request, ResponseOut, ServiceName, StreamMethod } from "../../base/rpc/rpc.ts";
+import { CHANGE_FAILED } from "../../model/task/task.ts";
 
 export const WAIT = ["-w, --wait", "Wait until the operation finishes (see --timeout)"] as const;
 
@@ -29,6 +30,7 @@ export async function followTask(session: Session, task: { id: string; name: str
   const goal = options.goal ?? "done";
   let { id } = task;
   let lastPrinted = "";
+  let failedChange: Task__Output | null = null;
   const speed = new TransferRate();
   for (;;) {
     let ended: Task__Output | null = null;
@@ -52,9 +54,12 @@ export async function followTask(session: Session, task: { id: string; name: str
     }
     if (ended === null) break;
     if (options.onward === true && ended.followedBy !== "") {
+      if (ended.error?.code === CHANGE_FAILED) failedChange = ended;
       id = ended.followedBy;
       continue;
     }
+    // The VM is back, but not as it was requested.
+    if (ended.state === goal) ended = failedChange ?? ended;
     if (ended.state === goal) return;
     const how = OUTCOMES[ended.state] ?? `is ${ended.state}`;
     printNote(

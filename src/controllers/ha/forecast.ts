@@ -77,9 +77,7 @@ export function forecastFailure(
   );
   // VMs that are already waiting compete for the same capacity.
   const displaced = [...listDisplacedVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...listAwaitingFailover(view)];
-  const waiting = [...displaced, ...held.filter((vm) => !stays.has(vm.id))]
-    .map((vm) => ({ ...withReplicaHome(view, vm), definition: vm.nextDefinition ?? vm.definition }))
-    .toSorted(compareHaOrder);
+  const waiting = [...displaced, ...held.filter((vm) => !stays.has(vm.id))].map((vm) => withReplicaHome(view, vm)).toSorted(compareHaOrder);
   const planned = quorum ? planRecovery(view, lost, waiting) : new Map<string, PlannedRecovery>();
   const fates = held.toSorted(compareHaOrder).map((vm): VmOutcome => {
     const from = vm.claim!.nodeId;

@@ -13,6 +13,7 @@ import { listSingleNodePools } from "../../model/pool/backing.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { FindingCode } from "../../model/health/titles.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
+import { computeUsage } from "../../model/placement/capacity.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -85,11 +86,9 @@ export function createHaEvaluator(view: View, problems: readonly Problem[] = lis
   const planFailure = (nodeId: string): ((vm: Vm) => VmVerdict) => {
     const { room, homeless } = (shared ??= { room: new RiskModel(view).headroom(view, work), homeless: listDisplacedVms(view) });
     const displaced = [...homeless, ...listVmsAtRisk(view, nodeId)];
-    // These shortcuts read the current definitions, but a VM restarts with its next one.
-    const isSimple = work.left > 0 && displaced.every(({ nextDefinition }) => nextDefinition === undefined);
-    // They also leave out VMs with local disks.
+    // These shortcuts leave out VMs with local disks.
     const hasReplicas = [...(view.claimsByNode.get(nodeId) ?? [])].some((id) => view.diskReplicas.has(id));
-    if (isSimple && !hasReplicas && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null))
+    if (work.left > 0 && !hasReplicas && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null))
       return () => PROTECTED;
     if (planWork <= 0) return () => UNPROVEN;
     planWork -= view.nodes.size + displaced.length + view.vms.size / 10;
@@ -140,9 +139,10 @@ export function* evaluateClusterHa(view: View, problems?: readonly Problem[]): S
 /**
  * Lists the VMs that a change would cost their HA protection. Stopped VMs count if their definition no longer allows a failover.
  * @param before must not change during the pauses
- * @param after a copy of `before` with the change applied
+ * @param changed a copy of `before` with the change applied
  */
-export function* findHaRegressions(before: View, after: View): Steps<{ vm: Vm; reason: string }[]> {
+export function* findHaRegressions(before: View, changed: View): Steps<{ vm: Vm; reason: string }[]> {
+  const after = withChangesApplied(before, changed);
   const judgeBefore = createHaEvaluator(before);
   const judgeAfter = createHaEvaluator(after);
   const regressions: { vm: Vm; reason: string }[] = [];
@@ -156,6 +156,15 @@ export function* findHaRegressions(before: View, after: View): Steps<{ vm: Vm; r
     if (losesForGood || judgeBefore(old).code === "protected") regressions.push({ vm, reason });
   }
   return regressions;
+}
+
+/** A change that is pending costs the protection only after a restart, but nobody is warned then. */
+function withChangesApplied(before: View, after: View): View {
+  const pending = [...after.vms.values()].filter(({ id, nextDefinition }) => nextDefinition !== before.vms.get(id)?.nextDefinition);
+  if (pending.length === 0) return after;
+  const applied = pending.map((vm) => [vm.id, { ...vm, definition: vm.nextDefinition ?? vm.definition }] as const);
+  const vms = new Map([...after.vms, ...applied]);
+  return { ...after, vms, usage: computeUsage({ vms }) };
 }
 
 /** Starting, paused and migrating VMs count: they hold a claim, and are meant to stay on. */

@@ -21,7 +21,6 @@ import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { type DrainStep, listBlockers, planDrain } from "./drain-plan.ts";
 import { getGuest } from "../../model/vm/guest.ts";
-import { competesWithRestarts, toRestarted } from "../../model/disruption/restarts.ts";
 
 const RETRY_MIN_MS = 2_000;
 const RETRY_MAX_MS = 60_000;
@@ -125,7 +124,6 @@ class Drainer {
     const evictions = steps.some(mayMigrateLater) ? [] : due.filter(({ action }) => action === "restart" || action === "stop");
     const free = Math.max(0, parallel - steps.filter(({ action }) => action === "wait").length);
     for (const { vm, move } of [...migrations, ...evictions].slice(0, free)) {
-      if (move === null && competesWithRestarts(this.#store.view(), toRestarted(vm))) continue;
       const refusal = await this.#propose(
         move === null
           ? { type: "node.evict", nodeId: node.id, vmId: vm.id }

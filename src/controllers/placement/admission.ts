@@ -16,7 +16,7 @@ import { planPlacements } from "../../scheduler/plan.ts";
 import { RiskModel, type WorkBudget } from "../../scheduler/tolerance/risk.ts";
 import { checkFailure, checkTolerance, isShortfall, type Tolerance } from "../../scheduler/tolerance/tolerance.ts";
 import type { Plan, PlanRequest, PlannedPlacement, Reserve } from "../../scheduler/types.ts";
-import { reserveForReplicaFailovers } from "./replica-failovers.ts";
+import { planReplicaBookings } from "./replica-failovers.ts";
 import { PlacementOverlay } from "./tentative-view.ts";
 import { hasRunSinceStop } from "../../model/vm/lifecycle.ts";
 
@@ -24,6 +24,8 @@ export interface AdmissionResult {
   plan: Plan;
   /** The request as it was planned in the end, with the nodes that were closed to VMs. */
   request: PlanRequest;
+  /** Places for VMs that wait for their replicas. */
+  bookings: readonly PlannedPlacement[];
   /** Tolerance of the cluster with the plan carried out; null if nothing had to be checked. */
   tolerance: Tolerance | null;
 }
@@ -48,11 +50,16 @@ const MAX_RETRIED = 16;
 const MAX_VM_CLASSES = 4;
 
 export function planWithReserve(view: View, wanted: PlanRequest, seed: string, options: AdmissionOptions = {}): AdmissionResult {
-  const request = reserveForReplicaFailovers(view, wanted, seed);
+  const { request, bookings } = planReplicaBookings(view, wanted, seed);
   const goal = getToleranceGoal(getSettings(view));
   const make = (reserve: readonly Reserve[]): AdmissionResult => {
     const whole = reserve.length === 0 ? request : { ...request, reserve };
-    return { plan: planPlacements(view, whole, seed, view.usage ?? computeUsage(view), options.cache), request: whole, tolerance: null };
+    return {
+      plan: planPlacements(view, whole, seed, view.usage ?? computeUsage(view), options.cache),
+      request: whole,
+      bookings,
+      tolerance: null,
+    };
   };
   let made = make([]);
   if (request.kind !== "start" || (goal.nodes === 0 && !goal.zones)) return made;

@@ -9,7 +9,6 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { PendingReason, Vm } from "../../model/vm/vm.ts";
-import { hasRunSinceStop } from "../../model/vm/lifecycle.ts";
 import { PlannerCache } from "../../scheduler/cache.ts";
 import { toPlanRecord } from "../../scheduler/explain/record.ts";
 import type { Plan, PlanKind, PlannedPlacement, PlanRequest } from "../../scheduler/types.ts";
@@ -22,6 +21,7 @@ import type { Command } from "../../state/commands.ts";
 import { CloudPlacer, mergeReasons } from "../../model/cloud/bursting.ts";
 import type { Text } from "../../model/messages/message.ts";
 import { Reservations } from "../../model/placement/reservations.ts";
+import { toBookingRequests } from "./replica-failovers.ts";
 
 /** Most VMs in one plan. Limits the time for planning and the size of the command. */
 const MAX_BATCH = 500;
@@ -74,14 +74,14 @@ export function createPlacementController(store: Store, effects: PlacementEffect
     };
     const seed = effects.newId();
     const promised = [...inFlight].flatMap(({ placements }) => placements);
-    const { plan, request } = planWithReserve(view, wanted, seed, {
+    const { plan, request, bookings } = planWithReserve(view, wanted, seed, {
       cache: plannerCache,
       promised,
     });
     const longestMs = getSettings(view)["scheduler.retryMs"];
     const nowMs = effects.clock.monotonicMs();
     for (const { vmId, reasons } of plan.rejections) waiting.onRejected(view.vms.get(vmId)!, reasons, nowMs, longestMs);
-    const command = toPlaceCommand(view, plan, new CloudPlacer(view, effects.clock.wallMs()));
+    const command = toPlaceCommand(view, plan, bookings, new CloudPlacer(view, effects.clock.wallMs()));
     if (command === null) return;
     command.planRecord = toPlanRecord(plan, request);
     const proposed: InFlightPlan = {
@@ -147,9 +147,9 @@ export function createPlacementController(store: Store, effects: PlacementEffect
   };
 }
 
-/** A VM that restarts has just released its capacity. In one plan with the VMs that were waiting for capacity, it could lose that to them. */
+/** Booked VMs come first, because the search for a better packing cannot use what a VM in the same plan holds. */
 function* toBatches(vms: readonly Vm[]): Generator<readonly Vm[]> {
-  const isRestarting = (vm: Vm): boolean => vm.state === "pending" && vm.pendingReasons.length === 0 && hasRunSinceStop(vm);
+  const isRestarting = (vm: Vm): boolean => vm.state === "pending" && vm.booking !== undefined;
   for (const group of [vms.filter(isRestarting), vms.filter((vm) => !isRestarting(vm))])
     for (let i = 0; i < group.length; i += MAX_BATCH) yield group.slice(i, i + MAX_BATCH);
 }
@@ -171,7 +171,7 @@ function sumReservations(plans: ReadonlySet<InFlightPlan>): Reservations {
 }
 
 /** Null if nothing is placed and the reasons are unchanged, so that pending VMs do not flood the log. */
-function toPlaceCommand(view: View, plan: Plan, clouds: CloudPlacer): Command<"vm.place"> | null {
+function toPlaceCommand(view: View, plan: Plan, bookings: readonly PlannedPlacement[], clouds: CloudPlacer): Command<"vm.place"> | null {
   const generationOf = (vmId: string): number => view.vms.get(vmId)?.generation ?? 0;
   const placements = plan.placements.map((placement) => ({ ...placement, generation: generationOf(placement.vmId) }));
   const rejections = plan.rejections
@@ -182,7 +182,8 @@ function toPlaceCommand(view: View, plan: Plan, clouds: CloudPlacer): Command<"v
       return verdict.choice !== null || !hasSameReasons(vm.pendingReasons, mergeReasons(vm, reasons, verdict));
     })
     .map(({ vmId, reasons }) => ({ vmId, generation: generationOf(vmId), reasons }));
-  return placements.length === 0 && rejections.length === 0 ? null : { type: "vm.place", placements, rejections };
+  if (placements.length + rejections.length + bookings.length === 0) return null;
+  return { type: "vm.place", placements, rejections, ...(bookings.length > 0 && { bookings: toBookingRequests(bookings) }) };
 }
 
 function hasSameReasons(a: readonly PendingReason<Text>[], b: readonly PendingReason<Text>[]): boolean {

@@ -41,6 +41,8 @@ export class PendingQueue {
   /** VMs without a claim that should run, each with the result of its last attempt. */
   readonly #vms = new Map<string, QueueEntry | null>();
   readonly #nodes = new Map<string, NodeSnapshot>();
+  /** By VM, its booked node. The end of a booking frees capacity, but does not change the node's row. */
+  readonly #bookedNodeIds = new Map<string, string>();
   readonly #backOff: Backoff | null;
   #fingerprint = "";
 
@@ -54,7 +56,8 @@ export class PendingQueue {
     this.#vms.clear();
     this.#nodes.clear();
     this.#fingerprint = clusterFingerprint(view);
-    for (const vm of view.vms.values()) if (isPending(vm)) this.#vms.set(vm.id, null);
+    this.#bookedNodeIds.clear();
+    for (const vm of view.vms.values()) this.#updateVm(vm);
     for (const node of view.nodes.values()) this.#nodes.set(node.id, snapshotNode(view, node, undefined));
   }
 
@@ -66,6 +69,8 @@ export class PendingQueue {
       const vm = view.vms.get(id);
       const node = view.nodes.get(id);
       if (isTaskId(id)) continue;
+      nodes.push(...[this.#bookedNodeIds.get(id), vm?.booking?.nodeId].flatMap((nodeId) => view.nodes.get(nodeId ?? "") ?? []));
+      this.#bookedNodeIds.delete(id);
       if (vm !== undefined) this.#updateVm(vm);
       else if (node !== undefined) nodes.push(node);
       else {
@@ -122,6 +127,7 @@ export class PendingQueue {
   }
 
   #updateVm(vm: Vm): void {
+    if (vm.booking !== undefined) this.#bookedNodeIds.set(vm.id, vm.booking.nodeId);
     if (!isPending(vm)) this.#vms.delete(vm.id);
     else if (!this.#vms.has(vm.id)) this.#vms.set(vm.id, null);
   }

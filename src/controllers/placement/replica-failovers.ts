@@ -1,7 +1,4 @@
-/**
- * A VM that waits to fail over to its disk replica can run only on the replica's node, and the scheduler does not place it until then. The VMs
- * that recover meanwhile must leave it the capacity that the forecast has promised it. Pure.
- */
+/** A VM that waits to fail over to its disk replica can run only on the replica's node, so it is booked there meanwhile. Pure. */
 import { Reservations } from "../../model/placement/reservations.ts";
 import { listAwaitingFailover, withReplicaHome } from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
@@ -9,26 +6,33 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { compareHaOrder } from "../../scheduler/items.ts";
 import { planPlacements } from "../../scheduler/plan.ts";
 import { viewAfterFailure } from "../../scheduler/tolerance/after-failure.ts";
-import type { PlanRequest } from "../../scheduler/types.ts";
+import type { PlannedPlacement, PlanRequest } from "../../scheduler/types.ts";
 
 /**
- * Plans the waiting VMs together with those of a recovery, as the forecast does. Returns the request with capacity reserved for the waiting VMs
- * that got a place.
+ * Plans the waiting VMs together with those of a recovery, as the forecast does, so that their priorities decide. The request that it returns
+ * counts the new bookings.
  */
-export function reserveForReplicaFailovers(view: View, request: PlanRequest, seed: string): PlanRequest {
-  const waiting = request.kind === "recover" ? listAwaitingFailover(view) : [];
-  if (waiting.length === 0) return request;
+export function planReplicaBookings(
+  view: View,
+  request: PlanRequest,
+  seed: string,
+): { request: PlanRequest; bookings: PlannedPlacement[] } {
+  const isUnbooked = (vm: Vm): boolean => vm.booking?.nodeId !== withReplicaHome(view, vm).homeNodeId;
+  const waiting = request.kind === "recover" ? listAwaitingFailover(view).filter(isUnbooked) : [];
+  if (waiting.length === 0) return { request, bookings: [] };
   const others = request.vms.map((id) => view.vms.get(id)!).filter((vm) => !waiting.includes(vm));
   const all = [...others, ...waiting.map((vm) => withReplicaHome(view, vm))]
     .map((vm) => preferIfDecided(view, vm))
     .toSorted(compareHaOrder);
   const { placements } = planPlacements(viewAfterFailure(view, [], all), { ...request, vms: all.map(({ id }) => id) }, seed);
+  const bookings = placements.filter(({ vmId }) => waiting.some(({ id }) => id === vmId));
   const reserved = new Reservations([...(request.inFlight ?? [])]);
-  for (const vm of waiting) {
-    const placement = placements.find(({ vmId }) => vmId === vm.id);
-    if (placement !== undefined) reserved.addPlacement(vm, placement);
-  }
-  return { ...request, inFlight: reserved.byNode };
+  for (const booking of bookings) reserved.addPlacement(view.vms.get(booking.vmId)!, booking);
+  return { request: { ...request, inFlight: reserved.byNode }, bookings };
+}
+
+export function toBookingRequests(bookings: readonly PlannedPlacement[]): { vmId: string; nodeId: string }[] {
+  return bookings.map(({ vmId, nodeId }) => ({ vmId, nodeId }));
 }
 
 /** A VM that has given up its last writes must run. Its replica's node had the capacity when that was decided. */

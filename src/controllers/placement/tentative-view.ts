@@ -3,6 +3,7 @@ import { computeUsage, copyUsage, replaceVm, type Usage } from "../../model/plac
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { PlannedPlacement } from "../../scheduler/types.ts";
+import { withoutBooking } from "../../model/placement/holds.ts";
 
 export class PlacementOverlay {
   readonly view: View;
@@ -30,7 +31,7 @@ export class PlacementOverlay {
       // A promised placement may have been applied by now.
       if (vm === undefined || vm.claim !== null) continue;
       const claim = { nodeId, generation: vm.generation + 1, deadline: vm.underHa, sinceMs: 0, ...(cpus === undefined ? {} : { cpus }) };
-      this.#write(vm, { ...vm, claim, state: "prolog", desired: { ...vm.desired, nodeId: null } });
+      this.#write(vm, { ...withoutBooking(vm), claim, state: "prolog", desired: { ...vm.desired, nodeId: null } });
       this.#claims.set(nodeId, new Set([...(this.#claims.get(nodeId) ?? []), vmId]));
       this.added.add(vmId);
     }

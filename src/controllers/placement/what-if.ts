@@ -39,6 +39,7 @@ import { switchToReplica } from "../../state/replica/failover.ts";
 import { withCpus } from "../../model/vm/cpu-share.ts";
 import { msg } from "../../model/messages/message.ts";
 import { formatPendingReasons } from "../../model/messages/format.ts";
+import { toBookingRequests } from "./replica-failovers.ts";
 
 export interface WhatIfMigration {
   vmId: string;
@@ -408,13 +409,14 @@ class Simulation {
     const vms = due.filter((id) => this.#failedNodeIds.size === 0 || assess(listVmDataPools(state, state.vms.get(id)!)) === null);
     if (vms.length === 0) return;
     const request = { vms, mode: "batch", kind, scoring: null, avoid: nodesToAvoid(state, vms) } as const;
-    const { plan: made } = planWithReserve(state, request, "what-if");
+    const { plan: made, bookings } = planWithReserve(state, request, "what-if");
     yield;
     const generationOf = (vmId: string): number => state.vms.get(vmId)?.generation ?? 0;
     this.#apply({
       type: "vm.place",
       placements: made.placements.map((one) => ({ ...one, generation: generationOf(one.vmId) })),
       rejections: made.rejections.map((one) => ({ ...one, generation: generationOf(one.vmId) })),
+      bookings: toBookingRequests(bookings),
     });
     yield;
   }

@@ -1,4 +1,4 @@
-/** Where the VMs that drains shut down could start again. They hold no capacity meanwhile, so each counts on what the earlier ones leave. Pure. */
+/** Where the VMs that drains shut down could start again. Each that is only planned counts on what the earlier ones leave. Pure. */
 import { listNodes } from "../node/choose.ts";
 import type { Node } from "../node/node.ts";
 import { checkPlacement, findLocalPool, getSettings } from "../placement/constraints.ts";
@@ -6,7 +6,6 @@ import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { Reservations } from "../placement/reservations.ts";
 import { checkCompanions, listDrainedCompanions } from "../placement/same-node.ts";
-import { toRestarted } from "./restarts.ts";
 
 export class Evictions {
   readonly #view: View;
@@ -23,8 +22,9 @@ export class Evictions {
     this.#view = view;
     this.#targets = getSettings(view)["scheduler.enabled"] === "on" ? listNodes(view.nodes.values(), { state: "ready" }) : [];
     for (const { vmId, nodeId } of migrations) this.#reserved.addExpected(view, view.vms.get(vmId)!, view.nodes.get(nodeId)!);
-    for (const { drain, restarting = [] } of listNodes(view.nodes.values(), { state: "member" }))
-      for (const vm of [...(drain?.restarting ?? []), ...restarting].flatMap((id) => view.vms.get(id) ?? [])) this.add(vm);
+    for (const { id, drain, restarting = [] } of listNodes(view.nodes.values(), { state: "member" }))
+      for (const vm of [...(drain?.restarting ?? []), ...restarting].flatMap((vmId) => view.vms.get(vmId) ?? []))
+        this.#restarts.set(vm.id, (vm.booking?.nodeId ?? id) !== id || this.findTarget(vm) !== undefined);
   }
 
   has({ id }: Vm): boolean {
@@ -33,17 +33,17 @@ export class Evictions {
 
   /** True if another node would start the VM after a shutdown. */
   canRestart(vm: Vm): boolean {
-    return this.#restarts.get(vm.id) ?? this.#findTarget(vm) !== undefined;
+    return this.#restarts.get(vm.id) ?? this.findTarget(vm) !== undefined;
   }
 
   add(vm: Vm): void {
     if (this.has(vm)) return;
-    const target = this.#findTarget(vm);
+    const target = this.findTarget(vm);
     this.#restarts.set(vm.id, target !== undefined);
     if (target !== undefined) this.#reserved.addExpected(this.#view, toRestarted(vm), target);
   }
 
-  #findTarget(vm: Vm): Node | undefined {
+  findTarget(vm: Vm): Node | undefined {
     const view = this.#view;
     const stopped = toRestarted(vm);
     if (findLocalPool(view, stopped.definition) !== null) return undefined;
@@ -53,4 +53,9 @@ export class Evictions {
       (checkPlacement(view, stopped, node, options) ?? checkCompanions(view, stopped, companions, node, options)) === null;
     return this.#targets.find((node) => node.id !== vm.claim?.nodeId && suits(node));
   }
+}
+
+/** The VM as the scheduler will see it after the shutdown. */
+export function toRestarted(vm: Vm): Vm {
+  return { ...vm, claim: null, desired: { ...vm.desired, nodeId: null } };
 }

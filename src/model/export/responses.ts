@@ -161,7 +161,20 @@ export const EXPORTED_READS: Readonly<Record<string, ExportedRead>> = {
   }),
   vms: read("VmService", "ListVms", {
     vms: {
-      ...keep("id", "name", "state", "nodeId", "node", "desired", "homeNode", "requestedNode", "hostDeviceAddresses", "policies", "tasks"),
+      ...keep(
+        "id",
+        "name",
+        "state",
+        "nodeId",
+        "node",
+        "desired",
+        "homeNode",
+        "requestedNode",
+        "bookedNode",
+        "hostDeviceAddresses",
+        "policies",
+        "tasks",
+      ),
       ...keep("restartPendingFields", "machineType", "runningCpuModel", "quiescedBy", "systemUuid"),
       ...sentences("reason", "warnings", "unpinnedReason", "waitingFor"),
       definition: VM_DEFINITION,

@@ -56,7 +56,8 @@ const CLAIM: Exported<Claim> = {
 const VM: Exported<Vm> = {
   ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId", "formerIds"),
   ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
-  ...forFields(VM_DEFINITION, "definition", "nextDefinition", "reservedDefinition"),
+  ...forFields(VM_DEFINITION, "definition", "nextDefinition", "fallbackDefinition", "reservedDefinition"),
+  booking: keep("nodeId", "hostDevices"),
   plugging: { disks: DISK, nics: NIC },
   backupDisks: keep("target", "backupId", "disk"),
   // The digest is a hash of the definition, with its secrets.

@@ -72,6 +72,9 @@ export const VM_MESSAGES = {
   "resume-failed": (v: { why: string; vm: string }) => `${v.why}; try again, or ${formatDiscardHint(v.vm)}`,
   "memory-saved": () => "its memory is saved",
   "restarting-for-changes": () => "restarting to apply changes",
+  "change-failed": (v: { why: string }) => `it did not start with its changes, and goes back to its previous definition: ${v.why}`,
+  "change-pending-again": (v: { vm: string }) =>
+    `the change is pending again; correct it with \`roost vm edit ${v.vm}\`, and restart the VM`,
   "awaiting-incoming-cleanup": (v: { node: string }) => `waiting for ${v.node} to confirm that it has discarded the incoming migration`,
   "deleted-to-trash": () => "deleted; its disks are in the trash",
   "restored-by": (v: { actor: string }) => `restored by ${v.actor}`,

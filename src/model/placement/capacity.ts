@@ -1,15 +1,17 @@
 /** Resource usage per node. Shared by the scheduler's filters and the applier's plan check, so they cannot disagree. */
-import { findClaim, listClaims } from "../ha/claim.ts";
+import { listClaims } from "../ha/claim.ts";
 import { unmanagedUsage, type Node } from "../node/node.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
 import { type Infer, number, object, optional, readonlyList, text, wholeNumber } from "../../base/schema.ts";
+import { findHold, type HoldsView, listHoldingVms, listHolds } from "./holds.ts";
 
 /** The resources that VMs use on one node. */
 export interface NodeUsage {
   /** VMs with a claim on the node, in any state, including `prolog` and `boot`. A migrating VM counts on both nodes. */
   vms: number;
+  /** With bookings. */
   memoryMib: number;
   cpus: number;
   /** Logical CPUs dedicated to single VMs. Their vCPUs are also counted in `cpus`. */
@@ -93,13 +95,11 @@ export function nodeUsage(usage: Usage, nodeId: string): Readonly<NodeUsage> {
   return usage.nodes.get(nodeId) ?? ZERO_USAGE;
 }
 
-/** Sums of one node from the view's index of claims, without its stopped VMs. O(VMs on the node). For callers that keep no `Usage`. */
-export function sumClaims(view: Pick<View, "vms" | "claimsByNode">, nodeId: string): Reservation {
+/** Sums of one node's claims and bookings. O(VMs on the node). For callers that keep no `Usage`. */
+export function sumHolds(view: HoldsView, nodeId: string): Reservation {
   const sum: Reservation = { memoryMib: 0, cpus: 0 };
-  for (const id of view.claimsByNode.get(nodeId) ?? []) {
-    const vm = view.vms.get(id);
-    if (vm === undefined || findClaim(vm, nodeId) === null) continue;
-    const { memoryMib, cpus } = getVmSize(vm);
+  for (const vm of listHoldingVms(view, nodeId)) {
+    const { memoryMib = 0, cpus = 0 } = findHold(vm, nodeId) ?? {};
     sum.memoryMib += memoryMib;
     sum.cpus += cpus;
   }
@@ -150,12 +150,12 @@ function floorUnits(value: number): number {
 function adjustUsage(usage: Usage, vm: Vm, sign: 1 | -1): void {
   if (vm.instance !== undefined) return;
   const { memoryMib, cpus } = getVmSize(vm);
-  for (const claim of listClaims(vm)) {
-    const row = ensureNodeUsage(usage, claim.nodeId);
-    row.vms += sign;
-    row.memoryMib += sign * memoryMib;
-    row.cpus += sign * cpus;
-    row.exclusiveCpus += sign * (claim.cpus?.length ?? 0);
+  for (const { nodeId } of listClaims(vm)) ensureNodeUsage(usage, nodeId).vms += sign;
+  for (const hold of listHolds(vm)) {
+    const row = ensureNodeUsage(usage, hold.nodeId);
+    row.memoryMib += sign * hold.memoryMib;
+    row.cpus += sign * hold.cpus;
+    row.exclusiveCpus += sign * hold.pinnedCpus.length;
   }
   const place = placedNodeId(vm);
   if (place !== null) {

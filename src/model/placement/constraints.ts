@@ -9,9 +9,8 @@ import { formatText } from "../messages/format.ts";
 import { parseImageName } from "../image/catalog.ts";
 import { checkRequirements, formatExpressionError } from "../expression/check.ts";
 import { evaluateCondition, nodeValue } from "../expression/evaluate.ts";
-import { findClaim } from "../ha/claim.ts";
 import { isPcMachineType, requiredMachineType } from "../vm/machine-layout.ts";
-import { fits, getNodeLimits, nodeUsage, type PinnedCpus, type Reservation, sumClaims, type Usage } from "./capacity.ts";
+import { fits, getNodeLimits, nodeUsage, type PinnedCpus, type Reservation, sumHolds, type Usage } from "./capacity.ts";
 import { formatNodeState, type Node, type NodeInfo } from "../node/node.ts";
 import { getAwaitedHome } from "../cluster/shutdown.ts";
 import {
@@ -38,6 +37,7 @@ import { checkCpuSupport, resolveCpu } from "../vm/cpu-model.ts";
 import { checkHugePages } from "./huge-pages.ts";
 import { checkHypervisor } from "./hypervisor.ts";
 import { nodeName } from "../node/name.ts";
+import { findHold } from "./holds.ts";
 
 export type RejectionCode =
   | "node-not-ready"
@@ -74,6 +74,8 @@ export interface Rejection<Code extends string = string> {
   why: string;
   /** The numbers in `detail`; their names end with the unit. Empty if the reason has none. */
   numbers: Readonly<Record<string, number>>;
+  /** Unlike others with this code, the node was never meant to run the VM. */
+  isBystander?: true;
 }
 
 export interface PlacementOptions {
@@ -123,6 +125,16 @@ export function acceptsCanaries({ state, removing, lapsed }: Node): boolean {
   return (state === "ready" || state === "disabled" || state === "maintenance") && removing === undefined && lapsed === undefined;
 }
 
+function isOnlyDisabled({ state, removing, lapsed, info }: Node): boolean {
+  return state === "disabled" && removing === undefined && lapsed === undefined && (info?.notReady ?? null) === null;
+}
+
+/** The nodes to which the VM is not new: it runs there, is booked there, or has local disks there. */
+export function listOwnNodes(view: View, { claim, booking, homeNodeId, definition }: Vm): string[] {
+  const homeId = homeNodeId !== null && findLocalPool(view, definition) !== null ? homeNodeId : undefined;
+  return [claim?.nodeId, booking?.nodeId, homeId].filter((id) => id !== undefined);
+}
+
 /** The hard constraints in order (docs/explanation/scheduler.md). The first one that refuses gives the reason. */
 export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
@@ -165,15 +177,37 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     },
   },
   {
+    code: "home-node",
+    kind: "fixed",
+    about: "a VM with local volumes stays on the node that stores them",
+    // It comes before the checks of a node, because only the home node's problems matter.
+    check: (context, vm, node) => {
+      if (vm.instance !== undefined) return rejection("home-node", node, "the VM's disk is in a cloud");
+      if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
+      const [device] = listHostDisks(vm.definition);
+      const former = context.view.nodes.get(vm.homeNodeId);
+      if (former?.state === "removed" && findLocalPool(context.view, vm.definition) !== null)
+        return rejection("home-node", node, `the VM's local disks were on the removed node ${former.name} (see \`roost docs reinstall\`)`);
+      if (device !== undefined)
+        return rejection("home-node", node, `the VM uses host block device ${device} of ${nodeName(context.view, vm.homeNodeId)}`);
+      const pool = findLocalPool(context.view, vm.definition);
+      return pool === null
+        ? null
+        : rejection("home-node", node, `the VM's volumes in pool ${pool} are local to ${nodeName(context.view, vm.homeNodeId)}`);
+    },
+  },
+  {
     code: "node-not-ready",
     kind: "fixed",
-    about: "the node is reachable and ready",
-    check: (_context, vm, node) =>
-      node.witness === true
-        ? rejection("node-not-ready", node, "witness nodes do not run VMs")
-        : node.state === "ready" || (vm.isCanary === true && acceptsCanaries(node))
-          ? null
-          : rejection("node-not-ready", node, `node is ${formatStateWithReason(node)}`),
+    about: "the node is reachable and ready, or only disabled and the VM is not new to it",
+    check: ({ view }, vm, node) => {
+      if (node.witness === true) return { ...rejection("node-not-ready", node, "witness nodes do not run VMs"), isBystander: true };
+      const isAccepted =
+        node.state === "ready" ||
+        (vm.isCanary === true && acceptsCanaries(node)) ||
+        (isOnlyDisabled(node) && listOwnNodes(view, vm).includes(node.id));
+      return isAccepted ? null : rejection("node-not-ready", node, `node is ${formatStateWithReason(node)}`);
+    },
   },
   {
     code: "witness",
@@ -246,25 +280,6 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     },
   },
   { code: "pool", kind: "fixed", about: "the VM's volumes are reachable from the node", check: checkPools },
-  {
-    code: "home-node",
-    kind: "fixed",
-    about: "a VM with local volumes stays on the node that stores them",
-    check: (context, vm, node) => {
-      if (vm.instance !== undefined) return rejection("home-node", node, "the VM's disk is in a cloud");
-      if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
-      const [device] = listHostDisks(vm.definition);
-      const former = context.view.nodes.get(vm.homeNodeId);
-      if (former?.state === "removed" && findLocalPool(context.view, vm.definition) !== null)
-        return rejection("home-node", node, `the VM's local disks were on the removed node ${former.name} (see \`roost docs reinstall\`)`);
-      if (device !== undefined)
-        return rejection("home-node", node, `the VM uses host block device ${device} of ${nodeName(context.view, vm.homeNodeId)}`);
-      const pool = findLocalPool(context.view, vm.definition);
-      return pool === null
-        ? null
-        : rejection("home-node", node, `the VM's volumes in pool ${pool} are local to ${nodeName(context.view, vm.homeNodeId)}`);
-    },
-  },
   { code: "requirements", kind: "fixed", about: "the node meets the VM's requirements", check: checkRequirement },
   {
     code: "policy",
@@ -360,11 +375,10 @@ export function findLocalPool(view: Pick<View, "pools" | "poolIdByName">, defini
 
 /** What other VMs have allocated on the node, including in-flight plans. */
 function reservedByOthers(context: PlacementContext, vm: Vm, node: Node): Reservation {
-  const sums = context.usage === undefined ? sumClaims(context.view, node.id) : nodeUsage(context.usage, node.id);
+  const sums = context.usage === undefined ? sumHolds(context.view, node.id) : nodeUsage(context.usage, node.id);
   const inFlight = context.inFlight?.get(node.id);
   // The sums contain the VM as the view's row has it. The caller's row may be a later version.
-  const own = context.view.vms.get(vm.id);
-  const counted = own !== undefined && findClaim(own, node.id) !== null ? getVmSize(own) : null;
+  const counted = findHold(context.view.vms.get(vm.id), node.id);
   return {
     memoryMib: sums.memoryMib + (inFlight?.memoryMib ?? 0) - (counted?.memoryMib ?? 0),
     cpus: sums.cpus + (inFlight?.cpus ?? 0) - (counted?.cpus ?? 0),
@@ -503,7 +517,7 @@ function checkPools(context: PlacementContext, vm: Vm, node: Node): Rejection<Re
     const id = context.view.poolIdByName.get(name);
     if (id === undefined) return rejection("pool", node, `pool ${JSON.stringify(name)} not found`);
     if (!isPoolAllowedOn(context.view.pools.get(id) ?? {}, node.id))
-      return rejection("pool", node, `pool ${name} is limited to other nodes`);
+      return { ...rejection("pool", node, `pool ${name} is limited to other nodes`), isBystander: true };
     const status = requireNodeInfo(node).pools.find((pool) => pool.poolId === id);
     if (status === undefined) return rejection("pool", node, `node has not reported pool ${name} yet`);
     if (!status.available)

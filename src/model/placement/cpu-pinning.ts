@@ -3,11 +3,10 @@
  * vCPU ratio applies only to the remaining CPUs. One CPU is always left for the host and for unpinned VMs.
  */
 import { formatCount } from "../../base/text/words.ts";
-import { findClaim } from "../ha/claim.ts";
 import type { PinnedCpus, Reservation } from "./capacity.ts";
 import type { Node, NumaNode } from "../node/node.ts";
-import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import { findHold, type HoldsView, listHoldingVms } from "./holds.ts";
 
 export function isPinned(vm: Vm): boolean {
   return (vm.definition.cpuPinning ?? null) !== null;
@@ -20,16 +19,15 @@ export function numaMemoryMib(vm: Vm): number {
 
 /** CPUs dedicated to other VMs on the node, including in-flight plans. O(VMs on the node). */
 export function listPinnedCpus(
-  view: Pick<View, "vms" | "claimsByNode">,
+  view: HoldsView,
   vm: Vm,
   nodeId: string,
   inFlight: ReadonlyMap<string, Reservation> | undefined,
 ): PinnedCpus[] {
   const held: PinnedCpus[] = [...(inFlight?.get(nodeId)?.pinned ?? [])];
-  for (const id of view.claimsByNode.get(nodeId) ?? []) {
-    const other = view.vms.get(id);
-    const cpus = other === undefined || id === vm.id ? undefined : findClaim(other, nodeId)?.cpus;
-    if (other !== undefined && cpus !== undefined) held.push({ cpus, memoryMib: numaMemoryMib(other) });
+  for (const other of listHoldingVms(view, nodeId)) {
+    const cpus = other.id === vm.id ? [] : (findHold(other, nodeId)?.pinnedCpus ?? []);
+    if (cpus.length > 0) held.push({ cpus, memoryMib: numaMemoryMib(other) });
   }
   return held;
 }

@@ -10,6 +10,7 @@ import { type Vm, listClaimedVms } from "../vm/vm.ts";
 import type { AssignedDevice } from "../vm/records.ts";
 import type { Reservation } from "./capacity.ts";
 import type { LocationOverrides } from "./policy.ts";
+import { findBooking, type HoldsView, listHoldingVms } from "./holds.ts";
 
 /** A name for interchangeable hardware on any number of nodes. */
 export interface HostDevice {
@@ -24,7 +25,7 @@ export interface HostDevice {
 }
 
 interface Context {
-  readonly view: Pick<View, "hostDevices" | "vms" | "claimsByNode">;
+  readonly view: Pick<View, "hostDevices"> & HoldsView;
   readonly inFlight?: ReadonlyMap<string, Reservation> | undefined;
   readonly where?: LocationOverrides | undefined;
 }
@@ -93,16 +94,20 @@ export function describeDeviceUse({ definition: { hostDevices } }: Pick<Vm, "def
   return hostDevices === undefined ? null : `it uses host device ${formatList([...new Set(hostDevices)])}`;
 }
 
-/** VMs that are planned for the node but hold no hardware yet will take the first free groups. */
+/** VMs that are planned or booked for the node but hold no hardware yet will take the first free groups. */
 function listFreeGroups({ view, inFlight, where }: Context, vm: Vm, node: Node, name: string): DeviceGroup[] {
   const free = listNamedGroups(view, node, name).filter(
     (group) => group.problem === "" && (findGroupHolder(view, node, group) ?? vm).id === vm.id,
   );
   const arriving = [...(where ?? [])].flatMap(([id, nodeId]) => (nodeId === node.id ? (view.vms.get(id) ?? []) : []));
-  const planned = [...new Set([...arriving, ...listClaimedVms(view, node.id)])]
-    .filter((other) => other.id !== vm.id && findClaim(other, node.id)?.hostDevices === undefined)
-    .flatMap(({ definition }) => definition.hostDevices ?? []);
-  return free.slice([...planned, ...(inFlight?.get(node.id)?.hostDevices ?? [])].filter((other) => other === name).length);
+  const countAwaited = (other: Vm): number => {
+    const wanted = findBooking(other, node.id)?.hostDevices ?? other.definition.hostDevices ?? [];
+    const held = findClaim(other, node.id)?.hostDevices ?? [];
+    return Math.max(0, wanted.filter((one) => one === name).length - held.filter((one) => one.name === name).length);
+  };
+  const others = [...new Set([...arriving, ...listHoldingVms(view, node.id)])].filter(({ id }) => id !== vm.id);
+  const flying = (inFlight?.get(node.id)?.hostDevices ?? []).filter((other) => other === name).length;
+  return free.slice(others.reduce((sum, other) => sum + countAwaited(other), flying));
 }
 
 function countNames(names: readonly string[] | undefined): [name: string, count: number][] {

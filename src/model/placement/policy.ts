@@ -142,6 +142,12 @@ function keepsItsVms(node: Node | undefined): boolean {
   return node?.state === "ready" || node?.state === "disabled";
 }
 
+/** Members that their booked node has refused must not hold each other there. */
+function listMemberNodes(vm: Vm): string[] {
+  const booked = vm.booking === undefined || vm.pendingReasons.length > 0 ? [] : [vm.booking];
+  return [...listClaims(vm), ...booked].map(({ nodeId }) => nodeId);
+}
+
 /** The nodes on which other members are staying, for a policy between VMs. Empty for other policies. */
 export function otherMemberNodes(view: PolicyView, policy: Policy, vm: Vm, where?: LocationOverrides): ReadonlySet<string> {
   const nodes = new Set<string>();
@@ -150,7 +156,7 @@ export function otherMemberNodes(view: PolicyView, policy: Policy, vm: Vm, where
     if (id === vm.id) continue;
     const moved = where?.get(id);
     const other = view.vms.get(id);
-    const held = moved === undefined ? (other === undefined ? [] : listClaims(other).map((claim) => claim.nodeId)) : [moved];
+    const held = moved === undefined ? (other === undefined ? [] : listMemberNodes(other)) : [moved];
     for (const nodeId of held) if (nodeId !== null && keepsItsVms(view.nodes.get(nodeId))) nodes.add(nodeId);
   }
   return nodes;

@@ -5,6 +5,7 @@ import { getVmSize, type Vm } from "../vm/vm.ts";
 import type { Reservation } from "./capacity.ts";
 import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib } from "./cpu-pinning.ts";
 import type { LocationOverrides } from "./policy.ts";
+import { findBooking } from "./holds.ts";
 
 /** It takes whole VMs, so that no caller can forget one of their resources. */
 export class Reservations {
@@ -30,12 +31,15 @@ export class Reservations {
     this.#where.set(vm.id, nodeId);
     const before = this.#byNode.get(nodeId);
     const size = getVmSize(vm);
-    const pinned = cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }];
+    // The view counts its booking already.
+    const booked = findBooking(vm, nodeId);
+    const added = cpus?.filter((cpu) => booked?.pinnedCpus?.includes(cpu) !== true) ?? [];
+    const pinned = added.length === 0 ? [] : [{ cpus: added, memoryMib: numaMemoryMib(vm) }];
     this.#byNode.set(nodeId, {
-      memoryMib: (before?.memoryMib ?? 0) + size.memoryMib,
-      cpus: (before?.cpus ?? 0) + size.cpus,
+      memoryMib: (before?.memoryMib ?? 0) + Math.max(0, size.memoryMib - (booked?.memoryMib ?? 0)),
+      cpus: (before?.cpus ?? 0) + Math.max(0, size.cpus - (booked?.cpus ?? 0)),
       pinned: [...(before?.pinned ?? []), ...pinned],
-      hostDevices: [...(before?.hostDevices ?? []), ...(vm.definition.hostDevices ?? [])],
+      hostDevices: [...(before?.hostDevices ?? []), ...(booked?.hostDevices === undefined ? (vm.definition.hostDevices ?? []) : [])],
     });
   }
 

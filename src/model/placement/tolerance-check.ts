@@ -23,6 +23,7 @@ import {
 import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
 import { nodeName } from "../node/name.ts";
+import { withoutBooking } from "./holds.ts";
 
 /** Describes every flaw in the proof. Empty if it holds for this view. */
 export function validateToleranceProof(view: View, proof: ToleranceProof): string[] {
@@ -99,7 +100,7 @@ function simulateFailure(view: View, lost: readonly string[]): { view: View; usa
     view: { ...view, nodes, vms, claimsByNode, usage },
     usage,
     put(vm, node) {
-      const placed: Vm = { ...vm, claim: { nodeId: node.id, generation: vm.generation + 1, deadline: true, sinceMs: 0 } };
+      const placed: Vm = { ...withoutBooking(vm), claim: { nodeId: node.id, generation: vm.generation + 1, deadline: true, sinceMs: 0 } };
       vms.set(vm.id, placed);
       claimsByNode.set(node.id, (claimsByNode.get(node.id) ?? new Set()).add(vm.id));
       replaceVm(usage, vm, placed);

@@ -96,7 +96,7 @@ export interface Job {
 }
 
 export interface TaskError<T extends Text = string> {
-  /** `timeout`, `disk-held`, `disk-lost`, `disk-outdated`, `pool-stalled`, `cancelled`, `lost`, or the error's kind. */
+  /** `timeout`, `disk-held`, `disk-lost`, `disk-outdated`, `pool-stalled`, `change-failed`, `cancelled`, `lost`, or the error's kind. */
   code: string;
   message: T;
   /** What to do; empty: nothing in particular. */
@@ -123,6 +123,8 @@ export const INTERRUPTED = "interrupted";
 
 /** The error code of a job whose pool does not respond. A start or backup is tried again later, and this attempt does not count. */
 export const POOL_STALLED = "pool-stalled";
+/** The error code of a start that has tried pending changes. Another task starts the VM without them. */
+export const CHANGE_FAILED = "change-failed";
 
 /** True if a stalled pool can cause such an error. */
 export function mayBeStall({ code }: TaskError): boolean {

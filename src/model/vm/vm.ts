@@ -276,6 +276,18 @@ export interface Claim {
   guest?: Guest;
 }
 
+/** Capacity that is kept for a VM's next run. Unlike a claim, it permits nothing, so it has no generation, deadline or proof. */
+export interface Booking {
+  nodeId: string;
+  /** As in `getVmSize`. */
+  memoryMib: number;
+  cpus: number;
+  pinnedCpus?: number[];
+  /** Their names, once for each. */
+  hostDevices?: string[];
+  hugePagesMib?: number;
+}
+
 /** What a node must have to continue a guest. See cpu-model.ts. */
 export interface CpuNeeds {
   hardwareAccelerated: boolean;
@@ -364,6 +376,8 @@ export interface Vm extends VmIdentity, VmSpec, VmHardware, VmStatus, VmOperatio
   desired: DesiredState;
   /** The node that may run it. Null if none may. */
   claim: Claim | null;
+  /** Set while it is to run again, until its next claim. */
+  booking?: Booking;
   /** The highest generation that a claim has had. It never goes down. */
   generation: number;
   /** Raft index of the last change of this row. Updates use it as their etag. */
@@ -392,8 +406,10 @@ interface VmIdentity {
 export interface VmSpec {
   /** The current definition. While the VM has a claim, this is what it is running with. */
   definition: VmDefinition;
-  /** The definition that takes effect when the claim ends. Absent if no change is pending a restart. */
+  /** The definition that takes effect when a user restarts it, or when it stays off. Absent if no change is pending. */
   nextDefinition?: VmDefinition;
+  /** The definition that last ran, while a restart tries `definition` for the first time. */
+  fallbackDefinition?: VmDefinition;
   /** The configuration that a rollback or restore in progress will give it. It only holds addresses and quota until then. */
   reservedDefinition?: VmDefinition;
   /** Disks, NICs, vCPUs and memory that its node was asked to hot-plug, and may already have. */
@@ -487,12 +503,13 @@ interface StartBackoff {
 /** The hot-pluggable devices. */
 export type Devices = Pick<VmDefinition, "disks" | "nics">;
 
-/** The VM's current, hot-plugging, next and reserved definitions. Anything that one of them refers to is in use. */
-export function listDefinitions({ definition, nextDefinition, plugging, reservedDefinition }: VmSpec): VmDefinition[] {
+/** The VM's current, hot-plugging, next, fallback and reserved definitions. Anything that one of them refers to is in use. */
+export function listDefinitions({ definition, nextDefinition, fallbackDefinition, plugging, reservedDefinition }: VmSpec): VmDefinition[] {
   return [
     definition,
     ...(plugging === undefined ? [] : [{ ...definition, ...plugging }]),
     ...(nextDefinition === undefined ? [] : [nextDefinition]),
+    ...(fallbackDefinition === undefined ? [] : [fallbackDefinition]),
     ...(reservedDefinition === undefined ? [] : [reservedDefinition]),
   ];
 }
@@ -508,21 +525,19 @@ export function isSameSpec(a: VmSpec | null, b: VmSpec | null): boolean {
   return (
     a?.definition === b?.definition &&
     a?.nextDefinition === b?.nextDefinition &&
+    a?.fallbackDefinition === b?.fallbackDefinition &&
     a?.plugging === b?.plugging &&
     a?.reservedDefinition === b?.reservedDefinition
   );
 }
 
-/**
- * The capacity that the VM uses on a node, with its overhead; `cpus` may be a fraction. While a change is pending a restart, the larger amount
- * counts, so that the VM can restart in place.
- */
+/** The capacity that the VM uses on a node, with its overhead; `cpus` may be a fraction. A pending change uses none. */
 export function getVmSize(vm: VmSpec & Pick<Vm, "overheadMib">): Pick<VmDefinition, "memoryMib" | "cpus"> {
-  const { definition, nextDefinition, plugging, overheadMib = 0 } = vm;
-  if (nextDefinition === undefined) return { memoryMib: countMemory(definition) + overheadMib, cpus: countCpus(definition) };
+  const { definition, plugging, overheadMib = 0 } = vm;
+  const other = plugging === undefined ? (vm.fallbackDefinition ?? definition) : { ...definition, ...plugging };
   return {
-    memoryMib: Math.max(countMemory({ ...definition, ...plugging }), countMemory(definition), countMemory(nextDefinition)) + overheadMib,
-    cpus: Math.max(countCpus({ ...definition, ...plugging }), countCpus(nextDefinition)),
+    memoryMib: Math.max(countMemory(definition), countMemory(other)) + overheadMib,
+    cpus: Math.max(countCpus(definition), countCpus(other)),
   };
 }
 

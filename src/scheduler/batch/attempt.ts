@@ -1,10 +1,12 @@
 /** An attempt is one assignment of a request's VMs to nodes. */
-import { adjustForVm, adjustUsage, type Arena, markArena, pinCpus, rewindArena } from "../arena.ts";
+import { adjustForVm, adjustUsage, type Arena, markArena, pinCpus, rewindArena, adjustForHolds } from "../arena.ts";
 import type { Item } from "../items.ts";
 import { BinPacker } from "../scoring/packing.ts";
 import { scoreConsolidate, type Scorer } from "../scoring/scorers.ts";
 import { createPicker } from "../scoring/tree.ts";
 import type { PlanKind } from "../types.ts";
+import { type Hold, listHolds } from "../../model/placement/holds.ts";
+import { findClaim } from "../../model/ha/claim.ts";
 
 export interface Attempt {
   /** Items in the order they were decided. */
@@ -77,11 +79,19 @@ export function assignItem(arena: Arena, item: Item, i: number, kind: PlanKind):
 
 /** Subtracts the item's own usage, as scores and checks expect. A migrating VM holds its capacity on the source until it arrives. */
 export function liftItem(arena: Arena, item: Item, kind: PlanKind): void {
-  if (kind !== "migrate") adjustForVm(arena, item.vm, -1);
+  if (kind === "migrate") adjustForHolds(arena, listLiftedHolds(item, kind), -1);
+  else adjustForVm(arena, item.vm, -1);
 }
 
 export function restoreItem(arena: Arena, item: Item, kind: PlanKind): void {
-  if (kind !== "migrate") adjustForVm(arena, item.vm, 1);
+  if (kind === "migrate") adjustForHolds(arena, listLiftedHolds(item, kind), 1);
+  else adjustForVm(arena, item.vm, 1);
+}
+
+/** What `liftItem` subtracts. */
+export function listLiftedHolds({ vm }: Item, kind: PlanKind): Hold[] {
+  if (kind !== "migrate") return listHolds(vm);
+  return vm.booking === undefined ? [] : listHolds(vm).filter(({ nodeId }) => findClaim(vm, nodeId) === null);
 }
 
 /** Number of VMs placed at each rank. */

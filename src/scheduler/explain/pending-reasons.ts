@@ -5,19 +5,47 @@ import type { Rejection } from "../../model/placement/constraints.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { PendingReason, Vm } from "../../model/vm/vm.ts";
 import { type Arena, LIMIT_CPUS, LIMIT_MEMORY, markArena, rewindArena, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import { assignItem, type Attempt, liftItem, restoreItem } from "../batch/attempt.ts";
+import { assignItem, type Attempt, liftItem, restoreItem, listLiftedHolds } from "../batch/attempt.ts";
 import { type FilterContext, FILTERS, runFilters } from "../filters.ts";
 import type { Item, RequestClass } from "../items.ts";
+import { listHolds } from "../../model/placement/holds.ts";
 
 const POLICY_FILTERS = FILTERS.filter((filter) => filter.code === "policy" || filter.code === "vm-policy");
 const POLICY_CODES = new Set(POLICY_FILTERS.map((filter) => filter.code));
-/** Filters that refuse a node whether it is up or down. */
-const PERMANENT_FILTERS = FILTERS.filter(({ code }) =>
-  ["partition", "hypervisor", "architecture", "host-device", "bridge", "requirements", "policy"].includes(code),
-);
-/** Codes for nodes that were never candidates. They come last, because the useful reason is why the intended node was rejected. */
-const INELIGIBLE_CODES: ReadonlySet<string> = new Set(["requested-node", "home-node", "current-node"]);
-const FILTER_ORDER = new Map(FILTERS.map(({ code }, i) => [code, i + (INELIGIBLE_CODES.has(code) ? FILTERS.length : 0)]));
+/** Codes that refuse a node whether it is up or down. */
+const PERMANENT_CODES = ["partition", "hypervisor", "architecture", "host-device", "bridge", "requirements", "policy"];
+const PERMANENT_FILTERS = FILTERS.filter(({ code }) => PERMANENT_CODES.includes(code));
+/** Codes for nodes that were never candidates. */
+const INELIGIBLE_CODES = ["requested-node", "home-node", "current-node"];
+const FILTER_ORDER = new Map(FILTERS.map(({ code }, i) => [code, i]));
+
+/** Counts refusals by their code. The nodes that were nearest to running the VM supply the examples, and their reasons come first. */
+class ReasonCounter {
+  readonly #counted: Map<string, PendingReason & { distance: number; name: string }>;
+
+  constructor(from?: ReasonCounter) {
+    this.#counted = new Map(from === undefined ? [] : from.#counted);
+  }
+
+  add(refusal: Pick<Rejection, "code" | "detail" | "isBystander"> | null, { name }: Node, nodes = 1): void {
+    if (refusal === null) return;
+    const { code, detail, isBystander } = refusal;
+    const distance = isBystander === true || INELIGIBLE_CODES.includes(code) ? 2 : PERMANENT_CODES.includes(code) ? 1 : 0;
+    const known = this.#counted.get(code);
+    const isNearer = known === undefined || distance < known.distance || (distance === known.distance && name < known.name);
+    this.#counted.set(code, { ...(isNearer ? { code, detail, distance, name } : known), nodes: (known?.nodes ?? 0) + nodes });
+  }
+
+  /** The result is never empty, so a pending VM always has a reason. */
+  list(nodeCount: number): PendingReason[] {
+    if (this.#counted.size === 0 && nodeCount === 0) return [{ code: "no-nodes", nodes: 0, detail: "the cluster has no nodes" }];
+    if (this.#counted.size === 0)
+      return [{ code: "no-room", nodes: 0, detail: "the capacity on suitable nodes is already allocated to other VMs" }];
+    return [...this.#counted.values()]
+      .toSorted((a, b) => a.distance - b.distance || (FILTER_ORDER.get(a.code) ?? 0) - (FILTER_ORDER.get(b.code) ?? 0))
+      .map(({ code, nodes, detail }) => ({ code, nodes, detail }));
+  }
+}
 
 /** Reasons by VM id, for the items that the attempt did not place. */
 export function computePendingReasons(
@@ -39,9 +67,9 @@ export function computePendingReasons(
   const many = new ReasonCache(context, arena);
   for (const [k, item] of items.entries()) {
     if (attempt.node[k] !== -1) continue;
-    // VMs share an answer only without claim, policies, own CPUs and host devices. A claim is
+    // VMs share an answer only without claim, booking, policies, own CPUs and host devices. A claim is
     // left out of the sums of its own node, and policies may name single VMs.
-    if (item.vm.claim === null && listVmPolicies(context.view, item.vm.id).length === 0 && item.overlay === null) {
+    if (listHolds(item.vm).length === 0 && listVmPolicies(context.view, item.vm.id).length === 0 && item.overlay === null) {
       reasons.set(item.vm.id, many.get(item));
       continue;
     }
@@ -60,7 +88,7 @@ class ReasonCache {
   /** Node indexes sorted by name. The first node that refuses supplies the example. */
   private readonly byName: number[];
   private readonly known = new Map<number, PendingReason[]>();
-  private readonly fixed = new Map<RequestClass, { reasons: PendingReason[]; eligible: Uint8Array }>();
+  private readonly fixed = new Map<RequestClass, { reasons: ReasonCounter; eligible: Uint8Array }>();
   private reserved: ReadonlyMap<string, Reservation> | null = null;
 
   constructor(context: FilterContext, arena: Arena) {
@@ -91,29 +119,25 @@ class ReasonCache {
       if (counts[code]++ === 0) example[code] = i;
     }
     this.reserved ??= arenaReservations(this.context, arena, item);
-    const all = [...reasons];
+    const all = new ReasonCounter(reasons);
     for (const code of ["memory", "cpus"] as const) {
-      if (counts[code] === 0) continue;
-      const refusal = runFilters({ ...this.context, inFlight: this.reserved }, item.vm, arena.nodes[example[code]]!);
-      all.push({ code, nodes: counts[code], detail: refusal?.detail ?? "" });
+      const node = arena.nodes[example[code]];
+      if (node === undefined) continue;
+      const detail = runFilters({ ...this.context, inFlight: this.reserved }, item.vm, node)?.detail ?? "";
+      all.add({ code, detail }, node, counts[code]);
     }
-    return sortReasons(all, arena.nodes.length);
+    return all.list(arena.nodes.length);
   }
 
-  private staticReasons(item: Item): { reasons: PendingReason[]; eligible: Uint8Array } {
+  private staticReasons(item: Item): { reasons: ReasonCounter; eligible: Uint8Array } {
     let found = this.fixed.get(item.class);
     if (found === undefined) {
       const eligible = new Uint8Array(this.arena.nodes.length);
       for (const i of item.class.eligible) eligible[i] = 1;
-      const counted = new Map<string, PendingReason>();
-      for (const i of this.byName) {
-        const refusal = eligible[i] === 1 ? null : firstRejection(this.context, item.vm, this.arena.nodes[i]!);
-        if (refusal === null) continue;
-        const entry = counted.get(refusal.code);
-        if (entry === undefined) counted.set(refusal.code, { code: refusal.code, nodes: 1, detail: refusal.detail });
-        else entry.nodes++;
-      }
-      found = { reasons: [...counted.values()], eligible };
+      const reasons = new ReasonCounter();
+      for (const [i, node] of this.arena.nodes.entries())
+        if (eligible[i] === 0) reasons.add(firstRejection(this.context, item.vm, node), node);
+      found = { reasons, eligible };
       this.fixed.set(item.class, found);
     }
     return found;
@@ -127,41 +151,20 @@ function firstRejection(context: FilterContext, vm: Vm, node: Node): Rejection |
   return PERMANENT_FILTERS.reduce<Rejection | null>((found, filter) => found ?? filter.check(context, vm, node), null) ?? first;
 }
 
-/** Sorts the reasons. The result is never empty, so a pending VM always has one. */
-function sortReasons(reasons: PendingReason[], nodes: number): PendingReason[] {
-  if (reasons.length === 0 && nodes === 0) return [{ code: "no-nodes", nodes: 0, detail: "the cluster has no nodes" }];
-  if (reasons.length === 0)
-    return [{ code: "no-room", nodes: 0, detail: "the capacity on suitable nodes is already allocated to other VMs" }];
-  return reasons.sort((a, b) => (FILTER_ORDER.get(a.code) ?? 0) - (FILTER_ORDER.get(b.code) ?? 0));
-}
-
-/** Counts all nodes' rejections by code. Each example comes from the first such node by name. */
+/** Counts all nodes' rejections by code. */
 export function countReasons(context: FilterContext, vm: Vm): PendingReason[] {
-  const counted = new Map<string, PendingReason & { example: string }>();
-  const count = (refusal: Rejection | null, node: Node): void => {
-    if (refusal === null) return;
-    const entry = counted.get(refusal.code);
-    if (entry === undefined) counted.set(refusal.code, { code: refusal.code, nodes: 1, detail: refusal.detail, example: node.name });
-    else {
-      entry.nodes++;
-      if (node.name < entry.example) Object.assign(entry, { detail: refusal.detail, example: node.name });
-    }
-  };
+  const counter = new ReasonCounter();
   const nodes = [...context.view.nodes.values()].filter((node) => node.state !== "removed");
   const first = nodes.map((node) => firstRejection(context, vm, node));
-  for (const [k, node] of nodes.entries()) count(first[k]!, node);
+  for (const [k, node] of nodes.entries()) counter.add(first[k]!, node);
   // Report a violated policy even if other reasons exclude every node already.
-  if (first.every((refusal) => refusal !== null && !POLICY_CODES.has(refusal.code))) {
+  if (first.every((refusal) => refusal !== null && !POLICY_CODES.has(refusal.code)))
     for (const node of nodes)
-      count(
+      counter.add(
         POLICY_FILTERS.reduce<Rejection | null>((found, filter) => found ?? filter.check(context, vm, node), null),
         node,
       );
-  }
-  return sortReasons(
-    [...counted.values()].map(({ code, nodes: refused, detail }) => ({ code, nodes: refused, detail })),
-    nodes.length,
-  );
+  return counter.list(nodes.length);
 }
 
 /**
@@ -171,14 +174,14 @@ export function countReasons(context: FilterContext, vm: Vm): PendingReason[] {
 export function arenaReservations(context: FilterContext, arena: Arena, item: Item): Map<string, Reservation> {
   const sums = new Map<string, Reservation>();
   const usage = context.usage ?? computeUsage(context.view);
-  const own = context.request.kind === "migrate" ? null : item.vm.claim;
+  const own = listLiftedHolds(item, context.request.kind);
   for (const [i, node] of arena.nodes.entries()) {
     const counted = nodeUsage(usage, node.id);
-    const lifted = own?.nodeId === node.id;
+    const lifted = own.find(({ nodeId }) => nodeId === node.id);
     const pinned: PinnedCpus[] = [...(context.inFlight?.get(node.id)?.pinned ?? [])];
     for (const here of arena.pinned.values()) if (here.node === i) pinned.push(here);
-    const memoryMib = arena.cells[i * WIDTH + USED_MEMORY]! - counted.memoryMib + (lifted ? item.memory : 0);
-    const cpus = arena.cells[i * WIDTH + USED_CPUS]! - counted.cpus + (lifted ? item.cpus : 0);
+    const memoryMib = arena.cells[i * WIDTH + USED_MEMORY]! - counted.memoryMib + (lifted?.memoryMib ?? 0);
+    const cpus = arena.cells[i * WIDTH + USED_CPUS]! - counted.cpus + (lifted?.cpus ?? 0);
     if (memoryMib !== 0 || cpus !== 0) sums.set(node.id, { ...context.inFlight?.get(node.id), memoryMib, cpus, pinned });
   }
   return sums;

@@ -3,7 +3,7 @@ import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import { assessDisruption } from "../../model/disruption/assess.ts";
 import { describeCost, findObstacle } from "../../model/disruption/cost.ts";
-import { Evictions } from "../../model/disruption/evictions.ts";
+import { Evictions, toRestarted } from "../../model/disruption/evictions.ts";
 import { type DrainBlock, isResponsive, type Node } from "../../model/node/node.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -12,8 +12,7 @@ import { reachableState, transitionNode, withoutRestarts } from "./transitions.t
 import { cancelMigration } from "../vm/migration.ts";
 import { setDesired } from "../vm/vm.ts";
 import type { Command } from "../commands.ts";
-import { toRestarted } from "../../model/disruption/restarts.ts";
-import { requireNoCompetingRestart } from "../vm/restartable.ts";
+import { tryBooking } from "../vm/bookings.ts";
 
 const MAX_TIMEOUT_MS = 7 * 86_400_000;
 const MAX_PARALLEL = 64;
@@ -62,7 +61,7 @@ export function undrain(tx: Transaction, command: Command<"node.undrain">): Comm
 
 /**
  * Asks again, because another drain, a service update or a crash may have come between the leader's plan and this command. The VM is recorded
- * together with its shutdown, so that any later leader starts it again.
+ * together with its shutdown and its next place, so that any later leader starts it again.
  */
 export function evict(tx: Transaction, { nodeId, vmId }: Command<"node.evict">): CommandResult {
   const node = tx.requireNode(nodeId);
@@ -74,7 +73,9 @@ export function evict(tx: Transaction, { nodeId, vmId }: Command<"node.evict">):
     throw conflict("drain-changed", `the drain of ${node.name} or VM ${vm.definition.name} has changed`);
   const obstacle = findObstacle(assessDisruption(tx.state, { kind: "evict-vm", vm, evictions }, drain.accepted));
   if (obstacle !== undefined) throw conflict("disruption-refused", describeCost(obstacle));
-  requireNoCompetingRestart(tx, toRestarted(vm));
+  const target = evictions.findTarget(vm);
+  const booking = target && tryBooking(tx, toRestarted(vm), target);
+  if (booking) tx.putVm({ ...vm, booking });
   const result = setDesired(tx, { type: "vm.desire", vmId, action: "shutdown", nodeId: null });
   const add = (ids: readonly string[]): string[] => [...new Set([...ids, vmId])];
   tx.putNode({ ...tx.requireNode(nodeId), drain: { ...drain, evicted: add(drain.evicted), restarting: add(drain.restarting) } });

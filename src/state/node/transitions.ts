@@ -113,6 +113,6 @@ export function cancelDrainRestart(tx: Transaction, vmId: string): void {
 }
 
 /** The nodes whose drains have yet to start the VM again. */
-export function listRestartingNodes(tx: Transaction, vmId: string): Node[] {
+function listRestartingNodes(tx: Transaction, vmId: string): Node[] {
   return tx.rows("nodes", ({ restarting, drain }) => restarting?.includes(vmId) === true || drain?.restarting.includes(vmId) === true);
 }

@@ -1,9 +1,9 @@
 /** What the end of a VM's claim means for its tasks. The claim may end by an answer, a report or a proof. */
-import type { StoredError } from "../../model/task/task.ts";
+import { type StoredError, CHANGE_FAILED } from "../../model/task/task.ts";
 import { CLOUD_TASKS } from "../../model/task/cloud-tasks.ts";
 import { isStartTask, findPlaceJob } from "../../model/task/flow.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import type { Message } from "../../model/messages/message.ts";
+import { type Message, msg } from "../../model/messages/message.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, enqueue } from "./queue.ts";
 
@@ -23,4 +23,13 @@ export function onClaimEnded(tx: Transaction, after: Vm, why: Message, cause: Me
   // The scheduler goes by the VM's state (controllers/placement/controller.ts). The task records the start, and holds its later jobs.
   if (again && !tx.listOpenTasks(after.id).some(isStartTask))
     enqueue(tx, { action: after.state === "recovering" ? "recover" : "deploy", vm: after, cause });
+}
+
+/** Fails the start that has tried a new definition, although the VM starts again. That start may have ended in this command already. */
+export function failTrial(tx: Transaction, { id, definition }: Vm, why: Message): void {
+  const error: StoredError = { code: CHANGE_FAILED, message: why, hint: msg("change-pending-again", { vm: definition.name }) };
+  for (const task of tx.listOpenTasks(id))
+    if (isStartTask(task) && findPlaceJob(task)?.state !== "waiting") updateTask(tx, task, { kind: "claim-ended", again: false, error });
+  for (const task of tx.writtenRows("tasks"))
+    if (task.object.id === id && isStartTask(task) && task.state === "failed") tx.put("tasks", task.id, { ...task, error });
 }

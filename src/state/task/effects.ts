@@ -156,7 +156,7 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
     release(tx, claim, onCloudStartUndone(tx, released, ended));
   } else if (error?.code === "disk-held" || error?.code === POOL_STALLED) release(tx, claim, markDiskLocked(tx, vm, what));
   else if (isPermanentError(error)) {
-    if (error.code === "disk-lost") markSourceLost(tx, vm);
+    if (error.code === "disk-lost" && vm.fallbackDefinition === undefined) markSourceLost(tx, vm);
     release(tx, claim, releaseVm(tx, vm, { to: "fail", why: joinMessages([what, error.hint], "; ") }));
   } else release(tx, claim, retry());
 }

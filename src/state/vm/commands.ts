@@ -140,6 +140,8 @@ export const VM_COMMANDS = {
         }),
       ),
       rejections: list(object({ vmId: text, generation: wholeNumber, reasons: list(pendingReasonSchema) })),
+      /** For VMs that wait for their replicas on these nodes. */
+      bookings: optional(list(object({ vmId: text, nodeId: text }))),
       /** How the plan was made, to explain it later. A scheduler outside of the cluster does not give this. */
       planRecord: optional(planRecordSchema),
     },

@@ -7,8 +7,8 @@ import { toYamlKey } from "../../base/text/input-shape.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import { applyLimits, applyLiveDiskFields, findHotAdd, HOT_ADD_FIELDS, listHotplugKeys } from "../../model/vm/hardware.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
-import { diffDefinitions, isDeepEqual } from "../../model/vm/validate.ts";
-import type { Devices, DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import { diffDefinitions, isDeepEqual, applyLiveFields } from "../../model/vm/validate.ts";
+import { type Devices, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -22,6 +22,9 @@ import { pick } from "../../base/pick.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { markWritten, unmarkWritten } from "../volume/content.ts";
+import { listClaims } from "../../model/ha/claim.ts";
+import { checkCapacity } from "../../model/placement/constraints.ts";
+import { countCpus } from "../../model/vm/cpu-share.ts";
 
 /** Queues a reconfigure if the running VM's devices differ from its definition. Returns the task ids. */
 export function requestHotplug(tx: Transaction, vm: Vm): string[] {
@@ -45,12 +48,25 @@ export function requestDeviceUpdate(tx: Transaction, before: Vm, vm: Vm): string
   return [setDeviceJobs(tx, waiting, [...devices]).id];
 }
 
+/** The guest uses added vCPUs, memory and CPU shares at once, so the node that it runs on must have them. Returns why it does not. */
+export function checkHotAdd(tx: Transaction, vm: Vm, wanted: VmDefinition): string | null {
+  const larger: Vm = { ...vm, definition: { ...applyLiveFields(vm.definition, wanted), ...findHotAdd(vm.definition, wanted) } };
+  if (larger.definition.memoryMib === vm.definition.memoryMib && countCpus(larger.definition) <= countCpus(vm.definition)) return null;
+  const refusals = listClaims(vm).flatMap(({ nodeId }) => {
+    const node = tx.get("nodes", nodeId);
+    return (node && checkCapacity(tx.state, larger, node, { usage: tx.state.usage })?.detail) ?? [];
+  });
+  return refusals[0] ?? null;
+}
+
 export function onHotplugDispatched(tx: Transaction, vm: Vm): void {
   const wanted = vm.nextDefinition ?? vm.definition;
   const { disks, nics } = wanted;
   // What an earlier job may have added cannot be removed again.
   const earlier = findHotAdd(vm.definition, vm.plugging ?? {});
-  const plugging = { disks, nics, ...earlier, ...findHotAdd({ ...vm.definition, ...earlier }, wanted) };
+  // Another VM may have taken the capacity since the request. The change then stays pending.
+  const added = checkHotAdd(tx, vm, wanted) === null && findHotAdd({ ...vm.definition, ...earlier }, wanted);
+  const plugging = { disks, nics, ...earlier, ...added };
   tx.putVm({ ...vm, definition: { ...vm.definition, ...possibleDevices(vm) }, plugging });
   // If the node fails, it may have created them without reporting it.
   setVolumesPrepared(tx, { ...vm, definition: { ...vm.definition, disks } }, true);

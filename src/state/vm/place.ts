@@ -3,7 +3,7 @@
  * controller then dispatches `configure` and `power-on` to that node.
  */
 import { grantClaim, shouldHaveDeadline, isUnclaimed, type UnclaimedVm } from "../../model/ha/claim.ts";
-import { isStartBlocked } from "../../model/replica/replica.ts";
+import { isStartBlocked, withReplicaHome } from "../../model/replica/replica.ts";
 import { precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
@@ -23,6 +23,9 @@ import { grantCloudClaim } from "../cloud/instances.ts";
 import { assignDevices } from "../../model/placement/host-devices.ts";
 import { joinMessages, type Message, msg } from "../../model/messages/message.ts";
 import { Reservations } from "../../model/placement/reservations.ts";
+import { withoutBooking } from "../../model/placement/holds.ts";
+import { tryBooking } from "./bookings.ts";
+import { fallBack } from "./transitions.ts";
 
 type Placement = Command<"vm.place">["placements"][number];
 type Rejection = Command<"vm.place">["rejections"][number];
@@ -53,6 +56,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   };
   const placedIds: string[] = [];
   const refused: NonNullable<CommandResult["refused"]> = [];
+  for (const booking of command.bookings ?? []) bookReplicaNode(tx, booking, batch);
   for (const placement of command.placements) {
     const refusal = placeOnNode(tx, placement, batch);
     if (refusal === null) placedIds.push(placement.vmId);
@@ -61,6 +65,14 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   for (const nodeId of batch.reserved.byNode.keys()) tx.touchClaims(nodeId);
   for (const rejection of command.rejections) if (applyRejection(tx, rejection, batch) === "in-cloud") placedIds.push(rejection.vmId);
   return { ids: placedIds, refused };
+}
+
+function bookReplicaNode(tx: Transaction, { vmId, nodeId }: { vmId: string; nodeId: string }, { reserved }: Batch): void {
+  const vm = tx.get("vms", vmId);
+  const node = tx.get("nodes", nodeId);
+  if (vm?.state !== "recovering" || node === undefined) return;
+  const booking = tryBooking(tx, withReplicaHome(tx.state, vm), node, reserved, "preferred");
+  if (booking !== null) tx.putVm({ ...vm, booking });
 }
 
 /** The scheduler planned on an earlier state, so each placement is checked again. Returns null if it was granted. */
@@ -88,7 +100,10 @@ function placeOnNode(tx: Transaction, placement: Placement, batch: Batch): { cod
   };
   const isFailover = vm.state === "recovering";
   const failover = isFailover && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
-  const placed = grantClaim({ ...vm, ...batch.recordDecision(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
+  const placed = grantClaim(
+    { ...withoutBooking(vm), ...batch.recordDecision(vm), homeNodeId: nodeId, pendingReasons: [], failover },
+    claim,
+  );
   if (isFailover) tx.emit("failover.planned", vmId, vm.definition.name, msg("failover-planned", { node: node.name, generation }), nodeId);
   const task = beginStart(tx, placed, msg("placed-on-node", { node: node.name }));
   // A failover skips `configure` if the VM ran under the claim that has ended, because its disks exist. `power-on` checks them again.
@@ -111,7 +126,9 @@ function applyRejection(tx: Transaction, rejection: Rejection, batch: Batch): "i
   }
   const pendingReasons = mergeReasons(vm, rejection.reasons, verdict);
   const details = pendingReasons.map(({ detail }) => detail);
-  tx.putVm({ ...row, pendingReasons });
+  // Its booked node has failed, or no longer suits it. Another one may suit the definition that last ran.
+  if (vm.fallbackDefinition !== undefined) tx.putVm(fallBack(tx, row, joinMessages(details, "; ")));
+  else tx.putVm({ ...row, pendingReasons });
   tx.emit("vm.pending", vm.id, vm.definition.name, joinMessages(details, "; "));
   return "waiting";
 }

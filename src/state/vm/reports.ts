@@ -11,10 +11,11 @@ import { completeMigrationTask } from "../task/migration.ts";
 import { getNotReadyReason } from "../node/transitions.ts";
 import { onHandover } from "./migration.ts";
 import { onDiskIoError } from "./disks.ts";
-import { abandonMigration, hasRunStably, releaseVm } from "./transitions.ts";
+import { abandonMigration, hasRunStably, releaseVm, redefineVm } from "./transitions.ts";
 import { onImageObsolete, onSaved } from "./suspend.ts";
 import { onDiskMoveResumed, onDisksSwitched } from "../volume/disk-transfer.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
+import { pick } from "../../base/pick.ts";
 
 /** How long a guest may take to act on a request to shut down or reboot, for example while it installs updates. */
 const SLOW_SHUTDOWN_MS = 3_600_000;
@@ -100,7 +101,10 @@ export function recordFailoverStarted(tx: Transaction, vm: Vm): Vm {
 }
 
 export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
-  const { heldTries: _, definedOn: _before, cloudFailures: _failures, ...rest } = vm;
+  const { fallbackDefinition, ...spec } = pick(vm, ["definition", "nextDefinition", "fallbackDefinition"]);
+  // What only the previous definition used is released now.
+  const proven = fallbackDefinition === undefined ? vm : redefineVm(tx, vm, spec);
+  const { heldTries: _, definedOn: _before, cloudFailures: _failures, ...rest } = proven;
   // The VM runs on the node that was asked for. From now on it may be recovered elsewhere.
   const row = rest.desired.nodeId === null ? rest : { ...rest, desired: { ...rest.desired, nodeId: null } };
   const moved = tx.transitionVm(

@@ -21,7 +21,7 @@ export function indexReferences<Row>(listRowDefinitions: (row: Row) => VmDefinit
   };
 }
 
-export class VmRows extends Table<Vm, "byNode" | Reference> {
+export class VmRows extends Table<Vm, "byNode" | "byBookedNode" | Reference> {
   /** Sums of what VMs use, for checking placements. */
   readonly usage: Usage = emptyUsage();
   /** The total size of all definitions. */
@@ -30,7 +30,11 @@ export class VmRows extends Table<Vm, "byNode" | Reference> {
   constructor() {
     super({
       getName: (vm) => vm.definition.name,
-      indexes: { byNode: (vm) => listClaims(vm).map(({ nodeId }) => nodeId), ...indexReferences<Vm>(listDefinitions) },
+      indexes: {
+        byNode: (vm) => listClaims(vm).map(({ nodeId }) => nodeId),
+        byBookedNode: ({ booking }) => (booking === undefined ? [] : [booking.nodeId]),
+        ...indexReferences<Vm>(listDefinitions),
+      },
       count: (usage, before, after) => usage.replaceVm(before, after),
     });
   }

@@ -8,7 +8,7 @@ import { listPersistentPools, listRequiredPools } from "../../model/placement/co
 import type { Proof } from "../../model/ha/proof.ts";
 import { type Claim, listDefinitions, type VmSpec, type Vm, isFailingOver } from "../../model/vm/vm.ts";
 import { releaseLeases } from "../network/release.ts";
-import { onClaimEnded } from "../task/claim-ended.ts";
+import { onClaimEnded, failTrial } from "../task/claim-ended.ts";
 import { failMigrationTask } from "../task/migration.ts";
 import { abandonTask, requireTask, updateTask } from "../task/queue.ts";
 import { forgetVolumes, setVolumesPrepared } from "../task/vm-volumes.ts";
@@ -16,9 +16,13 @@ import type { Transaction } from "../transaction.ts";
 import { reassignDeletions } from "../volume/volumes.ts";
 import { isSaved } from "../../model/vm/memory-image.ts";
 import { listHostDisks } from "../../model/volume/host-disk.ts";
-import { type Message, msg } from "../../model/messages/message.ts";
+import { type Message, msg, type Text } from "../../model/messages/message.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { findRestartBooking, isToRunAgain } from "./bookings.ts";
+import { toProvenSpec, toStoppedSpec, toTrialSpec } from "../../model/vm/next-run.ts";
+import { toBooking } from "../../model/placement/holds.ts";
+import { toVolumeRows } from "../volume/uses.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -67,17 +71,47 @@ export type ReleaseOutcome =
   | { to: "fail"; why: Message };
 
 /** Drops the VM's claim. The desired state overrides `outcome`: a deleted VM goes to `epilog`, a powered-off one to `stopped`. */
-export function releaseVm(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
+export function releaseVm(tx: Transaction, vm: Vm, requested: ReleaseOutcome): Vm {
+  const hasTrialFailed = vm.fallbackDefinition !== undefined && vm.desired.power === "on" && !vm.desired.deleted;
+  const failure = requested.why ?? msg("its-node-failed");
+  const outcome: ReleaseOutcome =
+    hasTrialFailed && requested.to !== "recover" ? { to: "wait", why: msg("change-failed", { why: failure }), retryAtMs: 0 } : requested;
   const after = applyRelease(tx, vm, outcome);
   const max = tx.settings["ha.maxFailures"];
+  if (hasTrialFailed) {
+    tx.emit("vm.changed", vm.id, vm.definition.name, msg("change-failed", { why: failure }));
+    failTrial(tx, vm, msg("change-failed", { why: failure }));
+  }
   if (outcome.to === "recover") {
     const cause = describeClaimEnd(tx, outcome.proof);
-    onClaimEnded(tx, after, outcome.why ?? msg("its-node-failed"), cause);
+    onClaimEnded(tx, after, failure, cause);
   } else {
     const { why } = outcome;
     onClaimEnded(tx, after, why, after.failures > 0 ? msg("start-attempt", { attempt: after.failures + 1, max, why }) : why);
   }
   return after;
+}
+
+/** For a VM without a claim whose new definition no node takes. */
+export function fallBack(tx: Transaction, vm: Vm, why: Text): Vm {
+  const reason = msg("change-failed", { why });
+  tx.emit("vm.changed", vm.id, vm.definition.name, reason);
+  return { ...redefineVm(tx, vm, toProvenSpec(toVolumeRows(tx), vm)), reason };
+}
+
+/** Gives a VM whose claim has just ended the definition and the place of its next run. */
+function prepareNextRun(tx: Transaction, vm: Vm, claim: Claim, outcome: ReleaseOutcome, isRequested: boolean): Vm {
+  const isSettled = (vm.nextDefinition ?? vm.fallbackDefinition ?? vm.plugging) === undefined;
+  const redefine = (spec: VmSpec): Vm => (isSettled && vm.definitionRevision === undefined ? vm : redefineVm(tx, vm, spec));
+  const endsByItself = vm.desired.power === "on" && !isRequested && (outcome.to === "stop" || outcome.to === "fail");
+  if (vm.instance !== undefined || endsByItself || !isToRunAgain(tx, vm)) return redefine(toStoppedSpec(vm));
+  const rows = toVolumeRows(tx);
+  const trial = isRequested ? toTrialSpec(rows, vm) : undefined;
+  // A guest that was slow to shut down has lost its booking.
+  const booking = trial?.fallbackDefinition === undefined ? null : (vm.booking ?? findRestartBooking(tx, { ...vm, claim }, trial));
+  if (trial !== undefined && booking !== null) return { ...redefine(trial), booking };
+  const proven = redefine(toProvenSpec(rows, vm));
+  return { ...proven, booking: vm.booking ?? toBooking(proven, claim.nodeId, claim.cpus) };
 }
 
 function describeClaimEnd(tx: Transaction, proof: Proof): Message {
@@ -104,10 +138,8 @@ function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
     abandonMigration(tx, ended, msg("stopped-on-source")),
     outcome.to === "recover" ? outcome.proof : releaseProof(vm.claim),
   );
-  const released =
-    vm.definitionRevision === undefined && vm.plugging === undefined
-      ? unclaimed
-      : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
+  const isRequested = restartsAfterStop === true && outcome.to !== "recover" && vm.desired.power === "on";
+  const released = prepareNextRun(tx, unclaimed, vm.claim, outcome, isRequested);
   if (vm.desired.deleted) return tx.transitionVm(released, "epilog", msg("being-deleted"));
   const staysOff = vm.desired.power === "off" || outcome.to === "stop" || outcome.to === "fail";
   if (isSaved(vm) && staysOff) {
@@ -119,8 +151,7 @@ function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
     const reason = outcome.to === "recover" ? msg("its-node-failed") : msg("shut-down");
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);
   }
-  if (restartsAfterStop === true && outcome.to !== "recover")
-    return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", msg("restarting-for-changes"));
+  if (isRequested) return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", msg("restarting-for-changes"));
   switch (outcome.to) {
     case "recover": {
       const { proof, lastHeartbeatMs, leaderChanged, suspectMs } = outcome;
@@ -165,7 +196,7 @@ function applyRelease(tx: Transaction, vm: Vm, outcome: ReleaseOutcome): Vm {
 
 /** Applies a new spec, releasing the addresses and files that it no longer uses. Removed disks go to the trash. */
 export function redefineVm(tx: Transaction, vm: Vm, shape: VmSpec): Vm {
-  const { nextDefinition: _, plugging: _plugging, ...rest } = vm;
+  const { nextDefinition: _, fallbackDefinition: _fallback, plugging: _plugging, ...rest } = vm;
   const row: Vm = { ...rest, ...shape };
   releaseLeases(tx, vm, listDefinitions(row));
   forgetVolumes(tx, vm, row);

@@ -1,18 +1,16 @@
-/** Applies changes to VM definitions. Changes that cannot be applied live wait until the claim ends (`redefineVm` in transitions.ts). */
+/** Applies changes to VM definitions. Changes that cannot be applied live wait for a restart that a user asks for (model/vm/next-run.ts). */
 import { alreadyExists, conflict, invalid, precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { formatCauses, formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields, requireValidityKept } from "../../model/vm/validate.ts";
-import { validateMachineLimits } from "../../model/vm/validate-hardware.ts";
-import { countCpus } from "../../model/vm/cpu-share.ts";
-import { findHotAdd, listHotplugKeys } from "../../model/vm/hardware.ts";
-import { checkCapacity, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
+import { listHotplugKeys } from "../../model/vm/hardware.ts";
+import { listRequiredPools } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { diskVolumeId, inheritVolumeIds } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { type DiskDefinition, getVmSize, type VmSpec, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type DiskDefinition, type VmSpec, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import { updateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -20,7 +18,7 @@ import { addVolumes, resizeVolumes } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { onVmRenamed } from "../network/firewalls.ts";
-import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
+import { requestDeviceUpdate, requestHotplug, checkHotAdd } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../volume/attachments.ts";
 import { requireImageKept } from "./suspend.ts";
@@ -30,7 +28,10 @@ import { requireNotMovingHome } from "../cloud/instances.ts";
 import { msg } from "../../model/messages/message.ts";
 import { listRejections } from "../../model/placement/rejections.ts";
 import { findPendingLocalSource } from "../../model/volume/disk-transfer.ts";
-import { toRestarted } from "../../model/disruption/restarts.ts";
+import { findRestartBooking } from "./bookings.ts";
+import { toTrialSpec } from "../../model/vm/next-run.ts";
+import { pick } from "../../base/pick.ts";
+import { validateMachineLimits } from "../../model/vm/validate-hardware.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.set">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -62,17 +63,21 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
   requireMachineLimitsKept(vm, wanted);
   requireHotAddFits(tx, vm, wanted);
-  requireNeighborsRestartable(tx, vm, wanted);
 
-  const now = vm.claim === null ? wanted : applyLiveFields(vm.definition, wanted);
+  // A change to the hardware of a VM that is down may be what lets it start.
+  const isLive = diffDefinitions(applyLiveFields(vm.nextDefinition ?? vm.definition, wanted), wanted).length === 0;
+  const appliesAll = vm.claim === null && (!isLive || vm.nextDefinition === undefined);
+  const now = appliesAll ? wanted : applyLiveFields(vm.definition, wanted);
+  const fallback = vm.claim === null && !isLive ? undefined : vm.fallbackDefinition;
   // While its devices are being changed, the row says what they shall be in the end.
   const isWhole = vm.plugging === undefined && diffDefinitions(now, wanted).length === 0;
   const shape: VmSpec = {
     definition: now,
     ...(isWhole ? {} : { nextDefinition: wanted }),
     ...(vm.plugging === undefined ? {} : { plugging: vm.plugging }),
+    ...(fallback && { fallbackDefinition: applyLiveFields(fallback, wanted) }),
   };
-  const row = redefineVm(tx, { ...bound, definitionRevision: tx.index }, shape);
+  const row = rebook(tx, redefineVm(tx, { ...bound, definitionRevision: tx.index }, shape));
   tx.putVm(row);
   // New disks are created when they are attached.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
@@ -82,6 +87,14 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || !listHotplugKeys(now, wanted).includes(field));
   tx.emit("vm.changed", vm.id, wanted.name, msg("vm-changed", { fields: changed, pending: later }), vm.claim?.nodeId ?? "");
   return { ids: [vm.id], taskIds: [...taskIds, ...requestDeviceUpdate(tx, vm, row)] };
+}
+
+/** If no node has the capacity for its new size, it keeps what it has. A restart then falls back. */
+function rebook(tx: Transaction, vm: Vm): Vm {
+  const isRestarting = vm.restartsAfterStop === true && vm.reservedDefinition === undefined;
+  if (vm.booking === undefined || (vm.claim !== null && !isRestarting) || vm.state === "recovering") return vm;
+  const spec = isRestarting ? toTrialSpec(tx.state, vm) : pick(vm, ["definition", "fallbackDefinition"]);
+  return { ...vm, booking: findRestartBooking(tx, vm, spec) ?? vm.booking };
 }
 
 export function protect(tx: Transaction, command: Command<"vm.protect">): CommandResult {
@@ -103,6 +116,7 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
     ...vm,
     definition: set(vm.definition),
     ...(vm.nextDefinition === undefined ? {} : { nextDefinition: set(vm.nextDefinition) }),
+    ...(vm.fallbackDefinition && { fallbackDefinition: set(vm.fallbackDefinition) }),
     // Makes a concurrent edit conflict instead of silently reverting this.
     definitionRevision: tx.index,
   });
@@ -187,51 +201,21 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
   );
 }
 
-/** The VM's next start may be a failover. A host that is already running it beyond a limit does not have that limit. */
+/** QEMU would refuse it only after a stop. A host that is already running the VM beyond a limit does not have that limit. */
 function requireMachineLimitsKept(vm: Vm, wanted: VmDefinition): void {
   if (vm.claim === null || vm.instance !== undefined || vm.hardware !== undefined) return;
   if (validateMachineLimits(vm.definition).length === 0) throwIfInvalid(validateMachineLimits(wanted), "nothing was changed");
 }
 
-/** The guest uses added vCPUs, memory and CPU shares at once, so the node that it runs on must have them. */
 function requireHotAddFits(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
-  const { name, cpus, memoryMib } = vm.definition;
-  const nextDefinition = { ...wanted, cpus, memoryMib, ...findHotAdd(vm.definition, wanted) };
-  if (nextDefinition.memoryMib === memoryMib && countCpus(nextDefinition) <= countCpus(vm.definition)) return;
-  const larger: Vm = { ...vm, nextDefinition };
-  for (const claim of [vm.claim, vm.migration?.claim]) {
-    const node = tx.get("nodes", claim?.nodeId ?? "");
-    const refusal = node === undefined ? null : checkCapacity(tx.state, larger, node, { usage: tx.state.usage });
-    if (refusal !== null) {
-      const hint = `nothing was changed; first migrate it with \`roost vm migrate ${name}\`, or stop it`;
-      throw precondition("node-unsuitable", `cannot enlarge VM ${name} on its node: ${refusal.detail}`, hint);
-    }
-  }
-}
-
-/** A pending size is reserved on the VM's node even if it fits only on another. No VM can restart on a node that is overbooked in this way. */
-function requireNeighborsRestartable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
-  const { state } = tx;
-  const { usage } = state;
-  const home = tx.get("nodes", vm.claim?.nodeId ?? "");
-  const larger: Vm = { ...vm, nextDefinition: wanted };
-  const hasGrown = (["memoryMib", "cpus"] as const).some((key) => getVmSize(larger)[key] > getVmSize(vm)[key]);
-  if (home === undefined || !hasGrown) return;
-  const refusal = checkCapacity(state, larger, home, { usage });
+  const refusal = checkHotAdd(tx, vm, wanted);
   if (refusal === null) return;
-  const others = tx.rows("nodes", ({ id }) => id !== home.id);
-  const canLeave = (one: Vm): boolean => others.some((node) => checkPlacement(state, toRestarted(one), node, { usage }) === null);
-  if (tx.listNodeVms(home.id).every((one) => one.id === vm.id || one.claim === null || canLeave(one))) return;
   const { name } = vm.definition;
   const hint = `nothing was changed; first migrate it with \`roost vm migrate ${name}\`, or stop it`;
-  throw precondition(
-    "node-unsuitable",
-    `cannot enlarge VM ${name} on its node, which other VMs need in order to restart: ${refusal.detail}`,
-    hint,
-  );
+  throw precondition("node-unsuitable", `cannot enlarge VM ${name} on its node: ${refusal}`, hint);
 }
 
-/** A change must not keep a running VM from restarting. If no node could run it before either, the change is allowed. */
+/** A stop applies the change, so it must not keep the VM from starting again. If no node could run it before either, the change is allowed. */
 function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
   const refusals = (definition: VmDefinition): { node: string; cause: string }[] => {

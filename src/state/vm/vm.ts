@@ -13,7 +13,7 @@ import type { Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { type AddressCursors, allocateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
-import { cancelDrainRestart, listRestartingNodes } from "../node/transitions.ts";
+import { cancelDrainRestart } from "../node/transitions.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
@@ -22,7 +22,7 @@ import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { recordAgentRun } from "../node/node.ts";
 import { requireNoShutdown } from "../cluster/shutdown.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
-import { startCleanup, listLocalPools } from "./transitions.ts";
+import { startCleanup, listLocalPools, redefineVm } from "./transitions.ts";
 import { observeIncoming } from "./migration.ts";
 import { applyObservation } from "./reports.ts";
 import { bindDisks, keepVolumes } from "../volume/attachments.ts";
@@ -31,7 +31,6 @@ import { getOffState, requireCurrentImage } from "../../model/vm/memory-image.ts
 import { discardImage } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/volume/disk-transfer.ts";
 import { startColdMigration } from "../volume/disk-transfer.ts";
-import { requireRestartNode } from "./restartable.ts";
 import { skipStartQueue } from "./start-order.ts";
 import { requireNotSuspended } from "./suspended.ts";
 import { requireNotMovingHome } from "../cloud/instances.ts";
@@ -41,6 +40,8 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { msg, quoteError } from "../../model/messages/message.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
+import { isStoppedForMaintenance, requireRestartBooking } from "./bookings.ts";
+import { toTrialSpec, toStoppedSpec } from "../../model/vm/next-run.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -127,7 +128,9 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
   const discardsMemory = command.action === "force-shutdown" || command.action === "delete";
   if (!discardsMemory && vm.claim !== null) requireNotSuspended(tx, vm);
   tx.emit("vm.desired", vm.id, vm.definition.name, msg("action-requested", { action: command.action }), vm.claim?.nodeId ?? "");
-  const task = enqueueAction(tx, discardsMemory ? discardImage(tx, vm) : vm, command);
+  // Its row may be gone by the end of this command, and must release what its pending changes have taken.
+  const settled = vm.claim === null && command.action === "delete" ? redefineVm(tx, vm, toStoppedSpec(vm)) : vm;
+  const task = enqueueAction(tx, discardsMemory ? discardImage(tx, settled) : settled, command);
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
@@ -153,12 +156,6 @@ function checkPreconditions({ definition, desired, revision }: Vm, command: Comm
 function initialNodeId(tx: Transaction, { desired, history }: Vm): string | null {
   const isFirst = desired.hold || history.every(({ state }) => state === "stopped");
   return isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
-}
-
-function isStoppedForMaintenance(tx: Transaction, { id, history }: Vm): boolean {
-  // A cluster shutdown also lists VMs that were still waiting for their first start.
-  const hasRun = history.some(({ state }) => state === "running");
-  return listRestartingNodes(tx, id).length > 0 || (hasRun && tx.cluster()?.shutdown?.vms.includes(id) === true);
 }
 
 /** @returns the task that does it. */
@@ -226,9 +223,12 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
         requireHypervisorSupport(tx.state, vm, action === "restart" ? "reboot" : "reset");
         return enqueue(tx, { action, vm, cause: msg("asked") });
       }
-      if (vm.instance === undefined) requireRestartNode(tx, vm, vm.nextDefinition);
       // A guest reboot keeps the hypervisor process, and with it the old definition.
-      tx.putVm({ ...tx.requireVm(vm.id), restartsAfterStop: true });
+      tx.putVm({
+        ...tx.requireVm(vm.id),
+        restartsAfterStop: true,
+        ...(vm.instance === undefined && { booking: requireRestartBooking(tx, vm, toTrialSpec(tx.state, vm)) }),
+      });
       return enqueue(tx, {
         action: action === "restart" ? "shutdown" : "force-shutdown",
         vm,

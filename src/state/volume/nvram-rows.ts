@@ -29,8 +29,8 @@ export function keepNvramRows(tx: Transaction, { before, after }: Change<Vm>): v
   if (!used.some(isTpmState)) giveUp(tx, after, hadTpm);
 }
 
-function listUsedState({ definition, nextDefinition }: Vm): DiskDefinition[] {
-  return [...listNvramDisks(definition), ...(nextDefinition === undefined ? [] : listNvramDisks(nextDefinition))];
+function listUsedState({ definition, nextDefinition, fallbackDefinition }: Vm): DiskDefinition[] {
+  return [definition, nextDefinition, fallbackDefinition].flatMap((one) => (one === undefined ? [] : listNvramDisks(one)));
 }
 
 function planRow(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {

@@ -18,6 +18,7 @@ import { isNameTaken } from "./volumes.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { HAS_DATA } from "./content.ts";
+import { pick } from "../../base/pick.ts";
 
 /** Leaves room for the rest of the name. */
 const MAX_NAME_PREFIX = 40;
@@ -64,7 +65,7 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
   });
   requireValidityKept(vm.definition, { ...moved, disks: changed });
   const place = { homeNodeId: volume.nodeId ?? vm.homeNodeId, definitionRevision: tx.index, retryAtMs: 0, rewoundAtMs: tx.atMs };
-  const result = redefineVm(tx, { ...vm, ...place }, { definition: { ...moved, disks: changed } });
+  const result = redefineVm(tx, { ...vm, ...place }, { ...pick(vm, ["nextDefinition"]), definition: { ...moved, disks: changed } });
   tx.putVm(result.state === "failed" ? tx.transitionVm(result, "stopped", msg("disk-replaced", { target })) : result);
   tx.emit("vm.disk", vm.id, name, msg("disk-swapped", { target, volume: volumeName(volume), previous }));
   return { ids: [volume.id] };

@@ -7,7 +7,7 @@ import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { canStartJob, isStopTask } from "../../model/task/flow.ts";
 import { FINISHED_STATES, type Job, type Task, toStoredError } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import type { DiskDefinition, Vm, VmDefinition, VmState } from "../../model/vm/vm.ts";
+import { type DiskDefinition, type Vm, type VmDefinition, type VmState, type Booking } from "../../model/vm/vm.ts";
 import { isNodeLost } from "../node/transitions.ts";
 import { cancelVmTasks, revertToRunning } from "../task/effects.ts";
 import { enqueue, tryUpdateTask, updateTask } from "../task/queue.ts";
@@ -23,11 +23,11 @@ import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { updateGuest } from "../../model/vm/guest.ts";
-import { notRestartableError, requireRestartNode } from "../vm/restartable.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listSources, type Source } from "../../model/volume/sources.ts";
 import { isKnownToExist } from "../../model/volume/users.ts";
+import { notRestartableError, requireRestartBooking } from "../vm/bookings.ts";
 
 /** In these, the switch waits for the VM's next state. */
 const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot", "migrating", "unknown"]);
@@ -51,16 +51,16 @@ export function requireStoppable(tx: Transaction, vm: Vm, force: boolean): void 
 }
 
 /**
- * A VM that is running is stopped for the switch only if it can then start again.
+ * A VM that is running is stopped for the switch only if it can then start again. Returns its place.
  * @param nodeId where the new disks are copied, if that is known
  */
-export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefinition, nodeId: string | null): void {
-  if (vm.claim === null || vm.desired.power === "off") return;
+export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefinition, nodeId: string | null): Booking | null {
+  if (vm.claim === null || vm.desired.power === "off") return null;
   const { instance: _, ...onHosts } = vm;
   const moved: Vm = { ...onHosts, homeNodeId: nodeId ?? vm.homeNodeId };
   const gone = findUnavailableFile(tx, vm, { ...moved, definition });
   if (gone !== undefined) throw notRestartableError(vm, `it would need ${gone}, which may no longer be available`);
-  requireRestartNode(tx, moved, definition);
+  return requireRestartBooking(tx, moved, { definition });
 }
 
 /** A kernel or a disk in place that the VM has stopped using may have been deleted since, if roost does not manage it. Another node lacks its local ones. */
@@ -135,8 +135,9 @@ function switchOrStop(tx: Transaction, task: Task, job: Job): void {
   const force = destination.force === true;
   if (job.state === "sent" || stops.some(({ action }) => !force || action !== "shutdown")) return;
   requireStoppable(tx, vm, force);
-  requireRestartable(tx, vm, { ...(vm.reservedDefinition ?? vm.definition), disks: destination.disks }, task.targetNodeId ?? null);
-  restart(tx, vm, task, force);
+  const definition = { ...(vm.reservedDefinition ?? vm.definition), disks: destination.disks };
+  const booking = requireRestartable(tx, vm, definition, task.targetNodeId ?? null);
+  restart(tx, booking === null ? vm : { ...vm, booking }, task, force);
   beginSwitch(tx, task, job);
 }
 

@@ -105,7 +105,7 @@ const TOGETHER = createResource("policy", {
   target: { kind: "vms", rule: "same-node" },
 });
 
-t.test("a VM is not shut down while an earlier one may take its only node", async (t) => {
+t.test("of two VMs that are shut down together, neither takes the node that the other needs", async (t) => {
   const { world, drain, run, listPlaces } = await setUp((world) =>
     createVms(world, { a: { memoryMib: 1_536, rank: "freeMemoryMib" }, b: { memoryMib: 2_560 } }),
   );
@@ -113,9 +113,9 @@ t.test("a VM is not shut down while an earlier one may take its only node", asyn
   await world.run(10);
   await drain();
   await world.propose({ type: "node.evict", nodeId: "n2", vmId: "a" });
-  await t.rejects(world.propose({ type: "node.evict", nodeId: "n2", vmId: "b" }), /may need the same capacity/);
+  await world.propose({ type: "node.evict", nodeId: "n2", vmId: "b" });
   await run();
-  t.same(listPlaces().slice(0, 2), ["running away", "running here"]);
+  t.same(listPlaces().slice(0, 2), ["running away", "running away"]);
 });
 
 t.test("a same-node group stays with a member that is tied to the node, and returns with it", async (t) => {

@@ -52,8 +52,8 @@ t.test("a plan assigns each device once, and a stopped VM frees its device", asy
   await settle();
   t.same(["a", "b", "c", "d"].flatMap(held).toSorted(), ["n1/0000:00:00.0", "n1/0000:01:00.0", "n2/0000:00:00.0"]);
   t.match(vm("d").pendingReasons, [
-    { code: "host-device", detail: "n3: host device gpu is missing" },
     { code: "host-device-in-use", nodes: 2 },
+    { code: "host-device", detail: "n3: host device gpu is missing" },
   ]);
   const freed = held("a");
   await propose({ type: "vm.desire", vmId: "a", action: "force-shutdown", nodeId: null });

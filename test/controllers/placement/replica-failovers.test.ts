@@ -50,3 +50,11 @@ t.test("the forecast of a second failure does not promise that memory again", as
   const { fates } = forecastFailure(log.state, ["n4"], { zone: null, leaderId: null, whyNoExpiry: () => null });
   t.match(fates, [{ vmId: "web", fate: "waits", why: "not enough capacity" }]);
 });
+
+t.test("a VM that waits for its replica is booked there", async (t) => {
+  const { log } = setUp({ priority: -1 });
+  const { bookings } = planWithReserve(log.state, { vms: ["v"], mode: "batch", kind: "recover", scoring: null }, "seed");
+  log.ok({ type: "vm.place", placements: [], rejections: [], bookings: [...bookings] });
+  log.create("rival", { memoryMib: 2_560 });
+  t.match(log.place("rival", "n3").refused, [{ code: "memory" }]);
+});

@@ -95,8 +95,7 @@ t.test("evicted VMs do not count on the same dedicated CPUs", async (t) => {
   const [a, b] = ["a", "b"].map((name) => {
     log.running(name, "n1", { cpus: 2 });
     const vm = log.vm(name);
-    // The restart applies it.
-    return { ...vm, nextDefinition: { ...vm.definition, cpuPinning: { numa: "any" as const } } };
+    return { ...vm, definition: { ...vm.definition, cpuPinning: { numa: "any" as const } } };
   });
   const evictions = new Evictions(log.state);
   t.ok(evictions.canRestart(b!));

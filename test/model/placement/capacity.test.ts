@@ -2,7 +2,7 @@ import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
 import {
   addVm,
-  sumClaims,
+  sumHolds,
   emptyUsage,
   fits,
   getNodeLimits,
@@ -91,6 +91,6 @@ t.test("a node's claims are summed from the view's index", async (t) => {
     [testNode("n1", {})],
     [testVm("a", { memoryMib: 7, cpus: 2 }, { claim: "n1" }), testVm("b", { memoryMib: 9, cpus: 3 }, { home: "n1", state: "stopped" })],
   );
-  t.same(sumClaims(view, "n1"), { memoryMib: 7, cpus: 2 });
-  t.same(sumClaims(view, "n2"), { memoryMib: 0, cpus: 0 });
+  t.same(sumHolds(view, "n1"), { memoryMib: 7, cpus: 2 });
+  t.same(sumHolds(view, "n2"), { memoryMib: 0, cpus: 0 });
 });

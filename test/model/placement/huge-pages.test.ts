@@ -16,7 +16,7 @@ t.test("a node's huge pages are not overcommitted", async (t) => {
     t.match(rejections, [{ reasons: [{ code: "huge-pages", nodes: 3 }] }]);
   }
   const old = view.vms.get("old")!;
-  const grown = { ...old, nextDefinition: { ...old.definition, memoryMib: 1_152 } };
+  const grown = { ...old, definition: { ...old.definition, memoryMib: 1_152 } };
   t.match(checkCapacity(view, grown, nodes[0]!), { code: "huge-pages" }, "nor by hot-add");
 });
 

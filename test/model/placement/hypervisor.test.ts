@@ -41,7 +41,7 @@ t.test("VMs are placed only on their own hypervisor", async (t) => {
       const onXen = placements.filter(({ nodeId }) => nodeId > "n2").map(({ vmId }) => vmId);
       t.same(onXen.toSorted(), ["v0", "v4", "v8"]);
       // Of the 9 others, 2 × 4 fit.
-      t.match(rejections, [{ reasons: [{ code: "hypervisor", nodes: 2 }] }]);
+      t.match(rejections, [{ reasons: [{ code: "memory" }, { code: "hypervisor", nodes: 2 }] }]);
     }
   log.apply({ type: "vm.place", placements: [{ vmId: "v1", nodeId: "n3", generation: 0 }], rejections: [] });
   t.equal(log.vm("v1").claim, null, "the applier checks it too");

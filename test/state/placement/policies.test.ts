@@ -193,9 +193,9 @@ for (const action of ["restart", "force-restart"] as const)
     log.running("a", "n1");
     log.ok(createResource("policy", policy("p")));
     log.ok({ type: "vm.set", vmId: "a", definition: { ...log.vm("a").definition, cpus: 3 } });
-    log.ok({ type: "node.enable", nodeId: "n1", enabled: false });
+    log.hello("n1", { memoryMib: 512 });
     const restart = { type: "vm.desire", vmId: "a", action, nodeId: null } as const;
     t.match(log.apply(restart).outcome, { fault: { code: "no-suitable-node" } });
-    log.ok({ type: "node.enable", nodeId: "n1", enabled: true });
+    log.hello("n1");
     log.ok(restart);
   });

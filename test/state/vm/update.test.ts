@@ -4,7 +4,7 @@ import { chooseMachineType, countSockets } from "../../../src/model/vm/machine-l
 import { listVmFirewalls } from "../../../src/model/network/firewall.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import { checkPlacement } from "../../../src/model/placement/constraints.ts";
-import { sumClaims, nodeUsage, computeUsage } from "../../../src/model/placement/capacity.ts";
+import { sumHolds, nodeUsage, computeUsage } from "../../../src/model/placement/capacity.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import { msg } from "../../../src/model/messages/message.ts";
 import { mentions } from "../../support/messages.ts";
@@ -79,11 +79,11 @@ t.test("a running VM applies live changes at once, and the rest at its next star
     definition: { protected: true, labels: {} },
     nextDefinition: { protected: true, labels: {}, memoryMib: memoryMib + 512 },
   });
-  // A node that dies loses nothing of it: the VM is recovered as it was asked to be.
+  // A node that dies loses nothing of it: the change stays pending.
   log.suspect("n1");
   log.ok({ type: "node.fence", nodeId: "n1", proof: { kind: "operator", nodeId: "n1", user: "root" } });
-  t.match(log.vm("v"), { state: "recovering", definition: { memoryMib: memoryMib + 512, protected: true } });
-  t.notOk("nextDefinition" in log.vm("v"));
+  t.match(log.vm("v"), { state: "recovering", definition: { memoryMib, protected: true } });
+  t.match(log.vm("v").nextDefinition, { memoryMib: memoryMib + 512 });
   t.same(log.replayed(3), log.state);
 });
 
@@ -320,13 +320,15 @@ t.test("an update is refused if the VM could not start again, the name is taken,
   t.match(log.refused(to(log, "v", { cpus: 2 })), { code: "vm-being-deleted", reason: mentions("v") });
 });
 
-t.test("while a restart is pending, the scheduler and HA count the larger size", (t) => {
+t.test("a pending size counts from the restart on", (t) => {
   const log = cluster();
   log.running("v", "n1");
   const { memoryMib, cpus } = log.vm("v").definition;
   log.ok(to(log, "v", { memoryMib: memoryMib + 512, cpus: cpus + 1 }));
+  t.match(nodeUsage(log.state.usage, "n1"), { memoryMib, cpus });
+  log.ok({ type: "vm.desire", vmId: "v", action: "restart", nodeId: null });
   t.match(nodeUsage(log.state.usage, "n1"), { memoryMib: memoryMib + 512, cpus: cpus + 1 });
-  t.match(sumClaims(log.state, "n1"), { memoryMib: memoryMib + 512, cpus: cpus + 1 });
+  t.match(sumHolds(log.state, "n1"), { memoryMib: memoryMib + 512, cpus: cpus + 1 });
   log.ok(to(log, "v", { memoryMib: memoryMib - 1, cpus }));
   t.match(nodeUsage(log.state.usage, "n1"), { memoryMib, cpus }, "a smaller one counts when it holds");
   t.same(log.state.usage, computeUsage(log.state));
@@ -389,6 +391,7 @@ t.test("vCPUs and memory are added to a running VM if its node has the capacity"
   log.running("v", "n1", { cpus: 1, maxCpus: 4, memoryMib: 128, maxMemoryMib: total });
   log.ok(to(log, "v", { cpus: 2, memoryMib: 256 }));
   t.same(log.events.findLast(({ kind }) => kind === "vm.changed")?.message, msg("vm-changed", { fields: ["cpus", "memory"], pending: [] }));
+  log.sent("v");
   t.equal(reserved(), 256);
   plug(log, "v", ["cpus"]);
   t.match(log.vm("v"), { definition: { cpus: 1, memoryMib: 256 }, nextDefinition: { cpus: 2 } });
@@ -500,13 +503,13 @@ t.test("a size that a start could not provide is withdrawn", async (t) => {
   t.equal(log.state.vdcUsage("default").diskBytes, GIB);
 });
 
-t.test("a pending size does not take the capacity that a neighbor needs in order to restart", async (t) => {
-  const log = CommandLog.withNodes(2);
-  log.running("v", "n1");
-  log.running("tied", "n1", { memoryMib: 2_048, requirements: "name == 'n1'" });
-  t.match(log.apply(to(log, "v", { memoryMib: 3_072 })).outcome, { fault: { code: "node-unsuitable" } });
-  log.ok(to(log, "tied", { requirements: null }));
-  log.ok(to(log, "v", { memoryMib: 3_072 }));
+t.test("a hot-add stays pending if another VM has taken the capacity since it was requested", async (t) => {
+  const log = cluster();
+  log.running("v", "n1", { maxMemoryMib: 4_096 });
+  log.ok(to(log, "v", { memoryMib: 4_096 }));
+  log.running("w", "n1");
+  plug(log, "v");
+  t.match(log.vm("v"), { definition: { memoryMib: 1_024 }, nextDefinition: { memoryMib: 4_096 } });
 });
 
 t.test("two restarts do not count on the same capacity", async (t) => {
@@ -523,6 +526,6 @@ t.test("two restarts do not count on the same capacity", async (t) => {
     for (const id of ["a", "b"]) log.ok(to(log, id, { ...changes, cpus: 3 }));
     const restart = { type: "vm.desire", action: "restart", nodeId: null } as const;
     log.ok({ ...restart, vmId: "a" });
-    t.match(log.apply({ ...restart, vmId: "b" }).outcome, isRefused ? { fault: { code: "competing-restart" } } : { ok: true });
+    t.match(log.apply({ ...restart, vmId: "b" }).outcome, isRefused ? { fault: { code: "no-suitable-node" } } : { ok: true });
   }
 });

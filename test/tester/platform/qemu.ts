@@ -10,6 +10,9 @@ import type { LockMode } from "./filesystem.ts";
 import { type Blocks, Image, openNbd, type ReadableDisk } from "./image.ts";
 import { type Machine, Process } from "./kernel.ts";
 
+/** Stands for any hardware that passes validation, and that QEMU refuses. */
+export const REFUSED_CPUS = 5;
+
 export function listQemus(machine: Machine): Qemu[] {
   return [...machine.processes].filter((process) => process instanceof Qemu);
 }
@@ -33,11 +36,12 @@ export class Qemu extends Process {
   /** The guest's file systems are frozen. */
   isFrozen = false;
 
-  /** @throws if a file is missing or locked */
-  constructor(machine: Machine, domain: StoredDomain, { boot, disks, firmware, tpm }: DomainSpec) {
+  /** @throws if a file is missing or locked, or for `REFUSED_CPUS` */
+  constructor(machine: Machine, domain: StoredDomain, { boot, disks, firmware, tpm, cpus }: DomainSpec) {
     super(machine, "qemu");
     this.domain = domain;
     try {
+      if (cpus === REFUSED_CPUS) throw precondition("qemu-failed", `invalid CPU topology for ${cpus} vCPUs`);
       if (boot !== null && isNamedFile(boot.kernelPath)) this.kernel = this.#readKernel(boot.kernelPath);
       for (const disk of disks) this.plug(disk);
       for (const [target, address] of Object.entries({ nvram: firmware?.nvram, tpm: tpm?.state }))

@@ -213,6 +213,7 @@ function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules, relations: [stri
       ["Cloud", formatInstance(vm.instance)],
       ["Allowed clouds", definition?.clouds.join(", ") ?? ""],
       ["Node", vm.nodeId === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
+      ["Booked on", vm.bookedNode],
       ["Home node", vm.homeNode],
       ["Guest agent", formatGuest(vm)],
       ["Quiesced", formatQuiesced(vm)],

@@ -351,7 +351,7 @@ export interface Vm__Output {
   tasks: string[];
   /** What the VM is waiting for, if anything. */
   waitingFor: string;
-  /** The definition that takes effect after the next restart. Unset if no restart is pending. */
+  /** The definition that takes effect when you restart or stop the VM. Unset if no restart is pending. */
   nextDefinition: VmDefinition__Output | null;
   /** The fields in which `next_definition` differs, by their YAML names. */
   restartPendingFields: string[];
@@ -385,6 +385,8 @@ export interface Vm__Output {
   /** Host memory that it needs beyond its guest's. It counts toward a node's memory_used_mib, but not in quotas or prices. Unset if it has none. */
   overheadMib?: number | undefined;
   _overheadMib?: "overheadMib" | undefined;
+  /** The name of the node on which capacity is kept for its next run, while it restarts or waits to. Empty otherwise. */
+  bookedNode: string;
 }
 export type Vm = Sent<Vm__Output>;
 

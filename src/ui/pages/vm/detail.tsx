@@ -142,10 +142,11 @@ function Header({ vm }: { vm: Vm }): JSX.Element {
       )}
       {vm.restartPendingFields.length > 0 && (
         <p>
-          <StatusBadge shape="wait">Restart pending:</StatusBadge> changes to {formatNames(vm.restartPendingFields, 9)} take effect after
-          the next restart.
+          <StatusBadge shape="wait">Restart pending:</StatusBadge> changes to {formatNames(vm.restartPendingFields, 9)} take effect when you
+          restart or stop the VM.
         </p>
       )}
+      {vm.bookedNode !== "" && <p>Capacity for its next start is booked on {vm.bookedNode}.</p>}
       {refused}
     </>
   );
