@@ -1295,6 +1295,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Job.slot": "The slot pool that it occupies, if any.",
   "Job.state": "One of: waiting, sent, done, failed, unknown, skipped, undo-waiting, undo-sent, undone.",
   "Job.undo": "The action that rolls it back, if any.",
+  "JobProgress.throttlePercent": "For a live migration: the percentage of their time that the guest's vCPUs are held back so that it can finish.",
   "JobProgress.total": "0 if unknown.",
   "JobProgress.unit": "One of: bytes, percent.",
   "JoinRequest.certificateRequest": "PKCS#10 in PEM. The private key never leaves the node.",

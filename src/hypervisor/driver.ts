@@ -99,7 +99,7 @@ export interface CoreSession {
   list(): Promise<DomainStatus[]>;
   /** Defines the domain. For libvirt's transient domains, this only stores what `start` needs. */
   define(spec: DomainSpec): Promise<void>;
-  /** Forgets a defined domain that is not running. Succeeds if there is none. */
+  /** Forgets a defined domain that is not running, once it has returned its memory, locks and devices. Succeeds if there is none. */
   undefine(ref: DomainRef): Promise<void>;
   /** Starts the domain. With `paused` its CPUs do not run until `resume` (start paused, check the claim, resume). */
   start(ref: DomainRef, options: { paused: boolean } & StartLimit): Promise<void>;
@@ -304,6 +304,8 @@ export interface OutgoingMigration {
    * abort, the domain keeps running here. If libvirt cannot tell how far it got, the domain is paused and needs `resume`.
    */
   push(ticket: Uint8Array, openChannel: OpenChannel, options: PushOptions): Promise<Uint8Array>;
+  /** Changes `downtimeMs` during `push`. Absent if the driver never throttles. */
+  setDowntime?(downtimeMs: number): Promise<void>;
   /** Aborts the migration, in any state. A domain that `push` has paused stays paused. */
   close(): Promise<void>;
 }
@@ -357,6 +359,8 @@ export interface PushProgress {
   /** Bytes sent so far, and bytes that are still to be sent. A guest that writes increases the latter. */
   sentBytes: number;
   leftBytes: number;
+  /** The share of their time that the vCPUs are held back. Absent: none. */
+  throttlePercent?: number;
 }
 
 export interface DomainRef {

@@ -182,7 +182,17 @@ const RULES = {
   "vm.migrateDowntimeMs": {
     ...duration("300ms", { min: "10ms", max: "1m" }),
     about:
-      "Maximum time that a guest is paused at the end of a live migration. A guest that writes to memory too fast to meet this limit is throttled.",
+      "How long a guest may be paused at the end of a live migration. A guest that writes to memory too fast to meet this target is throttled.",
+  },
+  "vm.migrateMaxDowntimeMs": {
+    ...duration("2s", { min: "10ms", max: "1m" }),
+    storedOnlyIfSet: true,
+    about: "Limit up to which `vm.migrateDowntimeMs` is raised for a guest that is throttled by 70% or more.",
+  },
+  "vm.migrateThrottleTimeoutMs": {
+    ...duration("1m", { min: "10s", max: "1h" }),
+    storedOnlyIfSet: true,
+    about: "How long a live migration may throttle a guest by 90% or more. When it expires, the VM stays on its node at full speed.",
   },
   "vm.migrateMibps": {
     ...numberWithin(0, { min: 0, max: 100_000 }),

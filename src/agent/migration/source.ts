@@ -3,11 +3,11 @@ import http2 from "node:http2";
 import type { IncomingHttpHeaders } from "node:http2";
 import { setTimeout as sleep } from "node:timers/promises";
 import { asRoostError, conflict, RoostError, unavailable } from "../../base/errors.ts";
-import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
+import { ANY_OPERATIONAL, ignore, logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { abortable, withTimeout } from "../../base/async/timeout.ts";
-import type { DomainRef, Driver, OpenChannel, PushProgress, Session } from "../../hypervisor/driver.ts";
+import type { DomainRef, Driver, OpenChannel, OutgoingMigration, PushProgress, Session } from "../../hypervisor/driver.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import { allowForSlowNodes } from "../../model/ha/timing.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -17,6 +17,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readBacklog } from "../vm/console/serial-output.ts";
 import type { Tunnels } from "../transfer/transport.ts";
+import { Convergence } from "./convergence.ts";
 import { chooseStreams, MIGRATION_METHOD, MigrationWire } from "./protocol.ts";
 import { requireSafeToClose } from "../vm/disks/only-copy.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
@@ -122,7 +123,15 @@ export async function sendMigration(
       let flows: Flows = {};
       const readFlows = async (): Promise<void> => void (flows = (await deps.flows?.readFlows(vm)) ?? {});
       const firstRead = readFlows();
-      const ended = AbortSignal.any([signal, wire.closed, late, tunnelLost.signal]);
+      const convergence = steerConvergence(new Convergence(settings), emigration, log);
+      const report = throttleProgress(
+        () => performance.now(),
+        (progress) => {
+          log.info("pushing", { ...progress });
+          reportProgress(deps, vm.id, toJobProgress(progress, target.name, disks.length > 0), log);
+        },
+      );
+      const ended = AbortSignal.any([signal, wire.closed, late, tunnelLost.signal, convergence.givenUp]);
       const bandwidth = settings["vm.migrateMibps"];
       const receipt = await emigration.push(fromBase64(ticket), openTunnel(tunnel), {
         signal: ended,
@@ -130,13 +139,10 @@ export async function sendMigration(
         bandwidthMibPerSecond: bandwidth === 0 ? null : bandwidth,
         downtimeMs: settings["vm.migrateDowntimeMs"],
         generation: migration.claim.generation,
-        progress: throttleProgress(
-          () => performance.now(),
-          (progress) => {
-            log.info("pushing", { ...progress });
-            reportProgress(deps, vm.id, toJobProgress(progress, target.name, disks.length > 0), log);
-          },
-        ),
+        progress: (progress) => {
+          convergence.observe(progress);
+          report(progress);
+        },
       });
       const transferMs = Math.round(performance.now() - pushStartedMs);
       // The guest is paused now, so with many flows the first reading must do.
@@ -167,6 +173,22 @@ export async function sendMigration(
   }
 }
 
+function steerConvergence(
+  convergence: Convergence,
+  emigration: OutgoingMigration,
+  log: Logger,
+): { observe(progress: PushProgress): void; givenUp: AbortSignal } {
+  const giveUp = new AbortController();
+  const observe = ({ throttlePercent = 0 }: PushProgress): void => {
+    const step = convergence.observe(throttlePercent, performance.now());
+    if (step.kind === "give-up") giveUp.abort(step.error);
+    if (step.kind !== "raise") return;
+    log.info("the migration is not converging; raising its downtime", { throttlePercent, downtimeMs: step.downtimeMs });
+    emigration.setDowntime?.(step.downtimeMs).catch(logFailure(log, "failed to raise the migration's downtime"));
+  };
+  return { observe, givenUp: giveUp.signal };
+}
+
 /** Reports the progress, at most every five seconds. The first report also comes after five seconds, so a short migration reports nothing. */
 export function throttleProgress(nowMs: () => number, tell: (progress: PushProgress) => void): (progress: PushProgress) => void {
   let reportedMs = nowMs();
@@ -190,12 +212,13 @@ function reportProgress(deps: SourceDeps, vmId: string, progress: JobProgress, l
 }
 
 /** A guest that dirties memory adds to the total, so the percentage may decrease. */
-function toJobProgress({ sentBytes, leftBytes }: PushProgress, target: string, hasDisks: boolean): JobProgress {
+function toJobProgress({ sentBytes, leftBytes, throttlePercent }: PushProgress, target: string, hasDisks: boolean): JobProgress {
   return {
     what: `copying ${hasDisks ? "disks and " : ""}memory to ${target}`,
     done: sentBytes,
     total: sentBytes + leftBytes,
     unit: "bytes",
+    ...(throttlePercent !== undefined && { throttlePercent }),
   };
 }
 

@@ -72,6 +72,6 @@ function toError(error: StoredError | null): TaskError | null {
   return error === null ? null : { code: error.code, message: formatText(error.message), hint: formatText(error.hint) };
 }
 
-function toProgress({ what, done, total, unit }: NonNullable<Task["jobs"][number]["progress"]>): JobProgress {
-  return { description: formatText(what), done, total: total ?? 0, unit };
+function toProgress({ what, done, total, unit, throttlePercent = 0 }: NonNullable<Task["jobs"][number]["progress"]>): JobProgress {
+  return { description: formatText(what), done, total: total ?? 0, unit, throttlePercent };
 }

@@ -33,7 +33,8 @@ export function formatProgress({ progress }: Pick<Job__Output, "progress">): str
   if (progress === null) return "";
   const amount = (value: number): string => (progress.unit === "bytes" ? formatBytes(value) : `${value}%`);
   const share = progress.total > 0 && progress.unit === "bytes" ? `, ${Math.floor((progress.done / progress.total) * 100)}%` : "";
-  return `${progress.description}: ${amount(progress.done)}${progress.total > 0 && progress.unit === "bytes" ? ` of ${amount(progress.total)}` : ""}${share}`;
+  const throttle = progress.throttlePercent > 0 ? `; guest throttled by ${progress.throttlePercent}%` : "";
+  return `${progress.description}: ${amount(progress.done)}${progress.total > 0 && progress.unit === "bytes" ? ` of ${amount(progress.total)}` : ""}${share}${throttle}`;
 }
 
 /** `, 12.5 MiB/s, 1m20s left`; empty if unknown. */

@@ -67,6 +67,7 @@ export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef, 
       if (over) throw precondition("migration-aborted", "the migration was aborted");
       return await push(context, ref, dom, decodeHandshake(ticket), openChannel, { ...options, disks });
     },
+    setDowntime: (downtimeMs) => setDowntime(context, dom, downtimeMs),
     close: () => {
       // Without CHANGE_PROTECTION a BEGIN leaves nothing behind, and a migration that has ended has cleaned up.
       over = true;
@@ -95,8 +96,7 @@ async function push(
     const diskPath = await openDiskChannel?.({ socketPath: getSocketPath(place, "d", dom.name), owner });
     if (disks.length > 0 && diskPath === undefined)
       throw precondition("migration-failed", "the target node did not accept the VM's local disks");
-    // QEMU goes on until the rest can be sent within this time.
-    await client.call("DOMAIN_MIGRATE_SET_MAX_DOWNTIME", { dom, downtime: BigInt(downtimeMs), flags: 0 });
+    await setDowntime(context, dom, downtimeMs);
     const params = [stringParam("migrate_uri", `unix://${path}`), ...parallelParams(streams), ...diskParams(disks, diskPath)];
     if (bandwidthMibPerSecond !== null)
       params.push({ field: "bandwidth", value: { type: constants.VIR_TYPED_PARAM_ULLONG, value: BigInt(bandwidthMibPerSecond) } });
@@ -114,6 +114,11 @@ async function push(
   } finally {
     await removeTree(place);
   }
+}
+
+/** QEMU goes on until the rest can be sent within this time. */
+async function setDowntime({ client }: LibvirtDriverContext, dom: NonnullDomain, downtimeMs: number): Promise<void> {
+  await client.call("DOMAIN_MIGRATE_SET_MAX_DOWNTIME", { dom, downtime: BigInt(downtimeMs), flags: 0 });
 }
 
 /** Rolls back a finished migration, so that the guest continues here. False if this driver knows of none. */
@@ -264,7 +269,12 @@ export function pollProgress(
       const stats = await query.catch(ignore("RoostError", null));
       if (stats === null || signal.aborted) continue;
       const number = (field: string): number => Number(stats.params.find((param) => param.field === field)?.value.value ?? 0);
-      progress({ sentBytes: number("data_processed"), leftBytes: number("data_remaining") });
+      const throttlePercent = number("auto_converge_throttle");
+      progress({
+        sentBytes: number("data_processed"),
+        leftBytes: number("data_remaining"),
+        ...(throttlePercent > 0 && { throttlePercent }),
+      });
     }
   };
   runInBackground("polling a job's progress", poll());

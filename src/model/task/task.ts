@@ -53,6 +53,8 @@ export interface JobProgress<T extends Text = string> {
   /** null: not known. */
   total: number | null;
   unit: "bytes" | "percent";
+  /** For a live migration: the share of their time that the guest's vCPUs are held back. Absent: none. */
+  throttlePercent?: number;
 }
 
 export const jobProgressSchema = objectSchema<JobProgress>({
@@ -60,6 +62,7 @@ export const jobProgressSchema = objectSchema<JobProgress>({
   done: number,
   total: nullable(number),
   unit: oneOf("bytes", "percent"),
+  throttlePercent: optional(number),
 });
 
 export interface Job {

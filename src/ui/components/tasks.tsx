@@ -18,10 +18,14 @@ export function describeTask(task: Task__Output): string {
 }
 
 /** The progress of the running job, or null if it reports none. */
-function taskProgress(task: Task__Output): { percent: number; what: string } | null {
+function taskProgress(task: Task__Output): { percent: number; what: string; throttlePercent: number } | null {
   const progress = task.jobs.find(({ state }) => state === "sent")?.progress;
   if (progress === null || progress === undefined || progress.total === 0) return null;
-  return { percent: Math.round((progress.done / progress.total) * 100), what: progress.description };
+  return {
+    percent: Math.round((progress.done / progress.total) * 100),
+    what: progress.description,
+    throttlePercent: progress.throttlePercent,
+  };
 }
 
 /** Why an open task is waiting, or an empty string. */
@@ -59,6 +63,7 @@ export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
           <Prose text={reason} />
         </span>
       )}
+      {progress !== null && progress.throttlePercent > 0 && <span class="soft">Guest throttled by {progress.throttlePercent}%</span>}
       {progress !== null && <progress value={progress.percent} max={100} aria-label={`${describeTask(task)}: ${progress.what}`} />}
     </li>
   );

@@ -95,7 +95,9 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
     label: "On host shutdown",
     choices: { migrate: "Migrate VMs", shutdown: "Shut down VMs", leave: "Let the host stop VMs" },
   },
-  "vm.migrateDowntimeMs": { ...migration, advanced, label: "Maximum migration downtime" },
+  "vm.migrateDowntimeMs": { ...migration, advanced, label: "Target migration downtime" },
+  "vm.migrateMaxDowntimeMs": { ...migration, advanced, label: "Maximum migration downtime" },
+  "vm.migrateThrottleTimeoutMs": { ...migration, advanced, label: "Migration throttle timeout" },
   "vm.migrateTimeoutMs": { ...migration, advanced, label: "Migration timeout" },
   "host.shutdownLimitMs": { ...migration, advanced, label: "Host shutdown timeout" },
 

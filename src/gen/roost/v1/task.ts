@@ -147,6 +147,8 @@ export interface JobProgress__Output {
   total: number;
   /** One of: bytes, percent. */
   unit: "bytes" | "percent";
+  /** For a live migration: the percentage of their time that the guest's vCPUs are held back so that it can finish. */
+  throttlePercent: number;
 }
 export type JobProgress = Sent<JobProgress__Output>;
 
