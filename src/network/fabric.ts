@@ -132,6 +132,8 @@ export interface GuestNic {
   ip: string;
   /** A cloud VM. It shares `port` and `mac` with its cloud gateway, so only its address tells its packets apart. */
   isBehindGateway?: true;
+  /** The port of an edge, which may come up only after the keeper has confirmed its claim. So may a cloud gateway's. */
+  isEdge?: true;
   extra?: ExtraAddresses;
   /** On a dual-stack network. */
   ip6?: string;
@@ -199,7 +201,7 @@ export interface Fabric {
    */
   apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>>;
   /** Calls back when another program may have changed what `apply` has made. Ends at the signal, or when it cannot watch. Never throws. */
-  watch?(changed: () => void, signal: AbortSignal): Promise<void>;
+  watch?(changed: (what: HostChange) => void, signal: AbortSignal): Promise<void>;
   /** By network ID: what the last `apply` had to skip, although VMs can use the network. */
   readonly warnings?: ReadonlyMap<string, string>;
   /** Why the last `apply` could not load the rules; empty if they are in force. */
@@ -240,3 +242,6 @@ export const outboundOnlyFabric: Fabric = {
       ),
     ),
 };
+
+/** What another program has changed: the firewall rules, or the network interfaces. */
+export type HostChange = "rules" | "links";

@@ -228,11 +228,13 @@ function floodSteps(
   ];
 }
 
-/** The hypervisor attaches NICs to the bridge. If the bridge was deleted and recreated, they are reattached here. */
+/** The hypervisor attaches NICs to the bridge and brings them up. This repeats that if the bridge was recreated, or another program has undone it. */
 function nicSteps(network: LocalNetwork, nics: readonly GuestNic[], there: ReadonlyMap<string, Link>): string[] {
   const { bridge } = interfaceNames(network);
-  return nics.flatMap(({ port, number }) => {
+  return nics.flatMap(({ port, number, isEdge, isBehindGateway }) => {
     const found = number === network.number ? there.get(port) : undefined;
-    return found === undefined ? [] : portSteps(port, found, bridge);
+    if (found === undefined) return [];
+    const isLeftAlone = isEdge === true || isBehindGateway === true || found.flags?.includes("UP") !== false;
+    return [...portSteps(port, found, bridge), ...(isLeftAlone ? [] : [`link set dev ${port} up`])];
   });
 }

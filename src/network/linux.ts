@@ -16,9 +16,10 @@ import { ProgramError } from "../base/process/run.ts";
 import { formatList } from "../base/text/words.ts";
 import { rangesOverlap, parseCidr } from "../model/network/ipv4.ts";
 import { formatPort } from "../model/network/port-forward.ts";
-import type { Fabric, Flows, LocalNetwork, NodeNetworks, ObservedLease } from "./fabric.ts";
+import type { Fabric, Flows, HostChange, LocalNetwork, NodeNetworks, ObservedLease } from "./fabric.ts";
 import { FirewallLoader } from "./firewall/loader.ts";
 import { FlushGuard, watchRules } from "./flush-guard.ts";
+import { watchLinks } from "./link-watch.ts";
 import { findBlockingFirewalls } from "./host-firewalls.ts";
 import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
 import { checkSubnetConflict6, ipv6RollbackScript, ipv6SetupScript, listHostSubnets6 } from "./ipv6-host.ts";
@@ -133,11 +134,16 @@ export class LinuxFabric implements Fabric {
     }
   }
 
-  async watch(changed: () => void, signal: AbortSignal): Promise<void> {
-    const lines = streamLines("nft", ["monitor", "chains"], { privileges: PRIVILEGES.networkTool, enter: this.#enter, signal });
-    await watchRules(lines, this.#clock, changed).catch((thrown: unknown) =>
-      this.#log.warn("cannot monitor the host firewall; checking it every 30s instead", { reason: describeProblem(thrown) }),
-    );
+  async watch(changed: (what: HostChange) => void, signal: AbortSignal): Promise<void> {
+    const options = { privileges: PRIVILEGES.networkTool, enter: this.#enter, signal };
+    const warn = (what: string) => (thrown: unknown) =>
+      this.#log.warn(`cannot monitor the ${what}; checking it every 30s instead`, { reason: describeProblem(thrown) });
+    await Promise.all([
+      watchRules(streamLines("nft", ["monitor", "chains"], options), this.#clock, () => changed("rules")).catch(warn("host firewall")),
+      watchLinks(streamLines("ip", ["-oneline", "monitor", "link"], options), this.#clock, () => changed("links")).catch(
+        warn("host network"),
+      ),
+    ]);
   }
 
   async listObservedLeases(): Promise<ObservedLease[]> {

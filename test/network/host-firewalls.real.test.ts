@@ -1,6 +1,7 @@
 /** Other programs change the host's rules: roost notices it at once, and says what a closed firewall needs. */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
+import { nicPortName } from "../../src/model/network/network.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { INNER, Site } from "./site.ts";
 import { createFirewall, createNetwork } from "../support/cluster/commands.ts";
@@ -45,15 +46,24 @@ t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
   t.equal(await listHandles(), handles, "current rules are not reloaded");
 
   const ending = new AbortController();
-  let changes = 0;
-  const watching = site.fabrics[0]?.watch(() => (changes += 1), ending.signal);
+  const changes = new Set<string>();
+  const watching = site.fabrics[0]?.watch((what) => changes.add(what), ending.signal);
   // Again and again, because nothing tells when the watch has begun.
   const flush = async (): Promise<boolean> => {
     await site.apply();
     await site.sh("h1", "nft flush ruleset");
-    return changes > 0;
+    return changes.has("rules");
   };
   await t.resolves(waitFor("a sign of the change", flush, 30_000, { everyMs: 300 }), "a flush is noticed");
+
+  await site.apply();
+  for (const damage of ["down", "nomaster"]) {
+    changes.clear();
+    await site.sh("h1", `ip link set dev ${nicPortName(site.log.vm("web").definition.nics[0]!)} ${damage}`);
+    await waitFor("a sign of the change", async () => changes.has("links"), 30_000);
+    await site.apply();
+    t.match(await site.dhcp("web"), "10.200.0.1", `a guest's port is repaired after \`ip link set ${damage}\``);
+  }
   ending.abort();
   await watching;
 });

@@ -103,6 +103,14 @@ t.test("VMs whose bridge was deleted are attached to the new one", async (t) => 
   t.ok(ip.includes("link set dev rg0a000007 master roost2"));
 });
 
+t.test("a VM's port that is down is brought up, but not an edge's, which waits for the keeper", async (t) => {
+  const nic = { port: "rg0a000007", number: 2, mac: "02:00:0a:00:00:07", ip: "10.0.0.7" };
+  const links = [...LINKS, { ifname: nic.port, mtu: 1_450, flags: [], master: "roost2" }];
+  t.same(planLinks({ ...wanted, nics: [nic] }, links, FDB).ip, ["link set dev rg0a000007 up"]);
+  t.same(planLinks({ ...wanted, nics: [{ ...nic, isEdge: true }] }, links, FDB).ip, []);
+  t.same(planLinks({ ...wanted, nics: [{ ...nic, isBehindGateway: true }] }, links, FDB).ip, []);
+});
+
 t.test("without networks, all of roost's links are deleted, and no others", async (t) => {
   t.same(planLinks({ ...wanted, networks: [] }, LINKS, FDB), {
     ip: ["link delete dev roost2", "link delete dev roost2-vx", "link delete dev roost2-ip"],

@@ -50,6 +50,8 @@ interface Instance extends LocalEdge, ClaimFile, ReturnType<EdgeReconcilerDeps["
   startedMs: number;
   failingSinceMs?: number;
   announceUntilMs?: number;
+  /** Other software may have changed its ports since its last `start` began. */
+  needsRepair?: boolean;
 }
 
 const CLAIM_FILE = "claim.json";
@@ -142,6 +144,12 @@ export class EdgeReconciler {
     this.#loop?.wake();
   }
 
+  /** Connects all ports again, and does not wait for the next resync. */
+  repair(): void {
+    for (const local of this.#locals.values()) local.needsRepair = true;
+    this.requestReconcile();
+  }
+
   async #reconcile(signal: AbortSignal): Promise<Requeue> {
     const { nodeId, run, store } = this.#deps;
     const ids = new Set([...this.#locals.keys(), ...listNodeEdges(store.view(), nodeId).map(({ id }) => id)]);
@@ -198,6 +206,7 @@ export class EdgeReconciler {
     const isNew = !this.#locals.has(id);
     const local = this.#locals.get(id) ?? this.#track(id, claim, false);
     const { namespace, service } = local;
+    local.needsRepair = false;
     try {
       if (isNew) await mkdir(namespace.dir, { recursive: true, mode: 0o755 });
       if (isNew) await writeFile(join(namespace.dir, CLAIM_FILE), `${JSON.stringify(claim)}\n`);
@@ -233,7 +242,7 @@ export class EdgeReconciler {
     const local = this.#locals.get(edge.id)!;
     const service = local.service!;
     const ports = listNamespacePorts(store.view(), edge);
-    if (clock.monotonicMs() - local.startedMs >= RESYNC_MS) return await this.#start(edge);
+    if (local.needsRepair === true || clock.monotonicMs() - local.startedMs >= RESYNC_MS) return await this.#start(edge);
     if (await this.#giveUpIfBroken(edge, ports)) return;
     // If it fails, the ports are gone, and the next pass notices.
     if (clock.monotonicMs() < (local.announceUntilMs ?? 0))

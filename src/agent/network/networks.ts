@@ -20,7 +20,7 @@ import { PEERING } from "../../model/resources/peering.ts";
 import { VDC } from "../../model/resources/vdc.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
-import type { Fabric, Flows, NodeNetworks } from "../../network/fabric.ts";
+import type { Fabric, Flows, HostChange, NodeNetworks } from "../../network/fabric.ts";
 import type { Event } from "../../state/outcome.ts";
 import { describeIgnoredForwards, desiredNetworks } from "./reconcile.ts";
 import { stringifyShared } from "../../base/shared-json.ts";
@@ -96,6 +96,7 @@ export class NetworkReconciler {
   #resyncAtMs = Infinity;
   readonly #stopping = new AbortController();
   #notifyChange = (): void => {};
+  #notifyLinksChanged = (): void => {};
 
   constructor(deps: NetworksDeps) {
     this.#deps = deps;
@@ -104,6 +105,11 @@ export class NetworkReconciler {
   /** Calls the listener when `statuses` or `wireguardKey` changes. */
   onChange(listener: () => void): void {
     this.#notifyChange = listener;
+  }
+
+  /** Calls the listener when another program has taken an interface down, or out of its bridge. */
+  onLinksChanged(listener: () => void): void {
+    this.#notifyLinksChanged = listener;
   }
 
   /** Resolves once the networks in the local state exist. From then on, they follow the state. */
@@ -123,7 +129,10 @@ export class NetworkReconciler {
         resyncMs: LINK_POLL_MS,
         reconcile: () => this.#pollLinks(checkLink),
       });
-    const resync = (): void => this.#requestResync();
+    const resync = (what: HostChange): void => {
+      this.#requestResync();
+      if (what === "links") this.#notifyLinksChanged();
+    };
     runInBackground("watching the host's network", fabric.watch?.(resync, this.#stopping.signal));
     await this.#loop.settled();
   }

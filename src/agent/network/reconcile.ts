@@ -255,7 +255,7 @@ function listEdgePorts(view: View, nodeId: string): GuestNic[] {
   const ports = sortedRows(view.edges).flatMap((edge) => (edge.nodeId === nodeId ? edge.ports : []));
   return ports.flatMap(({ networkId, ip, mac, sources }) => {
     const network = view.networks.get(networkId);
-    return network === undefined ? [] : [{ port: tapName(ip), number: network.number, mac, ip, sources }];
+    return network === undefined ? [] : [{ port: tapName(ip), number: network.number, mac, ip, sources, isEdge: true }];
   });
 }
 

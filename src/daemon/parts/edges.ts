@@ -39,6 +39,7 @@ export async function openEdges(
     log,
   });
   await edges.load();
+  networks.onLinksChanged(() => edges.repair());
   stopping.onStop(async () => {
     await edges.stop();
     if (shouldStopWithCluster(store.view(), { nodeId, run: deps.run })) await edges.remove();

@@ -149,6 +149,17 @@ for (const isAdopted of [false, true])
     t.notOk(calls.includes("activate"));
   });
 
+t.test("ports that another program has changed are connected again at once, after the keeper has confirmed", async (t) => {
+  const { calls, open, edge, until } = await setUp(t);
+  const reconciler = await open();
+  reconciler.start();
+  await until("a report", () => edge()?.status !== undefined);
+  calls.length = 0;
+  reconciler.repair();
+  await until("the repair", () => calls.includes("activate"));
+  t.strictSame(calls, ["register", "networks", "confirm", "activate"]);
+});
+
 t.test("a new agent does not adopt ports that the last one left unfinished", async (t) => {
   const { calls, hooks, open, edge, until } = await setUp(t);
   const first = await open();
