@@ -391,6 +391,8 @@ export interface PoolMembers {
   ownNumber: number;
   /** The nodes that are not responding, or have lost the pool. */
   listFailed(): string[];
+  /** True if an eviction of the node would pause guests, and no failover from it needs one anyway. Absent: none would. */
+  hasGuestsToSpare?(nodeId: string): boolean;
   isRemoved(nodeId: string): boolean;
   /** Whether its claim has been released, or ended by a proof. Like a removal, that is final. */
   hasEnded(holder: VolumeHolder): boolean;

@@ -4,7 +4,7 @@ import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { isPoolAllowedOn } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { isFailingOver, type Vm } from "../../model/vm/vm.ts";
 import type { PoolMembers, VolumeHolder } from "../../storage/pool.ts";
 import { vmOwner } from "../../model/volume/names.ts";
 
@@ -29,6 +29,13 @@ export function describeMembers(store: Pick<Store, "view" | "read">, nodeId: str
   return {
     ownNumber: view().nodes.get(nodeId)?.peerId ?? 0,
     listFailed: () => [...view().nodes.values()].filter((node) => !isResponsive(node) || !hasPool(node)).map(({ id }) => id),
+    hasGuestsToSpare(id) {
+      const name = view().pools.get(poolId)?.name;
+      const volumes = [...view().volumes.values()].filter(({ pool }) => pool === name);
+      const users = volumes.flatMap(({ vmId }) => view().vms.get(vmId ?? "") ?? []);
+      const isAwaited = users.some((vm) => isFailingOver(vm) && vm.failover?.fromNodeId === id);
+      return !isAwaited && users.some(({ claim }) => claim?.nodeId === id);
+    },
     isRemoved(id) {
       const node = view().nodes.get(id);
       if (node !== undefined) return node.state === "removed";

@@ -21,7 +21,7 @@ import { requirePool, poolsHealthy, cleanDisks, prepareDisks, type PrepareOption
 import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vm/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vm/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vm/operations.ts";
-import { detachVolumes, recordClients } from "../../agent/vm/disks/pool-access.ts";
+import { DETACH_RETRIES_MS, detachVolumes, recordClients } from "../../agent/vm/disks/pool-access.ts";
 import { DiskRescuer } from "../../agent/vm/disks/rescue.ts";
 import { createPoolSurveyor } from "../../agent/pool/survey.ts";
 import { createImageExtender } from "../../agent/vm/disks/extend-images.ts";
@@ -513,7 +513,8 @@ function createVmVolumes(
         .catch(logFailure(context.log, "failed to measure a VM's volumes")),
     recordOverlays: (vmId) => overlays.record(vmId),
     recordClients: ({ vmId, generation }) => recordClients(pools.byName.values(), { owner: vmOwner(vmId), generation }, context.log),
-    detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),
+    detach: ({ vmId, generation }) =>
+      detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context, DETACH_RETRIES_MS),
     poolsHealthy: async (vm) => exports.isServing(vm) && (await poolsHealthy(vm, pools.byName)),
     waitForWrites: waitForPendingWrites,
   };

@@ -18,10 +18,18 @@ export async function readRaidHealth(group: Pick<VolumeGroup, "name" | "report">
     const images = [...volumes.keys()].filter((other) => other.startsWith(`${name}_rimage_`) && /_rimage_\d+$/.test(other));
     const isIntact = (part: string): boolean => volumes.has(part) && volumes.get(part)!.lv_health_status !== "partial";
     const failed = images.filter((image) => !isIntact(image) || !isIntact(image.replace(/_rimage_(?=\d+$)/, "_rmeta_")));
-    return failed.length > 0 && failed.length <= countTolerated(volume.segtype, images.length) ? "degraded" : "lost";
+    const numbers = failed.map((image) => Number(image.slice(image.lastIndexOf("_") + 1)));
+    return failed.length > 0 && hasAllData(volume.segtype, images.length, numbers) ? "degraded" : "lost";
   };
   const parts = [judge(`${thinPool}_tdata`), judge(`${thinPool}_tmeta`)];
   return parts.includes("lost") ? "lost" : parts.includes("degraded") ? "degraded" : "healthy";
+}
+
+function hasAllData(segmentType: string, images: number, failed: readonly number[]): boolean {
+  // LVM's RAID 10 mirrors image 0 to 1, 2 to 3, and so on. With an odd number of images, the copies overlap in another way.
+  const isPaired = /^raid10(?:_near)?$/.test(segmentType) && images % 2 === 0;
+  if (isPaired) return new Set(failed.map((image) => Math.floor(image / 2))).size === failed.length;
+  return failed.length <= countTolerated(segmentType, images);
 }
 
 /** How many images may fail, whichever they are. */

@@ -19,7 +19,7 @@ import type { PoolMembers } from "../pool.ts";
 import { countAhead, RENEW_TICKET_MS, type Rival, takeTicket } from "./lock-queue.ts";
 
 export const MAX_FLAGS = 4096;
-/** An eviction pauses the node's VMs until it has joined again, so a node that seems healthy gets this long. */
+/** An eviction pauses the node's VMs until it has joined again, so a node that seems healthy or has guests gets this long. */
 const MAX_HOLD_MS = 60_000;
 /** Not zero, because a node counts as failed until it has rejoined, for which it needs the lock. */
 const MAX_FAILED_HOLD_MS = 5_000;
@@ -48,7 +48,7 @@ export interface LockEffects {
   writeFlag(value: string): Promise<void>;
   /** Resolves once no command that this node has begun can still write, including those of an earlier agent. */
   drain(): Promise<void>;
-  members: Pick<PoolMembers, "listFailed">;
+  members: Pick<PoolMembers, "listFailed" | "hasGuestsToSpare">;
   clock: Pick<Clock, "after" | "monotonicMs">;
   random(): number;
 }
@@ -172,7 +172,9 @@ export class SanLock implements Sharing {
 
   async #evictStuck(rivals: readonly Rival[], keys: readonly string[]): Promise<void> {
     const { members, reservations } = this.#effects;
-    const failed = members.listFailed();
+    if (!rivals.some(({ isRaised, unchangedMs }) => isRaised && unchangedMs > MAX_FAILED_HOLD_MS)) return;
+    // An agent that has crashed is back within seconds, and then lowers its flag. Its guests need not notice.
+    const failed = members.listFailed().filter((nodeId) => members.hasGuestsToSpare?.(nodeId) !== true);
     for (const { key, isRaised, unchangedMs } of rivals) {
       const limitMs = failed.some((nodeId) => isKeyOf(nodeId, key)) ? MAX_FAILED_HOLD_MS : MAX_HOLD_MS;
       if (!isRaised || unchangedMs <= limitMs || !keys.includes(key)) continue;

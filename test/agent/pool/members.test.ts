@@ -45,3 +45,17 @@ t.test("a node that the pool leaves out can be cut off from it", async (t) => {
   t.notOk(listFailed([nodeId]).includes(nodeId));
   t.ok(listFailed(["other"]).includes(nodeId));
 });
+
+t.test("an eviction is put off for a node's guests in the pool, unless a failover from it is waiting", async (t) => {
+  const pool = testPool("lun", true);
+  const guest = testVm("guest", {}, { claim: "crashed" });
+  const lost = { ...testVm("lost", {}), failover: { fromNodeId: "crashed", runningMs: null } };
+  const hasGuestsToSpare = (...vms: { id: string }[]): boolean | undefined => {
+    const volumes = new Map(vms.map(({ id }) => [id, { pool: pool.name, vmId: id }]));
+    const view = { nodes: new Map(), pools: new Map([[pool.id, pool]]), vms: new Map(vms.map((vm) => [vm.id, vm])), volumes };
+    return describeMembers({ read: () => store.read(), view: () => view as unknown as View }, nodeId, pool.id).hasGuestsToSpare?.(
+      "crashed",
+    );
+  };
+  t.same([hasGuestsToSpare(), hasGuestsToSpare(guest), hasGuestsToSpare(guest, lost)], [false, true, false]);
+});

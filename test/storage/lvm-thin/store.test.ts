@@ -44,6 +44,8 @@ for (const [segtype, images] of [
   ["raid1", "-x"],
   ["raid5", "x--"],
   ["raid6", "x--x-"],
+  ["raid10", "-xx-"],
+  ["raid10", "x-x--x"],
 ] as const)
   await t.test(`${segtype} with the images ${images} is degraded, and its volumes can be used`, async (t) => {
     const store = await openOnRaid(t, segtype, images);
@@ -54,6 +56,8 @@ for (const [segtype, images] of [
 for (const [segtype, images] of [
   ["raid1", "xx"],
   ["raid5", "x-x"],
+  ["raid10", "--xx"],
+  ["raid10", "x-x--"],
   ["raid0_meta", "-x"],
   ["linear", "x"],
 ] as const)

@@ -1,6 +1,7 @@
 /** Revokes access to a VM's volumes: that of earlier generations before the VM starts, and this node's own after it has stopped. */
-import type { Clock } from "../../../base/clock.ts";
+import { type Clock, delay } from "../../../base/clock.ts";
 import { asRoostError, RoostError } from "../../../base/errors.ts";
+import { runInBackground } from "../../../base/failures.ts";
 import type { Logger } from "../../../base/log.ts";
 import { withTimeout } from "../../../base/async/timeout.ts";
 import { getPoolDriver } from "../../../model/pool/drivers.ts";
@@ -9,6 +10,8 @@ import { PoolStalledError } from "../../../storage/errors.ts";
 
 const FENCE_TIMEOUT_MS = 10_000;
 const DETACH_TIMEOUT_MS = 5_000;
+/** Until a node has let go of a volume on shared LVM, no other can start the VM. After these delays, the pool's periodic check takes over. */
+export const DETACH_RETRIES_MS = [250, 1_000, 4_000];
 
 /** Someone else has, or may have, the disk open, or its storage is down. The VM waits and tries again. A lock is never broken by force. */
 export class DiskLockedError extends RoostError {}
@@ -54,15 +57,26 @@ export function rethrowAsWait(error: unknown, pools: Iterable<StoragePool | unde
   throw new PoolStalledError(error.fault, error.hint ?? "check the VM's pools with `roost pool list`", { cause: error });
 }
 
-/** Never throws: a leftover attachment must not delay a failover, and the next generation's fence revokes it. */
+/**
+ * Never throws: a leftover attachment must not delay a failover, and the next generation's fence revokes it.
+ * @param retriesMs only for a holder that never attaches again
+ */
 export async function detachVolumes(
   pools: Iterable<StoragePool>,
   holder: VolumeHolder,
   { clock, log }: { clock: Clock; log: Logger },
+  retriesMs: readonly number[] = [],
 ): Promise<void> {
-  const detach = (pool: StoragePool): Promise<void> =>
-    withTimeout(pool.detach(holder), DETACH_TIMEOUT_MS, "detaching volumes", clock).catch((thrown: unknown) =>
-      log.warn("failed to detach a VM's volumes", { pool: pool.pool.name, ...holder, reason: asRoostError(thrown).message }),
-    );
-  await Promise.all([...pools].map(detach));
+  const detach = (pool: StoragePool, [retryMs, ...laterMs]: readonly number[]): Promise<void> =>
+    withTimeout(pool.detach(holder), DETACH_TIMEOUT_MS, "detaching volumes", clock).catch((thrown: unknown) => {
+      const { message, fault } = asRoostError(thrown);
+      log.warn("failed to detach a VM's volumes", { pool: pool.pool.name, ...holder, reason: message });
+      // After a timeout, the first attempt is still under way.
+      if (retryMs === undefined || fault.kind === "timeout") return;
+      runInBackground(
+        "detaching volumes",
+        delay(clock, retryMs).then(() => detach(pool, laterMs)),
+      );
+    });
+  await Promise.all([...pools].map((pool) => detach(pool, retriesMs)));
 }
