@@ -1,5 +1,5 @@
 /**
- * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover|ha-edges|ha-keepers|san|stalls] [--long] [--jobs J] [--trace]`.
+ * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover|ha-edges|ha-keepers|ha-exits|san|stalls] [--long] [--jobs J] [--trace]`.
  * The seed fully determines a run, so you can reproduce a failure with it. `--mutation NAME` (or `all`) breaks a rule and searches for the
  * first seed that detects it.
  */
@@ -7,6 +7,7 @@ import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
 import { simulateCore } from "../test/sim/core/simulation.ts";
+import { runExitSeed } from "../test/sim/ha/exits.ts";
 import { runHaSeed } from "../test/sim/ha/simulation.ts";
 import { runFencingSeed } from "../test/sim/ha/fencing.ts";
 import { runRecoverSeed } from "../test/sim/ha/recover.ts";
@@ -40,6 +41,11 @@ const SCENARIOS: Record<string, (seed: number, run: Run) => object | Promise<obj
   },
   "ha-edges": (seed) => {
     const result = runEdgeSeed(seed);
+    if (result.fault !== null) throw new Error(result.fault);
+    return result;
+  },
+  "ha-exits": (seed) => {
+    const result = runExitSeed(seed);
     if (result.fault !== null) throw new Error(result.fault);
     return result;
   },

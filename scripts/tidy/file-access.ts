@@ -47,6 +47,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/setup.ts": "existsSync",
   "hypervisor/libvirt/suspend.ts": "readFile",
   "hypervisor/process/kill.ts": "readFile unlink",
+  "hypervisor/process/pci-dma.ts": "open readdir",
   "hypervisor/process/processes.ts": "readdirSync readFileSync readFile",
   "storage/block/adoption.ts": "existsSync",
   "storage/block/host.ts": "existsSync mkdir open readdir readFile realpath writeDurably",

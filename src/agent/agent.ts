@@ -35,7 +35,7 @@ import type { Tunnels } from "./transfer/transport.ts";
 import { buildDomainSpec } from "./vm/domain-spec.ts";
 import type { VmVolumes } from "./vm/operations.ts";
 import { type AgentStatus, computeNextPassMs, decide, type HostReport, type Observation, observe } from "./vm/pass.ts";
-import { listLostWithHost, listVmsToRegister } from "./vm/pass.ts";
+import { listLeftovers, listLostWithHost, listUnguarded, listVmsToRegister } from "./vm/pass.ts";
 import { buildRegistration } from "./vm/keeper-registration.ts";
 import { isStillWanted, jobId, planCancel } from "./vm/reconcile.ts";
 import { createStatusReporter, type Propose } from "./vm/status-reporter.ts";
@@ -156,7 +156,8 @@ export class Agent {
       ensureKeeper: deps.ensureKeeper,
       listBusyVms: () => this.#executor?.busy.keys() ?? [],
       listEdges: () => deps.edges?.listRegistrations() ?? [],
-      cache: this.#cache.vms,
+      cache: this.#cache,
+      volumes: deps.volumes,
       onNewKeeper: () => this.#loops?.replacer.wake(),
     });
     this.#replacer = new KeeperReplacer({
@@ -360,7 +361,8 @@ export class Agent {
     if (!isGuarded || !this.#hasCurrentClaims || this.#onRetired !== null || this.#deps.edges?.isGuarded(host.keeper) === false) return;
     // Also after a stale pass, because on a busy node every pass is.
     if (!host.keeper.settled) await this.#deps.keeper.settled();
-    if (!isStale) await this.#sendHelloIfDue(view.nodes.get(this.#options.nodeId));
+    // A hello offers the node's memory and devices, which a killed VM may not have returned yet.
+    if (!isStale && listLeftovers(observed).length === 0) await this.#sendHelloIfDue(view.nodes.get(this.#options.nodeId));
   }
 
   async #queryHost(executor: Executor, clusterId: string): Promise<HostReport> {
@@ -375,7 +377,10 @@ export class Agent {
     const { vms: resumable, againMs } = await findResumableVms(store.view(), this.#options.nodeId, clock.wallMs(), volumes);
     const host = { running, isBlind, domains, keeper, resumable, recheckPoolsMs: againMs };
     if (keeper.settled) return host;
-    const unknown = listVmsToRegister(observe(store.view(), host, this.#describeSelf(clusterId)), [...running.values()]);
+    const observed = observe(store.view(), host, this.#describeSelf(clusterId));
+    const plans = [...running.values()];
+    if (observed.hasCurrentClaims && keeper.armed) await this.#keeperSupervisor.killUnclaimed(listUnguarded(observed, plans));
+    const unknown = listVmsToRegister(observed, plans);
     return unknown.length === 0 ? host : { ...host, keeper: await this.#keeperSupervisor.register(unknown) };
   }
 

@@ -50,7 +50,7 @@ export interface DirectHost {
   /** As `Session.destroy`. */
   destroy(ref: DomainRef): Promise<void>;
   /** Forgets a definition that was stored. */
-  undefine(ref: DomainRef): void;
+  undefine(ref: DomainRef): void | Promise<void>;
 }
 
 /** The session to use while the hypervisor daemon is unresponsive (`Driver.login`). It relies only on the host's processes. */

@@ -14,7 +14,8 @@ import type { Handover, KeeperStatus, Registration } from "./protocol.ts";
 
 /** Until then, the keeper with this status freezes nothing, and kills nothing that the node has a claim on. CLOCK_BOOTTIME, ms. */
 export function computeQuietUntilMs(keeper: KeeperStatus, view: View): number {
-  if (!keeper.settled || keeper.vms.some(({ phase }) => phase !== "live")) return 0;
+  // A VM that has migrated away is killed as soon as the keeper learns of that, which says nothing about the others.
+  if (!keeper.settled || keeper.vms.some(({ phase, why }) => phase !== "live" && why !== "not-claimed")) return 0;
   // Freezing starts at most one kill lead before killing does.
   return keeper.deadlineMs - 2 * getSettings(view)["ha.killLeadMs"];
 }

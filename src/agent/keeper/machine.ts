@@ -98,7 +98,7 @@ export type Feed = { armed: false } | { armed: true; deadlineMs: number };
 export type KeeperInput =
   | { kind: "tick" }
   | { kind: "request"; request: KeeperRequest }
-  /** A kill has finished. `gone`: no process of the VM is left. */
+  /** A kill has finished. `gone`: the VM can no longer run or write, although its process may still be returning its memory. */
   | ({ kind: "killed"; gone: boolean } & VmGeneration)
   /** The result of a `freeze`. */
   | ({ kind: "froze" } & FreezeResult & VmGeneration)
@@ -446,7 +446,7 @@ function confirm(state: KeeperState, request: VmGeneration): HandleResult {
 function unregister(state: KeeperState, request: VmGeneration): HandleResult {
   const vm = state.vms.get(request.vmId);
   if (vm === undefined || vm.generation !== request.generation) return accept(state);
-  if (vm.phase === "dying") return reject(state, "not-gone", "the VM is being killed and has not exited yet");
+  if (vm.phase === "dying") return reject(state, "not-gone", "the VM is being killed and has not stopped yet");
   const vms = new Map(state.vms);
   vms.delete(request.vmId);
   return accept({ ...state, vms });

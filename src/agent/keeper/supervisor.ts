@@ -1,5 +1,6 @@
 /** Starts the keeper when needed, and tells a new one what the last one knew. If no keeper can start, the agent kills the VMs itself. */
 import type { Clock } from "../../base/clock.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
@@ -10,7 +11,8 @@ import { tapName } from "../../model/network/network.ts";
 import { deadlineRules } from "../../model/ha/quorum-loss.ts";
 import type { View } from "../../model/view.ts";
 import type { Hypervisor } from "../hypervisor.ts";
-import type { ReconcileInput } from "../vm/plan.ts";
+import { sharedDiskPaths } from "../vm/disks/pending-writes.ts";
+import type { ReconcileCache } from "../vm/reconcile-cache.ts";
 import type { Keeper } from "./client.ts";
 import { listVmsToRestore } from "./handover.ts";
 import type { KeeperStatus, Registration } from "./protocol.ts";
@@ -27,7 +29,8 @@ export interface KeeperSupervisorDeps {
   /** The VMs that the agent is working on, and the edges that exist here. */
   listBusyVms: () => Iterable<string>;
   listEdges: () => DomainRef[];
-  cache: ReconcileInput["cache"];
+  cache: ReconcileCache;
+  volumes: { waitForWrites(paths: readonly string[]): Promise<void> };
   /** True while the node's hello stands. Before that, a park may still end and shorten the deadline. */
   isReady: () => boolean;
   onNewKeeper: () => void;
@@ -39,6 +42,8 @@ export interface KeeperSupervisorDeps {
 
 /** Well below the number of calls that the client lets wait at a time. */
 const REGISTER_BATCH = 256;
+/** A kill that takes longer is tried again by the next check, which must not be held up. */
+const KILL_TIMEOUT_MS = 1_000;
 
 export class KeeperSupervisor {
   readonly #deps: KeeperSupervisorDeps;
@@ -81,6 +86,32 @@ export class KeeperSupervisor {
     return await this.status();
   }
 
+  /**
+   * Kills the VMs that a new keeper cannot be given, because their claims have ended, as on the source of a migration. Their plans wait for
+   * the hypervisor's daemon for longer than the guardian would (rule 33). The view must have the node's current claims.
+   */
+  async killUnclaimed(refs: readonly DomainRef[]): Promise<void> {
+    const { buildRegistration, clock, log } = this.#deps;
+    const unclaimed = refs.filter((ref) => buildRegistration(ref) === null && !this.#hasEnded(ref));
+    const kill = (ref: DomainRef): Promise<void> =>
+      withTimeout(this.#kill(ref), KILL_TIMEOUT_MS, "killing a VM", clock).catch(logFailure(log, "failed to kill a VM without a claim"));
+    await Promise.all(unclaimed.map(kill));
+  }
+
+  async #kill({ vmId, generation }: DomainRef): Promise<void> {
+    const { hypervisor, view, volumes, cache } = this.#deps;
+    const session = await hypervisor.login("direct");
+    await session.destroy({ vmId, generation }).finally(() => session.logout());
+    const vm = view().vms.get(vmId);
+    await volumes.waitForWrites(vm === undefined ? [] : sharedDiskPaths(view(), vm));
+    if ((cache.vms.get(vmId)?.generation ?? 0) <= generation) cache.entry({ vmId, generation }).ended = true;
+  }
+
+  #hasEnded({ vmId, generation }: DomainRef): boolean {
+    const cached = this.#deps.cache.vms.get(vmId);
+    return cached?.generation === generation && cached.ended;
+  }
+
   /** Checks that the keeper responds. If not, waits for it or starts a new one, and returns null. Calls must not overlap: two new keepers would compete. */
   async check(): Promise<KeeperStatus | null> {
     const before = this.#last?.status;
@@ -118,14 +149,15 @@ export class KeeperSupervisor {
 
   /** A new keeper cannot extend the guardian's deadline until it knows all VMs, and a busy hypervisor may take longer to list them (rule 33). */
   async #restoreRegistrations({ nonce, nowMs }: KeeperStatus): Promise<void> {
-    const { keeper, view, nodeId, listBusyVms, listEdges, cache } = this.#deps;
+    const { keeper, view, nodeId, listBusyVms, listEdges } = this.#deps;
     const vms = this.#lastSettled && listVmsToRestore(view(), nodeId, this.#lastSettled, nowMs, listBusyVms());
     if (vms === null) return;
-    const hasEnded = ({ vmId, generation }: DomainRef): boolean => cache.get(vmId)?.generation === generation && cache.get(vmId)!.ended;
-    const refs = [...vms.filter((ref) => !hasEnded(ref)), ...listEdges()];
-    const status = await this.register(refs);
+    const edges = listEdges();
+    const listRemaining = (): DomainRef[] => [...vms.filter((ref) => !this.#hasEnded(ref)), ...edges];
+    const [status] = await Promise.all([this.register(listRemaining()), this.killUnclaimed(vms)]);
     const generations = new Map(status.vms.map(({ vmId, generation }) => [vmId, generation]));
-    if (status.nonce === nonce && refs.every(({ vmId, generation }) => generations.get(vmId) === generation)) await keeper.settled();
+    const isComplete = listRemaining().every(({ vmId, generation }) => generations.get(vmId) === generation);
+    if (status.nonce === nonce && isComplete) await keeper.settled();
   }
 
   /** Kills the VMs that have a deadline once it passes, because nothing renews it without a keeper. */

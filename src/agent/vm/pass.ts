@@ -121,7 +121,22 @@ export function decide(observed: Observation): Decision {
 export function listUnguarded(input: ReconcileInput, running: readonly Plan[], planned: readonly Plan[] = []): DomainRef[] {
   const present = [...input.domains.filter(({ clusterId }) => clusterId === input.clusterId), ...running.filter(mayAddDomain)];
   const ending = [...running, ...planned].filter((plan) => isUnguarded(plan, input));
-  return [...present.filter((ref) => !isClaimedAndRegistered(ref, input)), ...ending];
+  return [...present.filter((ref) => !isClaimedAndRegistered(ref, input) && !isKilledLeftover(ref, input)), ...ending];
+}
+
+/** The domains that the node has no claim on. */
+export function listLeftovers(input: ReconcileInput): DomainRef[] {
+  return input.domains.filter((domain) => domain.clusterId === input.clusterId && isLeftover(domain, input));
+}
+
+function isLeftover({ vmId, generation }: DomainRef, input: ReconcileInput): boolean {
+  return findOwnClaim(vmId, input)?.generation !== generation;
+}
+
+/** The hypervisor lists it until its process has returned its memory, but it can no longer run or write. */
+function isKilledLeftover(ref: DomainRef, input: ReconcileInput): boolean {
+  const cached = input.cache.get(ref.vmId);
+  return cached?.generation === ref.generation && cached.ended && isLeftover(ref, input);
 }
 
 /** The VMs to register with a new keeper at once. Their own plans may take minutes, as a migration does, and the guardian would not wait. */

@@ -9,7 +9,7 @@ import type { Logger } from "../../base/log.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
 import { directSession } from "../partial-session.ts";
 import type { Capabilities, DiskChain, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, OwnerFilter, Session } from "../driver.ts";
-import { kill, listProcesses } from "../process/kill.ts";
+import { kill, listProcesses, waitForExit } from "../process/kill.ts";
 import { refKey, SessionCounter } from "../driver-helpers.ts";
 import { DEFAULT_CLIENT_OPTIONS, LibvirtClient, type LibvirtClientOptions } from "./rpc/client.ts";
 import type { DomainMetadata } from "./xml/domain.ts";
@@ -143,7 +143,10 @@ export class LibvirtDriver implements Driver {
   async login(how?: "direct"): Promise<Session> {
     const release = this.counter.acquire();
     if (how === "direct") {
-      const undefine = (ref: DomainRef): void => void this.context.defined.delete(refKey(ref));
+      const undefine = async (ref: DomainRef): Promise<void> => {
+        await waitForExit({ uuid: ref.vmId, processMark: processMark(ref) }, this.context.destroyTimeoutMs);
+        this.context.defined.delete(refKey(ref));
+      };
       return directSession({ list: () => this.listDirectly(), destroy: (ref) => this.destroyDirectly(ref), undefine }, release);
     }
     try {

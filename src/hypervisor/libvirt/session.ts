@@ -34,7 +34,7 @@ import type { AttachedDisk, BackupDisk, StartedBackup } from "../backups.ts";
 import type { BitmapChange } from "../../model/backup/bitmaps.ts";
 import * as backups from "./backups.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
-import { killStopped, findProcesses } from "../process/kill.ts";
+import { killStopped, findProcesses, waitForExit } from "../process/kill.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 import { openScreen, openSerial } from "./consoles.ts";
 import { buildAdoptedXml } from "./xml/adopted.ts";
@@ -96,6 +96,7 @@ export class LibvirtSession implements Session {
 
   async undefine(ref: DomainRef): Promise<void> {
     this.requireOpen();
+    await waitForExit({ uuid: ref.vmId, processMark: processMark(ref) }, this.context.destroyTimeoutMs);
     if ((await this.context.inventory.find(ref)) !== null) throw domainRunningError(ref);
     this.context.defined.delete(refKey(ref));
     this.context.checked.delete(refKey(ref));

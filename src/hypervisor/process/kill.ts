@@ -1,11 +1,13 @@
 /**
- * Kills a domain with only its KillRecipe: through libvirt with a short timeout, then with SIGKILL. It returns only once the process is gone.
+ * Kills a domain with only its KillRecipe: through libvirt with a short timeout, then with SIGKILL. It returns once the domain can no
+ * longer run or write, which is long before a large one has returned its memory and its locks.
+ *
  * The keeper runs this in its own small process, so this file imports only Node's fs and the plain libvirt connection.
  */
 import { readFile, unlink } from "node:fs/promises";
 import { sleep, withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError, damaged, denied, nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
-import { markHandled } from "../../base/failures.ts";
+import { ANY_ERRNO, ignore, markHandled } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import { deleteLinks } from "../../base/process/delete-links.ts";
 import type { DomainRef, KillRecipe } from "../driver.ts";
@@ -13,8 +15,9 @@ import { Connection } from "../libvirt/rpc/connection.ts";
 import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
 import { parseQemuArgv, nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
 import { constants } from "../libvirt/rpc/protocol.gen.ts";
+import { hasVfioDevices, listPciDevices, stopDma } from "./pci-dma.ts";
 import { WriteBarrier } from "./pending-writes.ts";
-import { type DomainMark, type Process, ProcessTable } from "./processes.ts";
+import { type DomainMark, type Emulator, type Process, type ProcessScan, ProcessTable } from "./processes.ts";
 
 export interface KillOptions {
   /** How long libvirt may take, with the connection, before the process is killed directly. */
@@ -38,7 +41,7 @@ const processes = new ProcessTable();
 const lastWrites = new WriteBarrier();
 
 /**
- * Kills the recipe's domain. Returns when it has exited and has no writes in flight to any disk that another node may use next.
+ * Kills the recipe's domain. Returns when it can execute nothing more, and has no writes in flight to any disk that another node may use next.
  * @throws RoostError `timeout` after `timeoutMs`
  */
 export async function kill(recipe: KillRecipe, options: KillOptions): Promise<KillReport> {
@@ -56,8 +59,8 @@ export async function kill(recipe: KillRecipe, options: KillOptions): Promise<Ki
 
 async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: number, options: KillOptions): Promise<KillReport["by"]> {
   // Found before libvirt acts, because a dying process loses its command line while it still has its disks open.
-  const targets = new Map<string, Process>();
-  const add = (found: readonly Process[]): void => {
+  const targets = new Map<string, Emulator>();
+  const add = (found: readonly Emulator[]): void => {
     for (const process of found) targets.set(`${process.pid} ${process.startTicks}`, process);
   };
   let trouble: unknown = null;
@@ -70,7 +73,9 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
   let byLibvirt = false;
   try {
     await killStopped(recipe);
-    byLibvirt = await destroyThroughLibvirt(recipe, Math.min(options.libvirtTimeoutMs, options.timeoutMs));
+    // libvirt would wait for the exit, and each such call would hold one of its few workers.
+    const isExiting = hadProcess && [...targets.values()].every((victim) => processes.isExiting(victim));
+    if (!isExiting) byLibvirt = await destroyThroughLibvirt(recipe, Math.min(options.libvirtTimeoutMs, options.timeoutMs));
   } catch (error) {
     options.log.warn("libvirt failed to destroy the domain; killing its process", {
       uuid: recipe.uuid,
@@ -85,13 +90,14 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
         signalled.add(victim);
         options.log.warn("sent SIGKILL", { uuid: recipe.uuid, pid: victim.pid });
       }
-      for (const [key, victim] of targets) if (processes.hasExited(victim)) targets.delete(key);
+      for (const [key, victim] of targets) if (await isInert(victim)) targets.delete(key);
       if (targets.size === 0) {
         // A complete scan only now, for processes that were not known. Domains that end at the same time share it.
         const scan = await processes.scan();
-        add(scan.find(recipe));
-        if (targets.size === 0 && scan.unclear.length === 0) break;
-        trouble = scan.unclear.length === 0 ? null : unclearError(scan.unclear);
+        const { active, unclear } = await listActive(scan, recipe);
+        add(active);
+        if (targets.size === 0 && unclear.length === 0) break;
+        trouble = unclear.length === 0 ? null : unclearError(unclear);
       }
     } catch (error) {
       if (error instanceof RoostError && error.fault.kind === "denied") throw error;
@@ -111,8 +117,40 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
   return byLibvirt || hadProcess ? "libvirt" : "absent";
 }
 
+/** True if neither the process nor its PCI devices can do anything more. If a device cannot be stopped, only the exit proves that. */
+async function isInert(emulator: Emulator): Promise<boolean> {
+  if (!processes.isExiting(emulator)) return false;
+  const isStillOwned = (): boolean => !processes.hasExited(emulator);
+  for (const address of listPciDevices(emulator.argv))
+    if (isStillOwned() && !(await stopDma(address, isStillOwned).catch(ignore(ANY_ERRNO, false)))) return false;
+  return true;
+}
+
+/** The domain's processes that are not inert, and those that may be such. */
+async function listActive(scan: ProcessScan, mark: DomainMark): Promise<{ active: Emulator[]; unclear: readonly Process[] }> {
+  const active: Emulator[] = [];
+  for (const emulator of scan.find(mark)) if (!(await isInert(emulator))) active.push(emulator);
+  // Without its command line, the devices of a process are not known.
+  const mayHaveDevices = scan.unclear.length > 0 && (await hasVfioDevices());
+  return { active, unclear: scan.unclear.filter((process) => mayHaveDevices || !processes.isExiting(process)) };
+}
+
+/**
+ * Waits until a killed domain has returned its memory, its image locks and its devices, which the next start on this host needs.
+ * @throws RoostError `timeout`
+ */
+export async function waitForExit(mark: DomainMark, timeoutMs: number): Promise<void> {
+  const deadlineMs = performance.now() + timeoutMs;
+  const exiting = processes.known(mark).filter((emulator) => processes.isExiting(emulator));
+  while (!exiting.every((emulator) => processes.hasExited(emulator))) {
+    if (performance.now() >= deadlineMs)
+      throw new RoostError({ kind: "timeout", what: "waiting for the VM's process to return its memory", afterMs: timeoutMs });
+    await sleep(POLL_MS);
+  }
+}
+
 /** Returns the domain's emulator processes. It can miss one that has not been seen before, if its command line cannot be read in time. */
-export async function findProcesses(mark: DomainMark): Promise<Process[]> {
+export async function findProcesses(mark: DomainMark): Promise<Emulator[]> {
   const known = processes.known(mark);
   return known.length > 0 ? known : (await processes.scan()).find(mark);
 }
@@ -142,13 +180,13 @@ export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): vo
   if (processes.isSame(process)) trySignal(process.pid, name);
 }
 
-/** True if nothing of the recipe's domain runs on this host. Throws if the processes could not be seen. */
+/** True if nothing of the recipe's domain can run on this host. Throws if the processes could not be seen. */
 export async function isGone(recipe: KillRecipe): Promise<boolean> {
   if (recipe.kind === "none" || recipe.kind === "ports") return false;
   if (recipe.kind === "file") return (await readGeneration(recipe.path)) !== recipe.generation;
-  const scan = await processes.scan();
-  if (scan.find(recipe).length > 0) return false;
-  if (scan.unclear.length > 0) throw unclearError(scan.unclear);
+  const { active, unclear } = await listActive(await processes.scan(), recipe);
+  if (active.length > 0) return false;
+  if (unclear.length > 0) throw unclearError(unclear);
   return true;
 }
 

@@ -19,16 +19,16 @@ export interface Process {
   startTicks: string;
 }
 
-interface Emulator extends Process {
+export interface Emulator extends Process {
   argv: readonly string[];
 }
 
 /** A snapshot of the emulator processes. */
 export interface ProcessScan {
-  find(recipe: DomainMark): Process[];
+  find(recipe: DomainMark): Emulator[];
   /** The command lines of all emulators that could be read. */
   argvs: readonly (readonly string[])[];
-  /** Emulators whose command line is not known: they hang, or are dying and were never seen before. While there are any, no domain counts as gone. */
+  /** Emulators whose command line is not known: they hang, or are dying and were never seen before. They may belong to any domain. */
   unclear: readonly Process[];
 }
 
@@ -36,6 +36,7 @@ interface Stat {
   comm: string;
   state: string;
   flags: number;
+  threads: number;
   startTicks: string;
 }
 
@@ -69,7 +70,7 @@ export class ProcessTable {
   }
 
   /** Processes of the recipe that earlier scans found, and that still exist. So they can be signalled without a scan. */
-  known(recipe: DomainMark): Process[] {
+  known(recipe: DomainMark): Emulator[] {
     return [...this.#known.values()].filter((emulator) => matchesRecipe(emulator.argv, recipe) && !this.hasExited(emulator));
   }
 
@@ -77,12 +78,25 @@ export class ProcessTable {
     return this.#stat(process.pid)?.startTicks === process.startTicks;
   }
 
-  /** The process has gone, or is a zombie whose last thread has ended. While a thread is exiting, it may still write to a disk. */
+  /** The process has gone, or is a zombie whose last thread has ended. Its memory, files, locks and devices are free. */
   hasExited(process: Process): boolean {
     const stat = this.#stat(process.pid);
     if (stat === null || stat.startTicks !== process.startTicks) return true;
     if (stat.state !== "Z" && stat.state !== "X") return false;
-    return (readUnlessGone(() => readdirSync(`${this.#procPath}/${process.pid}/task`).length) ?? 0) <= 1;
+    return this.#listThreads(process).length <= 1;
+  }
+
+  /**
+   * Every thread has entered the kernel's `do_exit`, so none is in a system call or will run the program or a vCPU again. Returning the memory
+   * and closing the files come after that, and can take minutes (docs/explanation/never-twice.md, assumption 3).
+   */
+  isExiting(process: Process): boolean {
+    if (this.hasExited(process)) return true;
+    const hasFlag = (thread: string): boolean => ((this.#stat(`${process.pid}/task/${thread}`)?.flags ?? 0) & PF_EXITING) !== 0;
+    const exiting = this.#listThreads(process).filter(hasFlag);
+    // A listing can skip threads while others end. Those that were exiting both before and after they were counted must be all of them.
+    const count = this.#stat(process.pid)?.threads;
+    return exiting.length > 0 && exiting.filter(hasFlag).length === count;
   }
 
   /** Stopped by SIGSTOP: none of its threads runs until SIGCONT. */
@@ -92,9 +106,12 @@ export class ProcessTable {
   }
 
   /** The kernel stops the threads one by one. One that is sleeping then cannot return to its program. */
-  hasRunningThread({ pid }: Process): boolean {
-    const threads = readUnlessGone(() => readdirSync(`${this.#procPath}/${pid}/task`)) ?? [];
-    return threads.some((thread) => this.#stat(`${pid}/task/${thread}`)?.state === "R");
+  hasRunningThread(process: Process): boolean {
+    return this.#listThreads(process).some((thread) => this.#stat(`${process.pid}/task/${thread}`)?.state === "R");
+  }
+
+  #listThreads({ pid }: Process): string[] {
+    return readUnlessGone(() => readdirSync(`${this.#procPath}/${pid}/task`)) ?? [];
   }
 
   #begin(): Promise<ProcessScan> {
@@ -105,13 +122,13 @@ export class ProcessTable {
 
   async #readProc(): Promise<ProcessScan> {
     const pids = readdirSync(this.#procPath).filter((name) => /^\d+$/.test(name));
-    const candidates: (Process & { flags: number })[] = [];
+    const candidates: Process[] = [];
     for (let i = 0; i < pids.length; i++) {
       if (i > 0 && i % STAT_BATCH === 0) await new Promise((resolve) => setImmediate(resolve));
       const pid = Number(pids[i]);
       const stat = this.#stat(pid);
       if (stat === null || (stat.flags & PF_KTHREAD) !== 0 || !/qemu|kvm/.test(stat.comm)) continue;
-      const candidate = { pid, startTicks: stat.startTicks, flags: stat.flags };
+      const candidate = { pid, startTicks: stat.startTicks };
       if (!this.hasExited(candidate)) candidates.push(candidate);
     }
     const seen = new Map<number, Emulator>();
@@ -119,14 +136,14 @@ export class ProcessTable {
     let at = 0;
     const readOn = async (): Promise<void> => {
       for (let mine = candidates[at++]; mine !== undefined; mine = candidates[at++]) {
-        const { pid, startTicks, flags } = mine;
+        const { pid, startTicks } = mine;
         const known = this.#known.get(pid);
         if (known?.startTicks === startTicks) {
           seen.set(pid, known);
           continue;
         }
         const argv = await this.#argv(mine);
-        if (argv === null || (argv.length === 0 && (flags & PF_EXITING) !== 0)) {
+        if (argv === null || (argv.length === 0 && ((this.#stat(pid)?.flags ?? 0) & PF_EXITING) !== 0)) {
           if (!this.hasExited(mine)) unclear.push({ pid, startTicks });
         } else if (argv.includes("-uuid")) seen.set(pid, { pid, startTicks, argv });
       }
@@ -174,7 +191,7 @@ export class ProcessTable {
     const flags = fields[6];
     const startTicks = fields[19];
     if (close < 0 || state === undefined || flags === undefined || startTicks === undefined) throw damaged(path);
-    return { comm: text.slice(text.indexOf("(") + 1, close), state, flags: Number(flags), startTicks };
+    return { comm: text.slice(text.indexOf("(") + 1, close), state, flags: Number(flags), threads: Number(fields[17]), startTicks };
   }
 }
 

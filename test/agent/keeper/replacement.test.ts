@@ -66,6 +66,40 @@ t.test("if the old keeper may have frozen a VM, the hypervisor is asked, but the
   t.strictSame(await domains(), [`${A}/1 running`, `${B}/1 running`]);
 });
 
+for (const [when, lateMs] of [
+  ["at once", 0],
+  ["when the old keeper may have frozen a VM", 599_200],
+] as const) {
+  t.test(`a VM whose claim has ended is killed for a new keeper without waiting for the hypervisor, ${when}`, limits, async (t) => {
+    const { agent, keeper, driver, store, tuned, create, reaches, domains } = await oneNode(t);
+    agent.start();
+    await agent.ready;
+    await create(A);
+    await reaches(A, "running");
+    const login = driver.login.bind(driver);
+    const asked = Promise.withResolvers<void>();
+    const slow = Promise.withResolvers<void>();
+    // The guardian would not wait until the plan gives up on the hypervisor.
+    tuned.neverAfterMs = 5_000;
+    driver.login = async (how) => {
+      const session = await login(how);
+      const destroy = (): Promise<void> => (asked.resolve(), slow.promise);
+      return how === "direct" ? session : new Proxy(session, { get: (all, key) => (key === "destroy" ? destroy : Reflect.get(all, key)) });
+    };
+    // As after the handover of a migration.
+    const { generation } = store.view().vms.get(A)!;
+    const observed = { kind: "gone", cause: "shutdown", detail: "" } as const;
+    const { run } = store.view().nodes.get("n1")!;
+    await store.propose({ type: "vm.report", vmId: A, nodeId: "n1", generation, run: run!, afterRun: run!, observed }, { actor: "test" });
+    await asked.promise;
+    keeper.nowMs += lateMs;
+    keeper.restart();
+    await waitUntil(() => keeper.state.settled);
+    t.notOk((await domains()).includes(`${A}/1 running`));
+    slow.resolve();
+  });
+}
+
 t.test("a start continues if its keeper is lost just before the confirmation", limits, async (t) => {
   const { agent, keeper, create, reaches, domains } = await oneNode(t);
   agent.start();

@@ -6,7 +6,7 @@ import t from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { KillRecipe } from "../../../src/hypervisor/driver.ts";
-import { isGone, kill } from "../../../src/hypervisor/process/kill.ts";
+import { isGone, kill, waitForExit } from "../../../src/hypervisor/process/kill.ts";
 import { domainName, processMark, uuidBytes } from "../../../src/hypervisor/libvirt/domain-mark.ts";
 import { fakeLibvirtd } from "../../support/fakes/libvirtd.ts";
 
@@ -74,7 +74,7 @@ void t.test("a process that ignores every other signal, or is stopped, dies too"
   t.equal(await deaf.ended, "SIGKILL");
 });
 
-void t.test("kill returns only after the process has exited", async (t) => {
+void t.test("kill returns only once the process is exiting, and waitForExit once it has exited", async (t) => {
   // Giving back this much memory takes it a while to die, so that a return right after the signal would be seen.
   const heavy = join(folder, "qemu-system-heavy");
   copyFileSync("/usr/bin/awk", heavy);
@@ -84,6 +84,7 @@ void t.test("kill returns only after the process has exited", async (t) => {
   t.teardown(() => child.kill("SIGKILL"));
   await new Promise((resolve) => child.stdout.once("data", resolve));
   t.equal((await kill(recipe(9), options)).by, "signal");
+  await waitForExit({ uuid: vm(9), processMark: processMark(ref(9)) }, 10_000);
   let state = "gone";
   try {
     state = /\) (\S)/.exec(readFileSync(`/proc/${child.pid}/stat`, "utf8"))?.[1] ?? "";

@@ -80,6 +80,25 @@ t.test("a known process is still recognized without its command line, until its 
   t.strictSame(table.known(recipe), [], "the pid of another process now");
 });
 
+t.test("a process is exiting only once all of its threads are", async (t) => {
+  const proc = fakeProc("exiting");
+  const process = { pid: 7, startTicks: "99" };
+  const isExiting = (count: number, ...threads: [state: string, flags: number][]): boolean => {
+    // Fields 3 to 22, with the number of threads as field 20.
+    const format = (state: string, flags: number): string => `7 (qemu) ${state} 1 1 1 0 -1 ${flags}${" 0".repeat(10)} ${count} 0 99 0 0\n`;
+    writeFileSync(join(proc.path, "7", "stat"), format(...threads[0]!));
+    for (const [i, thread] of threads.entries()) {
+      mkdirSync(join(proc.path, "7", "task", `${7 + i}`), { recursive: true });
+      writeFileSync(join(proc.path, "7", "task", `${7 + i}`, "stat"), format(...thread));
+    }
+    return new ProcessTable(proc.path).isExiting(process);
+  };
+  t.notOk(isExiting(2, ["Z", 4], ["D", 0]), "one is stuck in a write");
+  t.notOk(isExiting(2, ["Z", 4], ["R", 0]), "one has not noticed the signal");
+  t.notOk(isExiting(3, ["Z", 4], ["R", 4]), "one is missing from the listing");
+  t.ok(isExiting(2, ["Z", 4], ["R", 4]));
+});
+
 t.test("a kernel thread that is named like an emulator is ignored", async (t) => {
   const proc = fakeProc("kernel");
   proc.stat("I", 0x20_0000 | 4);

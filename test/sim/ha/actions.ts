@@ -11,7 +11,7 @@ import type { SimHost } from "./node.ts";
 import type { Shared } from "./shared.ts";
 import type { Action, Plan } from "../../../src/agent/vm/plan.ts";
 
-export type Failure = null | "claim lost" | "dead" | "refused" | "passing" | "failed";
+export type Failure = null | "claim lost" | "dead" | "refused" | "passing" | "failed" | "disk-held";
 
 interface Tools {
   host: SimHost;
@@ -73,6 +73,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
     }
     case "start-paused":
       if (domain !== undefined || shared.isLockedElsewhere(vmId, host)) return done("failed");
+      if (host.exits.has(vmId)) shared.broken(`${vmId} starts on ${host.describe()} beside a process of its own that is still exiting`);
       host.domains.set(vmId, newDomain(vmId, generation, false));
       return done(null);
     case "confirm":
@@ -95,12 +96,21 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
       if (domain?.generation !== generation) return done("failed");
       domain.running = false;
       return done(null);
-    case "destroy":
-      host.end(vmId, generation);
-      return host.lastWrites.whenEnded(vmId, () => {
-        memory.entry(plan).ended = true;
-        done(null);
-      });
+    case "destroy": {
+      const destroy = (): void => {
+        host.end(vmId, generation);
+        host.lastWrites.whenEnded(vmId, () => {
+          memory.entry(plan).ended = true;
+          done(null);
+        });
+      };
+      if (shared.slowExits !== "keepers" || domain?.pushed !== true) return destroy();
+      // The daemon takes as long as the agent lets it, and the keeper may fail meanwhile.
+      if (host.keeper?.settled === true && host.supervisor.hasSeenKeeper && world.chance(0.3)) host.killKeeper();
+      return world.afterIn(host.peer.process, 5_000, destroy);
+    }
+    case "undefine":
+      return host.exits.whenExited(vmId, () => done(null));
     case "unregister":
       return ask({ op: "unregister", vmId, generation }, replied);
     case "report": {
@@ -124,6 +134,7 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
       return tell({ type: "task.answer", ...job.key, nodeId, generation, outcome, steps: [] });
     }
     case "prepare-disks": {
+      if (claimed && shared.isExiting(vmId)) return done("disk-held");
       if (!claimed || shared.pool === null) return done(claimed ? null : "claim lost");
       const { process } = host.peer;
       const { incarnation } = process;
@@ -141,7 +152,6 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
     case "switch-disks":
       throw new Error(`unexpected action ${action.op}`);
     case "check-only-copy":
-    case "undefine":
     case "clean-made":
     case "clean-disks":
       return done(null);
@@ -169,8 +179,8 @@ export function afterFailure(memory: ReconcileCache, plan: Plan, action: Action,
     return { ...plan, goal: "end", actions: [{ op: "destroy" }, { op: "undefine" }, { op: "unregister" }, report] };
   }
   if (failure === "claim lost") return { ...plan, goal: "leftover", actions: [{ op: "destroy" }, { op: "unregister" }] };
-  if (job === null || failure !== "failed") return null;
-  const error: TaskError = { code: "internal", message: failure, hint: "" };
+  if (job === null || (failure !== "failed" && failure !== "disk-held")) return null;
+  const error: TaskError = { code: failure === "failed" ? "internal" : failure, message: failure, hint: "" };
   memory.fail(plan, job, error);
   return { ...plan, actions: [{ op: "answer", error }] };
 }

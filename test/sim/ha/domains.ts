@@ -70,7 +70,7 @@ export function actOnDomain(host: SimHost, shared: Shared, effect: KeeperEffect 
     // Like the real keeper, it deletes the ports only once.
     if (host.keeper?.vms.get(vmId)?.phase === "gone") shared.world.after(0, gone);
     else host.edges.withdraw(edgeId, gone);
-  } else if (effect.kind === "kill") end(host, shared, effect, tell);
+  } else if (effect.kind === "kill") (shared.slowExits === null ? end : endSlowly)(host, shared, effect, tell);
   else if (shared.pool !== null) signal(host, shared, effect, tell);
   else if (effect.kind === "freeze") freeze(host, shared, effect, tell);
   else thaw(host, shared, effect, tell);
@@ -110,6 +110,19 @@ function end(host: SimHost, { world }: Shared, { vmId, generation }: KeeperEffec
   world.afterIn(host.hostProcess, tookMs, () => {
     host.end(vmId, generation);
     host.lastWrites.whenEnded(vmId, () => tell({ kind: "killed", vmId, generation, gone: true }));
+  });
+}
+
+/** The guest stops at once, unless a thread is stuck in a write. Its process exits much later. */
+function endSlowly(host: SimHost, { world, mutation, slowExits }: Shared, effect: KeeperEffect & { kind: "kill" }, tell: Tell): void {
+  const { vmId, generation } = effect;
+  const gone = (): void => tell({ kind: "killed", vmId, generation, gone: true });
+  const isStuck = slowExits === "all" && world.chance(0.3);
+  if (mutation === "signal-is-proof") world.after(0, gone);
+  world.afterIn(host.hostProcess, isStuck ? world.between(500, 9_000) : world.between(5, 300), () => {
+    host.end(vmId, generation);
+    if (mutation === "wait-for-the-exit") host.exits.whenExited(vmId, gone);
+    else gone();
   });
 }
 

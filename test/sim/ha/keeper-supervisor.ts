@@ -18,6 +18,7 @@ interface Agent {
   isReady(): boolean;
   listBusyVms(): string[];
   hasEnded(ref: DomainRef): boolean;
+  markEnded(ref: DomainRef): void;
 }
 
 /** It is lost with its agent. */
@@ -37,6 +38,11 @@ export class SimKeeperSupervisor {
     this.#host = host;
     this.#shared = shared;
     this.#agent = agent;
+  }
+
+  /** The keeper's last status is of the running one. */
+  get hasSeenKeeper(): boolean {
+    return this.#lastSettled !== null && this.#lastSettled.nonce === this.#host.keeper?.nonce;
   }
 
   watch(): void {
@@ -135,9 +141,23 @@ export class SimKeeperSupervisor {
     if (this.#lastSettled === null) return;
     const vms = listVmsToRestore(peer.state, peer.nodeId, this.#lastSettled, status.nowMs, this.#agent.listBusyVms());
     if (vms === null) return;
+    this.killUnclaimed(vms);
     this.register([...vms.filter((ref) => !this.#agent.hasEnded(ref)), ...edges.listLocals()], () => {
       if (this.#host.keeper?.nonce === keeper.nonce) this.#agent.ask({ op: "settled" }, () => {});
     });
+  }
+
+  killUnclaimed(refs: readonly DomainRef[]): void {
+    if (this.#shared.mutation !== "wait-for-the-daemon") for (const ref of refs) this.#killIfUnclaimed(ref);
+  }
+
+  #killIfUnclaimed(ref: DomainRef): void {
+    const host = this.#host;
+    if (this.#buildRegistration(ref) !== null || this.#agent.hasEnded(ref)) return;
+    const { process } = host.peer;
+    const { incarnation } = process;
+    host.end(ref.vmId, ref.generation);
+    host.lastWrites.whenEnded(ref.vmId, () => process.deliver(incarnation, () => this.#agent.markEnded(ref)));
   }
 
   #getStatus(keeper: KeeperState): KeeperStatus {

@@ -1,6 +1,7 @@
 /** Where each mutation of HA_MUTATIONS is looked for. */
 import { runHaSeed } from "./simulation.ts";
 import { runEdgeSeed } from "./edges.ts";
+import { runExitSeed } from "./exits.ts";
 import { runFencingSeed } from "./fencing.ts";
 import { runKeeperSeed } from "./keepers.ts";
 import { runHearingSeed } from "./one-way-links.ts";
@@ -33,6 +34,10 @@ export async function detectMutation(mutation: NonNullable<Mutation>, seed: numb
     case "kill-before-successor":
     case "hand-over-nothing":
       return runKeeperSeed(seed, mutation).fault;
+    case "wait-for-the-exit":
+    case "wait-for-the-daemon":
+    case "signal-is-proof":
+      return runExitSeed(seed, mutation).fault;
     default: {
       const { ok, detail } = runHaSeed(seed, mutation);
       return ok ? null : detail;

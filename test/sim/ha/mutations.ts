@@ -72,7 +72,14 @@ export const KEEPER_MUTATIONS = [
   { name: "hand-over-nothing", takes: "the registrations that a successor starts with", seed: 4 },
 ] as const;
 
+/** The same for processes that are slow to exit. The first two reset a host needlessly. */
+export const EXIT_MUTATIONS = [
+  { name: "wait-for-the-exit", takes: "the difference between a stopped VM and one that has returned its memory", seed: 3 },
+  { name: "wait-for-the-daemon", takes: "the kill of a VM that has migrated away, for a new keeper", seed: 1 },
+  { name: "signal-is-proof", takes: "the wait until every thread of a killed VM is exiting", seed: 35 },
+] as const;
+
 export type Mutation =
-  | (typeof KEEPER_MUTATIONS)[number]["name"]
+  | (typeof KEEPER_MUTATIONS | typeof EXIT_MUTATIONS)[number]["name"]
   | (typeof HA_MUTATIONS | typeof EDGE_MUTATIONS | typeof FREEZE_MUTATIONS | typeof POOL_MUTATIONS)[number]["name"]
   | null;

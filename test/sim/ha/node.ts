@@ -16,7 +16,7 @@ import { listDispatchedJobs } from "../../../src/agent/vm/pending-jobs.ts";
 import type { DomainStatus } from "../../../src/hypervisor/driver.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
 import { applyHandover } from "../../../src/agent/keeper/successor.ts";
-import { listUnguarded, listVmsToRegister } from "../../../src/agent/vm/pass.ts";
+import { listLeftovers, listUnguarded, listVmsToRegister } from "../../../src/agent/vm/pass.ts";
 import { SimKeeperSupervisor, WATCH_MS } from "./keeper-supervisor.ts";
 import type { Peer } from "./consensus.ts";
 import { act, afterFailure, type Failure } from "./actions.ts";
@@ -25,6 +25,7 @@ import { SimEdges } from "./edge-host.ts";
 import { toEdgeId } from "../../../src/model/edge/edge.ts";
 import { hostHello } from "./node-info.ts";
 import { watchSource } from "./migration.ts";
+import { ExitingProcesses } from "./exiting-processes.ts";
 import { PendingWrites } from "./pending-writes.ts";
 import { checkNotRevived, checkUnknownClaims, type HeldClaims } from "./ack-invariants.ts";
 import { loseAgent } from "./faults.ts";
@@ -58,6 +59,7 @@ export class SimHost {
   /** Kernel, hypervisor and guardian. */
   readonly hostProcess = new Process();
   readonly lastWrites: PendingWrites;
+  readonly exits: ExitingProcesses;
   readonly edges: SimEdges;
   readonly #shared: Shared;
   keeper: KeeperState | null = null;
@@ -89,6 +91,7 @@ export class SimHost {
     this.#shared = shared;
     const { world } = shared;
     this.lastWrites = new PendingWrites(world, this.hostProcess, shared.mutation !== "forget-last-writes");
+    this.exits = new ExitingProcesses(world, this.hostProcess);
     this.edges = new SimEdges(this, shared, (request, done) => this.#ask(request, done));
     this.supervisor = this.#createSupervisor();
     this.rate = [1 - RATE_ERROR, 1, 1 + RATE_ERROR, 1 + world.between(-RATE_ERROR, RATE_ERROR)][world.random.below(4)] as number;
@@ -309,6 +312,9 @@ export class SimHost {
       startKeeper: (handover) => this.#startKeeper(handover),
       isReady: () => this.peer.state.nodes.get(this.peer.nodeId)?.run === this.#agentRun && !this.#needsHello,
       listBusyVms: () => [...this.#busy.keys()],
+      markEnded: (ref) => {
+        if ((this.#memory.vms.get(ref.vmId)?.generation ?? 0) <= ref.generation) this.#memory.entry(ref).ended = true;
+      },
       hasEnded: ({ vmId, generation }) => this.#memory.vms.get(vmId)?.generation === generation && this.#memory.vms.get(vmId)!.ended,
     });
   }
@@ -418,13 +424,14 @@ export class SimHost {
       if (work.plan.goal === "immigrate") this.#endImmigration(vmId, work.plan.generation);
     }
     const running = [...this.#busy.values()].map((work) => work.plan);
+    if (!keeper.settled && keeper.fed.armed && this.#fresh) this.supervisor.killUnclaimed(listUnguarded(input, running));
     if (!keeper.settled) this.supervisor.register(listVmsToRegister(input, running));
     const unguarded = mutation === "settle-while-writing" ? listUnguarded(input, []) : listUnguarded(input, running, plans);
     if (!this.#fresh || unguarded.length > 0) return;
     if (!areEdgesGuarded) return;
     if (!keeper.settled) this.#ask({ op: "settled" }, () => {});
     if (peer.state.nodes.get(nodeId)?.state === "fenced") this.#needsHello = true;
-    if (!this.#needsHello) return;
+    if (!this.#needsHello || listLeftovers(input).length > 0) return;
     this.#ask({ op: "unpark" }, (answer) => {
       const isLeftOut = peer.state.nodes.get(nodeId)?.leftOut !== undefined;
       if ((!answer.ok && !isLeftOut) || !this.#needsHello) return;
@@ -491,6 +498,7 @@ export class SimHost {
     const domain = this.domains.get(vmId);
     if (domain?.generation !== generation) return;
     this.domains.delete(vmId);
+    if (domain.ran && this.#shared.slowExits !== null) this.exits.begin(vmId);
     if (domain.running && this.#shared.lingers) this.lastWrites.begin(vmId);
     if (domain.running) this.#shared.pool?.abandonWrites(domain);
   }

@@ -1,5 +1,6 @@
 /** What the hosts of one history have in common. */
 import type { Beat } from "../../../src/agent/keeper/protocol.ts";
+import type { ExitFaults } from "./exits.ts";
 import type { FencedPool } from "./fenced-pool.ts";
 import type { Mutation } from "./mutations.ts";
 import type { SimHost } from "./node.ts";
@@ -24,6 +25,8 @@ export interface Shared {
   activated(ip: string, host: SimHost): void;
   /** Writes of a killed guest may still be under way. */
   lingers: boolean;
+  /** Set if killed processes are slow to exit. */
+  slowExits: ExitFaults | null;
   /** Set if the disks are in a pool with a fence. VMs are then frozen by a signal alone. */
   pool: FencedPool | null;
   /** Its agent runs, anew. */
@@ -45,6 +48,8 @@ export interface Shared {
   broken(what: string): void;
   /** An acknowledgement on its way back is given to the node's agent. */
   sendBeat(host: SimHost, beat: Beat): void;
+  /** A process of the VM on any host has not returned its image locks yet. */
+  isExiting(vmId: string): boolean;
   /** Another host stands still, or just went on, with a guest of this VM: its disks are locked. */
   isLockedElsewhere(vmId: string, host: SimHost): boolean;
 }

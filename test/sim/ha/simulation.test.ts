@@ -1,10 +1,11 @@
 // @lane background
 import t from "tap";
 import { runEdgeSeed } from "./edges.ts";
+import { runExitSeed } from "./exits.ts";
 import { runFencingSeed } from "./fencing.ts";
 import { runKeeperSeed } from "./keepers.ts";
 import { LINK_FAULTS, runHearingSeed } from "./one-way-links.ts";
-import { EDGE_MUTATIONS, FREEZE_MUTATIONS, HA_MUTATIONS, KEEPER_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
+import { EDGE_MUTATIONS, EXIT_MUTATIONS, FREEZE_MUTATIONS, HA_MUTATIONS, KEEPER_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
 import { detectMutation } from "./mutation-seeds.ts";
 import { runRecoverSeed } from "./recover.ts";
 import { runHaSeed } from "./simulation.ts";
@@ -16,6 +17,7 @@ const FENCING_SEEDS = Math.min(40, Math.ceil(SEEDS / 2));
 const RECOVER_SEEDS = Math.min(30, Math.ceil(SEEDS / 3));
 const HEARING_SEEDS = Math.min(30, Math.ceil(SEEDS / 3));
 const EDGE_SEEDS = Math.min(12, Math.ceil(SEEDS / 6));
+const EXIT_SEEDS = Math.min(30, Math.ceil(SEEDS / 5));
 const KEEPER_SEEDS = Math.min(30, Math.ceil(SEEDS / 3));
 
 t.setTimeout(3_600_000);
@@ -99,6 +101,16 @@ t.test("keepers that are replaced or killed disturb no guest, and no history wit
   t.ok(replacements > 2 * KEEPER_SEEDS, `${replacements} replacements`);
 });
 
+t.test("VMs that are slow to exit reset no host, never run twice, and start again", async (t) => {
+  let exits = 0;
+  for (let seed = 1; seed <= EXIT_SEEDS; seed++) {
+    const result = runExitSeed(seed);
+    if (result.fault !== null) t.fail(`seed ${seed}: ${result.fault}`);
+    exits += result.exits;
+  }
+  t.ok(exits > 3 * EXIT_SEEDS, `${exits} slow exits`);
+});
+
 /** The seed that found it last is tried first; a change of the product may have moved it. */
 const PATIENCE = 400;
 
@@ -108,6 +120,7 @@ for (const { name, takes, seed: first } of [
   ...POOL_MUTATIONS,
   ...EDGE_MUTATIONS,
   ...KEEPER_MUTATIONS,
+  ...EXIT_MUTATIONS,
 ]) {
   t.test(`detects the mutation ${name}, which removes ${takes}`, async (t) => {
     let seed: number = first;

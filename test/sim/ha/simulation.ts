@@ -10,6 +10,7 @@ import { nodeRequestId } from "../../../src/state/requests/deduplication.ts";
 import { Consensus, Peer } from "./consensus.ts";
 import { Leader } from "./leader.ts";
 import type { Domain } from "./domains.ts";
+import type { ExitFaults } from "./exits.ts";
 import { FencedPool } from "./fenced-pool.ts";
 import { FREEZE_MUTATIONS, type Mutation, POOL_MUTATIONS } from "./mutations.ts";
 import { SimHost } from "./node.ts";
@@ -60,6 +61,7 @@ interface Wish {
   slowMigrations?: boolean;
   freezes?: boolean;
   lingers?: boolean;
+  slowExits?: ExitFaults;
   fenced?: boolean;
   edges?: boolean;
   witnesses: boolean;
@@ -107,6 +109,8 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     replaced: () => void history.replacements++,
     freezes: wish.freezes === true,
     lingers: wish.lingers === true,
+    slowExits: wish.slowExits ?? null,
+    isExiting: (vmId) => history.hosts.some(({ exits }) => exits.has(vmId)),
     edges: wish.edges === true,
     edgesCalmFromMs: FAULT_PHASE_MS,
     activated: (ip, host) => {

@@ -121,6 +121,8 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
   const tuned = {
     skewMs: 0,
     hostEnds: false,
+    /** The agent's timers of at least this length never fire. */
+    neverAfterMs: Infinity,
     prepared: Promise.resolve(),
     infos: 0,
     /** What else preparing disks does. */
@@ -135,7 +137,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
   const clock: Clock = {
     ...systemClock,
     monotonicMs: () => systemClock.monotonicMs() * speed + tuned.skewMs,
-    after: (delayMs, run) => systemClock.after(delayMs / speed, run),
+    after: (delayMs, run) => (delayMs >= tuned.neverAfterMs ? () => {} : systemClock.after(delayMs / speed, run)),
   };
   const controllers = createControllers(t, clock, store);
   const agents: Agent[] = [];
