@@ -101,7 +101,11 @@ export class KeeperSupervisor {
   async #kill({ vmId, generation }: DomainRef): Promise<void> {
     const { hypervisor, view, volumes, cache } = this.#deps;
     const session = await hypervisor.login("direct");
-    await session.destroy({ vmId, generation }).finally(() => session.logout());
+    try {
+      await session.destroy({ vmId, generation });
+    } finally {
+      await session.logout();
+    }
     const vm = view().vms.get(vmId);
     await volumes.waitForWrites(vm === undefined ? [] : sharedDiskPaths(view(), vm));
     if ((cache.vms.get(vmId)?.generation ?? 0) <= generation) cache.entry({ vmId, generation }).ended = true;

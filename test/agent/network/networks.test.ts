@@ -119,7 +119,7 @@ t.test("networks follow the state, and a failure is reported and retried", async
   let onApply = (): void => {};
   const fabric: Fabric = {
     mode: "bridged",
-    watch: async (changed) => void (hostChanged = changed),
+    watch: async (changed) => void (hostChanged = () => changed("rules")),
     apply: async (wanted) => {
       applied.push(wanted);
       onApply();

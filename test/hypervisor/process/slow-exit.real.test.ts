@@ -23,8 +23,9 @@ t.test("a QEMU that is still exiting counts as killed, and keeps its image lock 
   const inDir = (name: string): string => join(dir, name);
   for (const name of ["disk.raw", "backing.raw", "slow"]) writeFileSync(inDir(name), Buffer.alloc(4_096));
   const server = spawn("qemu-storage-daemon", [
-    ...["--pidfile", inDir("pid"), "--blockdev", `driver=file,node-name=f,filename=${inDir("backing.raw")}`],
-    ...["--export", `type=fuse,id=f,node-name=f,mountpoint=${inDir("slow")},writable=on,allow-other=off`],
+    `--pidfile=${inDir("pid")}`,
+    `--blockdev=driver=file,node-name=f,filename=${inDir("backing.raw")}`,
+    `--export=type=fuse,id=f,node-name=f,mountpoint=${inDir("slow")},writable=on,allow-other=off`,
   ]);
   const serverExited = once(server, "exit");
   t.teardown(async () => {
