@@ -11,6 +11,7 @@ import { backupHints } from "../../model/health/backups.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
 import { type ApiHandlers, type CallContext, propose, timeLeftMs, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
+import { quotaHints } from "../../model/health/quotas.ts";
 import { keyHints } from "../../model/health/keys.ts";
 import { type Finding, findingKey } from "../../model/health/finding.ts";
 import { performanceHints } from "../../model/health/guest-performance.ts";
@@ -51,6 +52,7 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
         ...reflinkHints(look.view),
         ...keyHints(look.view),
         ...performanceHints(look.view),
+        ...quotaHints(look.view),
         ...oldKeeperHints(look.view),
       ].map((hint) => ({
         ...toFinding(look.view, hint),

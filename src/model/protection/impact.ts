@@ -57,6 +57,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "controller-failing": HAS_OTHER_FINDING,
   "cpu-baseline": IN_HA_VERDICT,
   "cpu-shares": NOT_DATA,
+  "no-disk-quota": HARMLESS,
   "old-keeper": NOT_DATA,
   degraded: NOT_DATA,
   "deletion-held": backups("retention on hold"),
