@@ -22,6 +22,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/backups.ts": "existsSync mkdir readFile rm writeFile",
   "hypervisor/libvirt/block-pull.ts": "mkdir",
   "hypervisor/libvirt/disk-chains.ts": "readdir readFile stat",
+  "hypervisor/libvirt/domain-log.ts": "open readdir",
   "hypervisor/process/last-status.ts": "link mkdir readdir rename unlink watch",
   "hypervisor/libvirt/file-ownership.ts": "chown mkdir readFile",
   "hypervisor/libvirt/migration.ts": "chmod chown lstat",
@@ -67,7 +68,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/import/vm/vma-thread.ts": "writeSync",
   // These see paths in pools, but only ask for metadata.
   "hypervisor/libvirt/detached-disks.ts": "readdir readFile readlink",
-  "hypervisor/libvirt/session.ts": "access",
+  "hypervisor/libvirt/session.ts": "access readFile",
   "storage/backup/header.ts": "statfs",
   "storage/dir/pool.ts": "access statfs",
   "storage/iscsi/storage-node.ts": "statfs",

@@ -13,7 +13,7 @@ import { findClaim } from "../model/ha/claim.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import type { Node, NodeInfo, NotReadyReason } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm/vm.ts";
+import { listClaimedVms, type Vm } from "../model/vm/vm.ts";
 import { isTaskId } from "../model/task/task.ts";
 import type { EdgeReconciler } from "./edge/reconciler.ts";
 import type { NicUpHook } from "./network/nic-scripts.ts";
@@ -41,6 +41,7 @@ import { isStillWanted, jobId, planCancel } from "./vm/reconcile.ts";
 import { createStatusReporter, type Propose } from "./vm/status-reporter.ts";
 import type { Plan } from "./vm/plan.ts";
 import type { FlowCarrier } from "./network/networks.ts";
+import { findMissedEnds, toGone } from "./vm/missed-ends.ts";
 
 export interface AgentOptions {
   nodeId: string;
@@ -367,6 +368,7 @@ export class Agent {
 
   async #queryHost(executor: Executor, clusterId: string): Promise<HostReport> {
     const { store, clock, volumes } = this.#deps;
+    const { nodeId } = this.#options;
     this.#finishedDuringPass.clear();
     const running = executor.busy;
     const isBlind = this.#hypervisor.notReady?.blind === true;
@@ -374,8 +376,10 @@ export class Agent {
     const keeper = await this.#keeperSupervisor.status();
     // The cluster must know before any start is rejected, or it would place the VM on this node again.
     if (this.#hypervisor.notReady !== null && this.#onRetired === null) await this.#hello.report();
-    const { vms: resumable, againMs } = await findResumableVms(store.view(), this.#options.nodeId, clock.wallMs(), volumes);
-    const host = { running, isBlind, domains, keeper, resumable, recheckPoolsMs: againMs };
+    const { vms: resumable, againMs } = await findResumableVms(store.view(), nodeId, clock.wallMs(), volumes);
+    const idle = listClaimedVms(store.view(), nodeId).filter(({ id, claim }) => claim?.nodeId === nodeId && !running.has(id));
+    const missedEnds = await findMissedEnds(idle, domains, { hypervisor: this.#hypervisor, log: this.#log });
+    const host = { running, isBlind, domains, keeper, resumable, missedEnds, recheckPoolsMs: againMs };
     if (keeper.settled) return host;
     const observed = observe(store.view(), host, this.#describeSelf(clusterId));
     const plans = [...running.values()];
@@ -490,13 +494,13 @@ export class Agent {
   }
 
   /** True while a missing domain is in its grace period, waiting for the event that explains why it stopped. */
-  #isAwaitingEvent({ vmId, generation, actions }: Plan, { vms, cache, nowMs }: Observation): boolean {
+  #isAwaitingEvent({ vmId, generation, actions }: Plan, { vms, cache, missedEnds, nowMs }: Observation): boolean {
     const cached = cache.get(vmId);
     const hasEvent = cached?.generation === generation && cached.gone !== null;
     const reportsCrash = actions.some(
       (action) => action.op === "report" && action.observed.kind === "gone" && action.observed.cause === "crashed",
     );
-    if (!reportsCrash || hasEvent || vms.get(vmId)?.state !== "running") {
+    if (!(reportsCrash || missedEnds?.has(vmId) === true) || hasEvent || vms.get(vmId)?.state !== "running") {
       this.#missingSince.delete(vmId);
       return false;
     }
@@ -558,10 +562,7 @@ export class Agent {
     this.#devices.onEvent(event);
     if (event.kind === "rebooted") this.#cache.entry(event).hasGuestRebooted = true;
     if (event.kind === "gone") {
-      const { vmId, generation, detail } = event;
-      const isForHost = event.cause === "host" || this.#stoppedForShutdown.has(vmId);
-      const cause = isForHost ? "host" : event.cause === "unknown" ? "crashed" : event.cause;
-      this.#cache.recordGone({ vmId, generation }, { kind: "gone", cause, detail });
+      this.#cache.recordGone(event, toGone(this.#stoppedForShutdown.has(event.vmId) ? { ...event, cause: "host" } : event));
       if (event.cause === "host") this.checkHostShutdown().catch(logFailure(this.#log, "failed to check for a host shutdown"));
     }
     if (event.kind === "disconnected") this.#log.warn("hypervisor is unreachable", { reason: event.reason });

@@ -7,7 +7,7 @@ import { asRoostError, unavailable } from "../base/errors.ts";
 import { markHandled } from "../base/failures.ts";
 import { withTimeout, abortable } from "../base/async/timeout.ts";
 import type { ControllerHandle, Controllers, Requeue } from "../cluster/controller.ts";
-import type { DomainRef, DomainStatus, Driver, Session } from "../hypervisor/driver.ts";
+import type { DomainEnd, DomainRef, DomainStatus, Driver, Session } from "../hypervisor/driver.ts";
 import type { NotReadyReason } from "../model/node/node.ts";
 import type { DetachedDisk } from "../model/volume/detached-disks.ts";
 
@@ -21,7 +21,7 @@ const FAILURE_THRESHOLD = 2;
 const CALL_TIMEOUT_MS = 15_000;
 
 export interface HypervisorDeps {
-  driver: Pick<Driver, "login" | "check" | "detachedDisks">;
+  driver: Pick<Driver, "login" | "check" | "detachedDisks" | "findEnd">;
   clock: Clock;
   /** How long the cluster lets a node be silent. The daemon gets about as long. */
   getSuspectMs?: () => number;
@@ -93,6 +93,13 @@ export class Hypervisor {
     const { driver, clock } = this.#deps;
     if (driver.detachedDisks === undefined) return [];
     return await withTimeout(driver.detachedDisks(ref, options), CALL_TIMEOUT_MS, "checking disk files", clock);
+  }
+
+  /** As in `Driver`. */
+  async findEnd(ref: DomainRef): Promise<DomainEnd | null> {
+    const { driver, clock } = this.#deps;
+    if (driver.findEnd === undefined) return null;
+    return await withTimeout(driver.findEnd(ref), CALL_TIMEOUT_MS, "finding out why a domain has ended", clock);
   }
 
   /** Opens a session whose calls fail with `unavailable` once the daemon is known to be unresponsive, so that no caller hangs. */

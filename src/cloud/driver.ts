@@ -110,6 +110,8 @@ export interface DeviceReport {
 /** A snapshot is known by a key that the caller chooses. Each call can be repeated, and returns when the cloud has finished. */
 export interface CloudSnapshots {
   create(id: string, key: string, name: string): Promise<void>;
+  /** A value that changes when the guest writes to a disk of the stopped instance. Absent: the cloud cannot tell. */
+  readContentId?(id: string): Promise<string>;
   /** Leaves the instance stopped. */
   revert(id: string, key: string): Promise<void>;
   delete(id: string, key: string): Promise<void>;

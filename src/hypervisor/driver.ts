@@ -71,6 +71,8 @@ export interface Driver {
    * unresponsive, and returns the same array until the domain changes. Absent: no other tool can add a file.
    */
   diskChains?(domain: DomainRef): Promise<DiskChain[] | null>;
+  /** Why a domain has ended, even if no driver was watching then. Null if that is unknown. It works while the hypervisor daemon is unresponsive. */
+  findEnd?(domain: DomainRef): Promise<DomainEnd | null>;
   close(): Promise<void>;
 }
 
@@ -109,9 +111,12 @@ export interface CoreSession {
   destroy(ref: DomainRef): Promise<void>;
   /** Asks the guest to reboot, and returns immediately. Not idempotent. */
   reboot(ref: DomainRef): Promise<void>;
+  /** True until the guest has obeyed `reboot`, whichever driver has called that. Absent: only the event `rebooted` tells. */
+  isRebootPending?(ref: DomainRef): Promise<boolean>;
   /** Resets the guest, like the reset button. Not idempotent. */
   reset(ref: DomainRef): Promise<void>;
   pause(ref: DomainRef): Promise<void>;
+  /** Also wakes a guest that has gone to sleep, which counts as paused. */
   resume(ref: DomainRef): Promise<void>;
   state(ref: DomainRef): Promise<DomainStatus | null>;
   /** The hot-pluggable devices of a running domain, excluding empty drives. */

@@ -71,6 +71,7 @@ import * as trashExpiry from "./retention/trash.ts";
 import * as snapshotRetention from "./snapshot/retention.ts";
 import { reportFailure } from "./backup/store-failures.ts";
 import { place } from "./vm/place.ts";
+import { applyUnlessBusy } from "./vm/overlaps.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -174,7 +175,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.clone": snapshot.clone,
   "vm.import": importVms,
   "vm.create": vm.create,
-  "vm.desire": vm.setDesired,
+  "vm.desire": vm.applyDesire,
   "vm.suspend": suspension.suspend,
   "vm.undelete": trash.undelete,
   "trash.purge": trash.purge,
@@ -289,6 +290,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
 export function runApplier(tx: Transaction, command: Command): CommandResult {
   // Any command from a node shows that it is alive, so a later report that it is powered off must not count as a proof.
   fencing.cancelFenceAttempt(tx, tx.envelope.origin);
-  refuseHostOnlyCommand(tx, command);
-  return (APPLIERS[command.type] as Applier<CommandType>)(tx, storeUserData(tx, command));
+  return applyUnlessBusy(tx, command, () => {
+    refuseHostOnlyCommand(tx, command);
+    return (APPLIERS[command.type] as Applier<CommandType>)(tx, storeUserData(tx, command));
+  });
 }

@@ -35,6 +35,7 @@ import { markRunningWritten } from "./volume/content.ts";
 import { rehomeChangedVm } from "./node/inherited-pools.ts";
 import { followDiskChanges, settleClusterRuns, settleNextRun, settleNodeRuns } from "./vm/next-run.ts";
 import { bookCompanions } from "./vm/bookings.ts";
+import { applyDeferredPower } from "./vm/power-requests.ts";
 
 export const REACTIONS: Reactions = {
   tasks: {
@@ -64,6 +65,7 @@ export const REACTIONS: Reactions = {
     moveBackgroundJobs,
     advanceSwitches: (tx, { key }) => advanceSwitches(tx, key),
     deleteFinishedTest: (tx, { key }) => deleteFinishedTest(tx, key),
+    applyDeferredPower,
     followVmRename,
     renameBackups,
     forgetBackupStatus,

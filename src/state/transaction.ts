@@ -60,6 +60,11 @@ export class Transaction {
     return this.envelope.atMs;
   }
 
+  /** It grows with each write, and falls when a savepoint is rolled back. */
+  get writeCount(): number {
+    return this.#journal.length;
+  }
+
   get settings(): Settings {
     return this.cluster()?.settings ?? defaultSettings();
   }

@@ -161,7 +161,8 @@ export class Generator {
     if (this.#faultPercent > 0 && pick.chance(1)) return [`fail-over ${pick.busyNode()}`];
     if (listLockedStores(view).length > 0 && pick.chance(5))
       return [pick.oneOf(`skip-hours ${pick.oneOf(13, 13, 37)}`, `attack-store ${pick.oneOf(...listLockedStores(view)).name}`)];
-    if (pick.chance(1)) return [`check-restart-policy ${pick.vm("running")}`];
+    if (pick.chance(1))
+      return [`check-restart-policy ${pick.vm("running")}${this.#faultPercent > 0 && this.#step % 2 === 0 ? " down" : ""}`];
     if (this.#restartPercent > 0 && pick.chance(this.#restartPercent)) return this.#toLines(pick, chooseRestartScene(pick), [""]);
     if (pick.chance(this.#storyPercent)) return this.#startStory(pick);
     if (pick.chance(10)) return this.#chooseReversible(pick);

@@ -32,6 +32,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "rollback-keeps-protection.txt",
   },
   ...USE_MUTATIONS,
+  "a guest that powers off while its agent is down counts as crashed": {
+    edits: [["agent/vm/missed-ends.ts", "if (end) ends", "if (!MUTATED && end) ends"]],
+    causes: "restart policy",
+    script: "power-off-without-an-agent.txt",
+  },
   "a new keeper learns of a migrating VM only after the migration": {
     edits: [["agent/keeper/supervisor.ts", "at < refs.length;", "!MUTATED && $&"]],
     causes: "bug",

@@ -60,6 +60,7 @@ const LENGTH_BY_OP: Readonly<Record<Action["op"], Length>> = {
   undefine: "short",
   unregister: "short",
   report: "short",
+  "report-reboot": "short",
   answer: "short",
 };
 
@@ -356,6 +357,7 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
     case "unregister":
     case "discard-image":
     case "report":
+    case "report-reboot":
     case "report-saved":
     case "answer":
       return true;

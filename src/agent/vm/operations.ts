@@ -297,6 +297,13 @@ export class Operations {
         this.#migration = await this.#deps.push(await this.session(), vm, ref, this.#signal);
         return;
       }
+      case "report-reboot":
+        return await inSession("checking for a reboot", async (session) => {
+          // Only the hypervisor that was asked knows of the request.
+          const wasAskedHere = getGuest(this.#requireVm()).rebootRequest?.generation === ref.generation;
+          if (cache.entry(ref).hasGuestRebooted || (wasAskedHere && (await session.isRebootPending?.(ref)) === false))
+            await reporter.report(ref.vmId, ref.generation, { kind: "rebooted" });
+        });
       case "report":
         return await awaitReport(reporter.report(ref.vmId, ref.generation, cache.withDowntime(ref, action.observed)));
       case "answer": {

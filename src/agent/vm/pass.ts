@@ -22,7 +22,7 @@ import { isFrozen, isUnguarded, jobId, reconcile, SHUTDOWN_RETRY_MS } from "./re
 const DEGRADED_POLL_MS = 2_000;
 
 /** What the host reports. Querying it takes time, and plans keep running meanwhile. */
-export interface HostReport {
+export interface HostReport extends Pick<ReconcileInput, "missedEnds"> {
   /** By VM, the plans that were running when the queries began. The answers may lack their effects. */
   running: ReadonlyMap<string, Plan>;
   /** The hypervisor's daemon was unresponsive, so the domains are only the processes that were found. */
@@ -78,6 +78,7 @@ export function observe(view: View, host: HostReport, { notReady, isRetired, ...
     jobs: isRetired ? new Map() : listDispatchedJobs(view, nodeId),
     notReady: notReady?.why ?? null,
     resumable: host.resumable,
+    missedEnds: host.missedEnds ?? new Map(),
     queuedMigrations: new Set(listClaimedVms(view, nodeId).flatMap((vm) => (findMigrationWait(view, vm) === null ? [] : vm.id))),
     givenUp: new Set(host.isBlind && node?.givesUp === true ? listMigratableVms(view, nodeId) : []),
     // The state has the previous boot until the hello, which never precedes the first pass.
@@ -104,6 +105,7 @@ export function listLostWithHost({ hasRebooted, host, nodeId, vms, domains }: Ob
   if (!hasRebooted || host.isBlind) return [];
   return [...vms.values()].filter(({ id, claim, state, underHa, definition }) => {
     const wasRunning = claim?.nodeId === nodeId && ["running", "paused", "unknown"].includes(state);
+    if (host.missedEnds?.get(id)?.gone.cause === "shutdown") return false;
     return wasRunning && underHa && definition.restart === "never" && !domains.some(({ vmId }) => vmId === id);
   });
 }

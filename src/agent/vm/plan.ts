@@ -46,6 +46,8 @@ export type Action =
   | { op: "clean-disks" }
   /** Moves the VM to the node of its migration. Ends with the domain paused here and complete there, or fails. */
   | { op: "push" }
+  /** Reports it if the guest has obeyed a request to reboot. */
+  | { op: "report-reboot" }
   | { op: "report"; observed: VmObservation }
   /** Reports the result of the plan's job. */
   | { op: "answer"; error: TaskError | null };
@@ -151,4 +153,6 @@ export interface ReconcileInput {
   cache: ReadonlyMap<string, VmCacheEntry>;
   /** VMs that were paused by an I/O error, and whose pool has recovered. */
   resumable?: ReadonlySet<string>;
+  /** By VM, how its domain has ended according to the hypervisor's own records. The event, if there is one, knows more. */
+  missedEnds?: ReadonlyMap<string, { generation: number; gone: VmObservation & { kind: "gone" } }>;
 }

@@ -177,13 +177,16 @@ function planWithoutDomain({ vm, claim, registration, cached, job, input }: VmCo
     ...plan("end", [...TEARDOWN, { op: "report", observed }]),
     job: null,
   });
+  const missed = input.missedEnds?.get(vm.id);
+  const known = cached?.gone ?? (missed?.generation === claim.generation ? missed.gone : null);
+  // A guest that has powered itself off was gone before its claim expired.
   if (registration !== null && registration.phase !== "live")
-    return tearDown({ kind: "gone", cause: "fenced", detail: END_REASONS[registration.why] });
-  const tearDownWithCachedCause = (otherwise: VmObservation & { kind: "gone" }): Plan => tearDown(cached?.gone ?? otherwise);
+    return tearDown(known?.cause === "shutdown" ? known : { kind: "gone", cause: "fenced", detail: END_REASONS[registration.why] });
+  const tearDownWithCachedCause = (otherwise: VmObservation & { kind: "gone" }): Plan => tearDown(known ?? otherwise);
   const tearDownAsCrashed = (): Plan => tearDownWithCachedCause(DISAPPEARED);
   // The image may be complete even if the job failed or was cancelled at the last moment.
   if (vm.memoryImage?.isComplete === false)
-    return { ...plan("end", [...TEARDOWN, { op: "report-saved", otherwise: cached?.gone ?? DISAPPEARED }]), job: null };
+    return { ...plan("end", [...TEARDOWN, { op: "report-saved", otherwise: known ?? DISAPPEARED }]), job: null };
   if (job === null) {
     switch (vm.state) {
       case "prolog":
@@ -411,7 +414,9 @@ function planOutgoing(context: VmContext, migration: Migration, domain: LiveStat
   if (input.queuedMigrations?.has(vm.id) === true)
     return input.stranded?.has(vm.id) === true ? abort("its node is cut off from its storage") : null;
   const handedOver: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
-  return planAlone(context, "emigrate", [{ op: "push" }, { op: "report", observed: handedOver }, ...TEARDOWN]);
+  // The guest may obey a restart until its last moment here, and the agent may have been down when it did.
+  const reboot: Action[] = getGuest(vm).rebootRequest === undefined ? [] : [{ op: "report-reboot" }];
+  return planAlone(context, "emigrate", [{ op: "push" }, ...reboot, { op: "report", observed: handedOver }, ...TEARDOWN]);
 }
 
 /**

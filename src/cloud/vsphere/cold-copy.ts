@@ -91,12 +91,12 @@ function readProperties(session: SoapSession, vm: Ref): Promise<Element> {
 }
 
 /** A disk's content ID changes with the first write after it is opened, so it reveals even a run between two checks. */
+export function listDiskContents(config: Element): string[][] {
+  return listDisks(config).map(({ address, device }) => [address, device.text("backing", "fileName"), device.text("backing", "contentId")]);
+}
+
 function computeStamp(properties: Element): string {
   const config = properties.get("config");
-  const disks = listDisks(config).map(({ address, device }) => [
-    address,
-    device.text("backing", "fileName"),
-    device.text("backing", "contentId"),
-  ]);
+  const disks = listDiskContents(config);
   return JSON.stringify([config.text("uuid"), isBarred(config.get("cpuAllocation")), properties.text("runtime.bootTime"), disks]);
 }

@@ -29,6 +29,7 @@ import { openImages } from "./images.ts";
 import { findVms, formatInstanceId, parseInstanceId, readInventory, readName, setPower } from "./inventory.ts";
 import { findPortGroup, type PortGroup, requireOnlyIn } from "./port-groups.ts";
 import { type Element, formatArguments, formatElement, GONE, type ManagedObject, type Ref, SoapSession } from "./soap.ts";
+import { listDiskContents } from "./cold-copy.ts";
 
 const PATHS = ["name", "config.uuid", "runtime.powerState", "runtime.connectionState", "guest.net"];
 const MEMORY_STEP_MIB = 4;
@@ -71,6 +72,11 @@ export class VsphereDriver implements CloudDriver {
       requireNoIndependentDisk((await this.#session.read(vm, ["config"])).get("config"));
       const args = formatArguments({ name, description: describeSnapshot(key), memory: false, quiesce: false });
       await this.#session.runTask("CreateSnapshot_Task", vm, args);
+    },
+    readContentId: async (id) => {
+      const vm = await this.#requireOwn(id);
+      const contents = listDiskContents((await this.#session.read(vm, ["config"])).get("config"));
+      return createHash("sha256").update(JSON.stringify(contents)).digest("hex").slice(0, 16);
     },
     revert: async (id, key) => {
       const { snapshot } = await this.#findSnapshot(id, key);

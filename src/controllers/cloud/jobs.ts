@@ -24,6 +24,8 @@ const MAX_BACKOFF_MS = 30_000;
 /** A listing does not show that a guest has run and stopped again, so a rollback trusts the snapshot that undoes it only for this long. */
 const MAX_UNDO_AGE_MS = 60_000;
 
+const CONTENT_RECORDED = "disk content recorded";
+
 type Handler = (run: CloudJob) => Promise<void>;
 
 const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
@@ -177,6 +179,9 @@ async function createSnapshot(run: CloudJob): Promise<void> {
   if (rollback !== undefined && run.vm.state === "running")
     throw precondition("shutdown-failed", "the VM did not shut down", "nothing was changed; pass `--force` to force stop it");
   await run.call((driver) => getSnapshots(driver).create(run.instanceId, snapshotId, name));
+  if (rollback === undefined) return;
+  const contentId = await run.call(async (driver) => await getSnapshots(driver).readContentId?.(run.instanceId));
+  if (contentId !== undefined) run.step(CONTENT_RECORDED, contentId);
 }
 
 /** The snapshot that undoes the rollback lacks whatever the guest has written since it was taken. */
@@ -184,6 +189,13 @@ async function revertToSnapshot(run: CloudJob): Promise<void> {
   const { session, task, job } = run;
   const hint = "check the guest's data, and roll it back again if you still need to";
   requireTaskSinceRecovery(session.effects.store.view(), task, hint);
+  const recorded = task.jobs[0]?.steps.findLast(({ name }) => name === CONTENT_RECORDED)?.detail;
+  // The revert itself changes the disks, and may be repeated.
+  if (recorded !== undefined && job.begunBy === null) {
+    if ((await run.call(async (driver) => await getSnapshots(driver).readContentId?.(run.instanceId))) !== recorded)
+      throw precondition("vm-state", "the VM has run in its cloud during the rollback", hint);
+    await session.propose({ type: "task.begin", ...run.key, run: `term ${session.term}` });
+  }
   await run.call(async (driver) => {
     if ((await session.list()).some(({ id, state }) => id === run.instanceId && state === "running"))
       throw precondition("vm-state", "the VM was started in its cloud during the rollback", hint);

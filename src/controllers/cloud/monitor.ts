@@ -1,8 +1,15 @@
 /** Compares a cloud's instances with the state, to notice what happens there without a job. */
 import { asRoostError } from "../../base/errors.ts";
 import type { Instance } from "../../cloud/driver.ts";
-import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, listCloudVms, MAX_UNWANTED, parseInstanceUuid } from "../../model/cloud/cloud.ts";
-import { isMessage } from "../../model/messages/message.ts";
+import {
+  CLOUD_TRAITS,
+  type CloudVm,
+  formatLaunchKey,
+  isStoppedInCloud,
+  listCloudVms,
+  MAX_UNWANTED,
+  parseInstanceUuid,
+} from "../../model/cloud/cloud.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { CloudSession } from "./session.ts";
@@ -91,7 +98,7 @@ export class CloudMonitor {
     if (claim !== null) return await session.observe(vm, { kind: "stopped", claimGeneration: generation });
     const { hypervisor, restarts } = CLOUD_TRAITS[session.cloud.driver];
     const mayHaveLostStart = predatesRecovery(session.effects.store.view().cluster, vm.stateSinceMs);
-    if (hypervisor || mayHaveLostStart || (restarts && isMessage(vm.history.at(-1)?.why, "guest-shut-down")))
+    if (hypervisor || mayHaveLostStart || (restarts && isStoppedInCloud(vm)))
       return await session.observe(vm, { kind: "started", vmGeneration: generation });
     // As on a host, nothing may run without a claim. It would also cost more than the cap allows.
     await (await session.getDriver()).stop(instance.id, "graceful");

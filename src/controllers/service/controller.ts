@@ -194,6 +194,7 @@ function isLastReady({ ready }: RoleStatus, vm: Vm): boolean {
 
 function isStartDue({ service, task, nowMs }: Situation, vm: Vm): boolean {
   const { state, stateSinceMs, history } = vm;
+  if (state === "suspended") return task?.action === "start-service" && !wasStartedSinceChange(service, vm);
   if (state === "stopped" && (history.length === 1 || task?.action === "start-service")) return true;
   const predatesChange = stateSinceMs <= service.changedAtMs && !wasStartedSinceChange(service, vm);
   return (state === "stopped" || state === "failed") && (predatesChange || nowMs - stateSinceMs >= RESTART_DELAY_MS);

@@ -8,7 +8,18 @@ import { logFailure, markHandled } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
 import { directSession } from "../partial-session.ts";
-import type { Capabilities, DiskChain, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, OwnerFilter, Session } from "../driver.ts";
+import type {
+  Capabilities,
+  DiskChain,
+  DomainEnd,
+  DomainEvent,
+  DomainRef,
+  DomainStatus,
+  Driver,
+  KillRecipe,
+  OwnerFilter,
+  Session,
+} from "../driver.ts";
 import { kill, listProcesses, waitForExit } from "../process/kill.ts";
 import { refKey, SessionCounter } from "../driver-helpers.ts";
 import { DEFAULT_CLIENT_OPTIONS, LibvirtClient, type LibvirtClientOptions } from "./rpc/client.ts";
@@ -29,6 +40,7 @@ import { listDeviceGroups } from "./host-devices.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
 import { type AccelerationMode, watchAcceleration } from "./acceleration.ts";
 import { DiskChainReader } from "./disk-chains.ts";
+import { readDomainEnd } from "./domain-log.ts";
 
 export interface LibvirtDriverOptions {
   /** Only domains with the mark of this cluster are seen and touched. */
@@ -195,6 +207,10 @@ export class LibvirtDriver implements Driver {
 
   diskChains(domain: DomainRef): Promise<DiskChain[] | null> {
     return this.chains.read(domain);
+  }
+
+  findEnd(domain: DomainRef): Promise<DomainEnd | null> {
+    return readDomainEnd(domain);
   }
 
   async close(): Promise<void> {

@@ -101,10 +101,11 @@ function translate(event: number, end: DomainEnd | null, mark: DomainMetadata): 
     case constants.VIR_DOMAIN_EVENT_STARTED:
       return { kind: "started", ...ref };
     case constants.VIR_DOMAIN_EVENT_SUSPENDED:
+    case constants.VIR_DOMAIN_EVENT_PMSUSPENDED:
       return { kind: "paused", ...ref };
     case constants.VIR_DOMAIN_EVENT_RESUMED:
       return { kind: "resumed", ...ref };
     default:
-      return null; // defined, undefined, shutting down, pm-suspended: not part of the contract
+      return null; // defined, undefined, shutting down: not part of the contract
   }
 }

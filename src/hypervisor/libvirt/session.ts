@@ -1,6 +1,6 @@
 /** A session of the libvirt driver, with all operations on domains. Each of them checks the domain's mark through the inventory. */
-import { access, constants as fsConstants } from "node:fs/promises";
-import { dirname } from "node:path";
+import { access, constants as fsConstants, readFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import type { Duplex } from "node:stream";
 import { sleep } from "../../base/async/timeout.ts";
 import { conflict, precondition, RoostError, type Violation } from "../../base/errors.ts";
@@ -62,6 +62,9 @@ import type { DiskStatus } from "../disk-mirrors.ts";
 import { abortIfForged, endMirror, getDiskStatus, startMirror } from "./disk-mirrors.ts";
 import { addHostDevices } from "./host-devices.ts";
 import { readGuestCpu, requireSameCpu } from "./xml/guest-cpu.ts";
+import { tracePowerEvents } from "./domain-log.ts";
+import { runQmp } from "./qmp.ts";
+import { STATUS_DIRS } from "../process/last-status.ts";
 
 /** Delay before retrying a destroy that failed because the process is blocked on a disk. */
 const DESTROY_RETRY_MS = 200;
@@ -255,6 +258,12 @@ export class LibvirtSession implements Session {
     await exits.pressPowerButton(ref.vmId, () => client.call("DOMAIN_REBOOT", { dom, flags: constants.VIR_DOMAIN_REBOOT_ACPI_POWER_BTN }));
   }
 
+  async isRebootPending(ref: DomainRef): Promise<boolean> {
+    const { name } = await this.require(ref);
+    const status = await readFile(join(STATUS_DIRS.live, `${name}.xml`), "utf8").catch(ignore(["ENOENT", "EACCES"], null));
+    return status?.includes("<fakereboot/>") ?? true;
+  }
+
   async reset(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
     await this.context.client.call("DOMAIN_RESET", { dom, flags: 0 });
@@ -280,9 +289,13 @@ export class LibvirtSession implements Session {
     } catch (error) {
       // libvirt refuses to resume a domain that runs. The contract only requires that it runs.
       if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
-      if ((await this.context.inventory.status(dom))?.state !== "running") throw error;
+      const { state } = await this.context.client.call("DOMAIN_GET_STATE", { dom, flags: 0 });
+      if (state === constants.VIR_DOMAIN_PMSUSPENDED) await runQmp(this.context, dom, "system_wakeup");
+      else if ((await this.context.inventory.status(dom))?.state !== "running") throw error;
     }
     await backups.clearCapturePause(this.context.migrationDir, ref);
+    // Every domain's guest first runs through this call. It comes last, so that it adds nothing to a migration's downtime.
+    await tracePowerEvents(this.context, dom);
   }
 
   async state(ref: DomainRef): Promise<DomainStatus | null> {

@@ -6,7 +6,17 @@ import type { DomainEnd } from "../driver.ts";
 import { constants } from "./rpc/protocol.gen.ts";
 
 /** A power-off later than this after a button press is assumed to be unrelated. libvirt-guests waits this long. */
-const SHUTDOWN_WINDOW_MS = 300_000;
+export const SHUTDOWN_WINDOW_MS = 300_000;
+
+export const DOMAIN_ENDS = {
+  poweredOff: { cause: "shutdown", detail: "" },
+  buttonPressed: { cause: "host", detail: "its power button was pressed outside of roost" },
+  terminated: { cause: "host", detail: "its hypervisor process was terminated by the host" },
+  destroyed: { cause: "destroyed", detail: "" },
+  panicked: { cause: "crashed", detail: "the guest kernel panicked" },
+  watchdog: { cause: "crashed", detail: "the guest watchdog expired" },
+  exited: { cause: "crashed", detail: "the hypervisor process exited" },
+} as const satisfies Record<string, DomainEnd>;
 
 interface ExitSignals {
   /** Button presses by this driver that QEMU has not reported yet. */
@@ -60,18 +70,18 @@ export class ExitTracker {
     this.#signs.delete(uuid);
     switch (detail) {
       case constants.VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN: {
-        if (signs?.endedByHost === true) return { cause: "host", detail: "its hypervisor process was terminated by the host" };
+        if (signs?.endedByHost === true) return DOMAIN_ENDS.terminated;
         const pressedMs = signs?.pressedMs ?? null;
-        if (pressedMs === null || this.#nowMs() - pressedMs > SHUTDOWN_WINDOW_MS) return { cause: "shutdown", detail: "" };
-        return { cause: "host", detail: "its power button was pressed outside of roost" };
+        if (pressedMs === null || this.#nowMs() - pressedMs > SHUTDOWN_WINDOW_MS) return DOMAIN_ENDS.poweredOff;
+        return DOMAIN_ENDS.buttonPressed;
       }
       case constants.VIR_DOMAIN_EVENT_STOPPED_DESTROYED:
-        return { cause: "destroyed", detail: "" };
+        return DOMAIN_ENDS.destroyed;
       case constants.VIR_DOMAIN_EVENT_STOPPED_CRASHED:
-        return { cause: "crashed", detail: "the guest kernel panicked" };
+        return DOMAIN_ENDS.panicked;
       // libvirt reports this if a QEMU process died by itself or was killed.
       case constants.VIR_DOMAIN_EVENT_STOPPED_FAILED:
-        return { cause: "crashed", detail: signs?.watchdog === true ? "the guest watchdog expired" : "the hypervisor process exited" };
+        return signs?.watchdog === true ? DOMAIN_ENDS.watchdog : DOMAIN_ENDS.exited;
       default:
         return { cause: "unknown", detail: "" };
     }

@@ -72,13 +72,6 @@ export function checkRestored(view: Volumes, vm: Vm): RoostError | null {
   );
 }
 
-/** Why the VM's memory cannot be migrated or saved now, since its QEMU is connected to this node's agent; null if it can. */
-export function checkIndependentOfBackups(view: Volumes, vm: Vm): RoostError | null {
-  const { name } = vm.definition;
-  if (vm.backupDisks === undefined) return checkRestored(view, vm);
-  return precondition("backup-attached", `VM ${name} has a backup attached`, `detach it with \`roost backup detach ${name}\``);
-}
-
 /** The latest attempt to fetch the VM's remaining blocks, if it failed. */
 export function findFailedPull({ tasks }: Pick<View, "tasks">, vmId: string): Task | undefined {
   const ended = [...tasks.values()].filter(

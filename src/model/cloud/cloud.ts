@@ -10,6 +10,7 @@ import type { JobParams } from "../task/worker-jobs.ts";
 import type { View } from "../view.ts";
 import type { Vm, VmDefinition } from "../vm/vm.ts";
 import type { InstanceSize, VmInstance } from "../vm/records.ts";
+import { isMessage } from "../messages/message.ts";
 
 export const CLOUD_DRIVERS = ["ec2", "roost", "vsphere", "plugin"] as const;
 
@@ -123,6 +124,11 @@ export function checkPortGroup({ name, driver, networks = {} }: CloudSpec, vdc: 
 /** Its disks are being copied to the hosts. */
 export function isMovingHome({ instance, reservedDefinition }: Vm): boolean {
   return instance !== undefined && reservedDefinition !== undefined;
+}
+
+/** It has stopped without a request from this cluster, perhaps only because its cloud was shut down. */
+export function isStoppedInCloud({ instance, history }: Vm): boolean {
+  return instance !== undefined && isMessage(history.at(-1)?.why, "guest-shut-down");
 }
 
 export function getInstanceSize({ cpus, memoryMib, disks }: VmDefinition): InstanceSize {

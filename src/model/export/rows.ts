@@ -54,7 +54,7 @@ const CLAIM: Exported<Claim> = {
 };
 
 const VM: Exported<Vm> = {
-  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "homeNodeId", "formerIds"),
+  ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "deferredPower", "homeNodeId", "formerIds"),
   ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
   ...forFields(VM_DEFINITION, "definition", "nextDefinition", "fallbackDefinition", "reservedDefinition"),
   booking: keep("nodeId", "hostDevices"),

@@ -85,6 +85,8 @@ export const STORAGE_MESSAGES = {
     `detached ${v.volumes}; attach a volume again as in \`roost volume attach ${v.first} ${v.vm}\``,
   "previous-data-trashed": (v: { snapshot: string }) => `the previous data is in the trash as ${v.snapshot}`,
   "not-started": (v: { why: string }) => `not started: ${v.why}`,
+  "not-stopped": (v: { why: string }) => `not stopped: ${v.why}`,
+  "power-deferred": (v: { power: string }) => `${v.power === "on" ? "start" : "stop"} requested; it waits until the VM is no longer busy`,
   "to-vm": (v: { vm: string }) => `to VM ${v.vm}`,
   "from-source": (v: { source: string }) => `from ${v.source}`,
   renamed: (v: { from: string }) => `renamed from ${v.from}`,

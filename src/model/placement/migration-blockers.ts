@@ -9,12 +9,12 @@ import { volumeReference } from "../volume/volume.ts";
 import { findUnsavableDevice } from "../vm/hardware.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
-import { checkIndependentOfBackups } from "../backup/dependencies.ts";
 import { describeDeviceUse } from "./host-devices.ts";
 import { formatText } from "../messages/format.ts";
 import { checkCpuNeeds, getCpuNeeds } from "../vm/cpu-model.ts";
 import { getGuest } from "../vm/guest.ts";
 import { rejection, type Rejection } from "./constraints.ts";
+import { describeOperation, listOperations, mayRunBeside } from "../vm/operations.ts";
 
 export interface MigrationBlocker {
   /** Codes in addition to those of a placement. */
@@ -43,18 +43,15 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
     return { code: "not-running", detail: `VM ${name} is ${formatVmState(vm.state)}; live migration requires a running VM` };
   const deviceUse = describeDeviceUse(vm);
   if (deviceUse !== null) return { code: "host-device", detail: `VM ${name} cannot be live-migrated because ${deviceUse}; stop it first` };
-  if (vm.memoryImage !== undefined) return { code: "under-way", detail: `VM ${name} is being suspended` };
+  const operation = listOperations(view, vm).find((one) => !mayRunBeside("live-migrate", one));
+  if (operation !== undefined) return { code: "under-way", detail: describeOperation(vm, operation) };
   const unsavable = findUnsavableDevice(vm.definition);
   if (unsavable !== null) return { code: "driver", detail: `VM ${name} cannot be live-migrated, because ${unsavable}` };
-  const restoring = checkIndependentOfBackups(view, vm);
-  if (restoring !== null) return { code: "under-way", detail: restoring.message };
   const { detachedDevices } = getGuest(vm);
   if (detachedDevices !== undefined) {
     const detail = `the guest OS of VM ${name} has detached ${detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
     return { code: "under-way", detail };
   }
-  if (vm.diskMove !== undefined) return { code: "under-way", detail: `the disks of VM ${name} are being moved (${vm.diskMove.taskId})` };
-  if (vm.reservedDefinition !== undefined) return { code: "under-way", detail: `VM ${name} is being rolled back or restored` };
   const local = findCopyBlocker(view, vm);
   if (local !== null) return { code: "local-disks", detail: local };
   const pending = findPendingLocalVolume(view, vm);

@@ -12,8 +12,9 @@ import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { describeRunError } from "./run.ts";
 import type { Snapshot } from "../snapshot/snapshot.ts";
-import { isInHypervisor } from "../cloud/cloud.ts";
+import { isInHypervisor, isStoppedInCloud } from "../cloud/cloud.ts";
 import { reachesVdc } from "../vm/selector-reach.ts";
+import { getGuest } from "../vm/guest.ts";
 
 export const SCHEDULE_ACTIONS = ["start", "stop", "snapshot", "scale"] as const;
 export type ScheduleAction = (typeof SCHEDULE_ACTIONS)[number];
@@ -129,9 +130,17 @@ export function listDueVms(view: View, schedule: ScheduleSpec): Vm[] {
   const hasDisks = (vm: Vm): boolean =>
     (hasLastingDisks(vm) && vm.definition.disks.some((disk) => isOwnDisk(disk) && disk.type !== "swap")) ||
     (vm.instance?.id !== undefined && (isInHypervisor(view, vm) || schedule.vmIds.includes(vm.id)));
-  const isDue = (vm: Vm): boolean => (action === "snapshot" ? hasDisks(vm) : vm.desired.power === (action === "start" ? "off" : "on"));
+  const isDue = (vm: Vm): boolean => (action === "snapshot" ? hasDisks(vm) : !isSettledAs(vm, action === "start" ? "on" : "off"));
   const vms = [...view.vms.values()].filter(selectScheduledVms(view, schedule)).filter(isDue);
   return vms.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+/** False if the VM has another power state, or may get one without a further request. */
+function isSettledAs(vm: Vm, power: "on" | "off"): boolean {
+  if (vm.deferredPower !== undefined) return vm.deferredPower === power;
+  if (vm.desired.power !== power) return false;
+  if (power === "off") return !isStoppedInCloud(vm) && vm.reservedDefinition === undefined;
+  return getGuest(vm).shutdownTimedOutAtMs === undefined && vm.memoryImage?.isComplete !== false;
 }
 
 /** Those of one VM's snapshots that the schedule's retention applies to, newest first. */

@@ -468,6 +468,8 @@ interface VmOperations {
   memoryImage?: MemoryImage;
   /** The VM is restarting to apply `nextDefinition` or to get other disks, so it starts again when it has stopped. */
   restartsAfterStop?: true;
+  /** A start or stop that is carried out once the VM is no longer busy (state/vm/power-requests.ts). */
+  deferredPower?: "on" | "off";
   /** It is not placed until this task has ended: a snapshot, clone or template that was requested before its start. */
   startsAfter?: string;
   /**

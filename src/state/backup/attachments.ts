@@ -3,16 +3,13 @@ import { exhausted, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { JobParams } from "../../model/task/worker-jobs.ts";
-import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import { requireBackup } from "./backups.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
-import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { requireNotSuspended } from "../vm/suspended.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 import { getRestoreVdc } from "./owner.ts";
@@ -64,12 +61,6 @@ export function detach(tx: Transaction, { vmId, targets }: Command<"backup.detac
 function requireChangeable(tx: Transaction, vmId: string): Vm {
   const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
-  // Its memory is, or will be, loaded into a QEMU that must have the same devices.
-  if (vm.state === "suspended" || vm.migration !== undefined)
-    throw precondition("vm-state", `VM ${name} is ${formatVmState(vm.state)}`, "try again when it is running or stopped");
-  requireNotSuspended(tx, vm);
-  requireNoDiskMove(tx, vm);
   const { pendingUnplugs } = getGuest(vm);
   if (pendingUnplugs !== undefined)
     throw precondition(

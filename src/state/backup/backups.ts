@@ -22,12 +22,13 @@ import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
-import { requireCapturable, requireCreated } from "../volume/copy-sources.ts";
+import { requireCreated } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { isKnownBackup, limitLock, recordBackup } from "./store-index.ts";
 import { emitBackupEvent, queueStoreTask, requireBatch, requireStore } from "./store-tasks.ts";
 import { requireBackupQuota } from "../access/quotas.ts";
+import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
 /** Returns a backup that a task or VM may start to use. It may be damaged, since its other disks can still be restored. */
 export function requireBackup(tx: Transaction, id: string): VmBackup {
@@ -73,7 +74,7 @@ export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, para
 
 function requireDisksToBackUp(tx: Transaction, vm: Vm): void {
   const { name, disks } = vm.definition;
-  requireCapturable(tx, vm);
+  requireHypervisorSupport(tx.state, vm, "capture");
   for (const disk of disks.filter(isBackedUp)) requireCreated(tx, vm, disk);
   if (disks.some(isBackedUp)) return;
   const { target } = disks.find(isLeftOutOfBackups) ?? {};

@@ -25,6 +25,7 @@ import { trashBackup } from "./trash.ts";
 import { hasRecentConsent, holdDeletion } from "../retention/hold.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { isSurge } from "../../model/retention/hold.ts";
+import { rejectOverlap } from "../vm/overlaps.ts";
 
 function requireSchedule(tx: Transaction, id: string, isCurrent: (schedule: BackupSchedule) => boolean): BackupSchedule {
   const schedule = tx.get("backupSchedules", id);
@@ -83,12 +84,11 @@ export function queue(tx: Transaction, { scheduleId, cursor, backups, isLast }: 
     if (vm === undefined) continue;
     // Runs do not pile up behind a slow backup.
     const earlier = tx.listOpenTasks(backgroundQueue(vmId)).find((task) => getBackupParams(task)?.schedule === name);
-    const isAccepted = attemptTask(
-      tx,
-      runId,
-      vm.definition.name,
-      () => earlier ?? queueBackup(tx, vm, store, { backupId, schedule: name }),
-    );
+    const isAccepted = attemptTask(tx, runId, vm.definition.name, () => {
+      if (earlier !== undefined) return earlier;
+      rejectOverlap(tx, vm, "back-up");
+      return queueBackup(tx, vm, store, { backupId, schedule: name });
+    });
     if (!isAccepted || earlier !== undefined) recordSkippedVm(tx, runId, getVdcName(vm.definition), vm.definition.name);
   }
   return {};

@@ -18,7 +18,7 @@ import { applyObservation, onVmGone } from "../vm/reports.ts";
 import { releaseVm } from "../vm/transitions.ts";
 import { create as createVms } from "../vm/vm.ts";
 import type { InstanceObservation } from "./commands.ts";
-import { addUnwanted, dropInstance, grantCloudClaim, onLaunchRefused, requireNotMovingHome } from "./instances.ts";
+import { addUnwanted, dropInstance, grantCloudClaim, onLaunchRefused } from "./instances.ts";
 import { releaseMovingVm } from "./move-home.ts";
 
 /** A deposed leader may still be acting on an old view, and any node can send a job's result. */
@@ -141,7 +141,6 @@ export function abandon(tx: Transaction, { cloudId, vmIds }: Command<"cloud.aban
   const names = [...new Set(vmIds)].map((vmId) => {
     const vm = tx.requireVm(vmId);
     if (vm.instance?.cloudId !== cloudId) throw precondition("no-instance", `VM ${vm.definition.name} has no instance in cloud ${name}`);
-    requireNotMovingHome(vm);
     const { restartsAfterStop: _, ...stopping } = vm;
     const row = dropInstance(tx, vm.claim === null ? vm : releaseVm(tx, stopping, { to: "stop", why }));
     if (vm.instance.isAdopted === true && !row.desired.deleted) for (const task of tx.listOpenTasks(vm.id)) abandonTask(tx, task, why);

@@ -1,7 +1,6 @@
 /** When a VM gets an instance, and when it loses it. */
 import { backoffMs } from "../../base/backoff.ts";
-import { precondition } from "../../base/errors.ts";
-import { formatLaunchKey, isMovingHome, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
+import { formatLaunchKey, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
 import { CLOUD_BACKOFF, type CloudChoice } from "../../model/cloud/bursting.ts";
 import { isGrantedBeforeRecovery } from "../../model/cluster/cluster.ts";
 import { grantClaim, type UnclaimedVm } from "../../model/ha/claim.ts";
@@ -88,15 +87,8 @@ export function refuseHostOnlyCommand(tx: Transaction, command: Command): void {
   const rule = HOST_ONLY[command.type];
   const vm = rule === undefined ? undefined : tx.get("vms", getVmId(command));
   if (vm?.instance === undefined) return;
-  requireNotMovingHome(vm);
   const what = typeof rule === "function" ? rule(command as never) : rule;
   if (what !== undefined) requireOnHost(tx.state, vm, what);
-}
-
-export function requireNotMovingHome(vm: Vm): void {
-  if (!isMovingHome(vm)) return;
-  const hint = `wait for its task, or find and cancel that with \`roost vm tasks ${vm.definition.name}\``;
-  throw precondition("vm-moving-home", `VM ${vm.definition.name} is moving home`, hint);
 }
 
 function getVmId(command: Command): string {

@@ -12,15 +12,15 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { type Vm, VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "../vm/transitions.ts";
-import { tryStart } from "../vm/vm.ts";
-import { dropInstance, requireNotMovingHome } from "./instances.ts";
+import { tryStart } from "../vm/power-requests.ts";
+import { dropInstance } from "./instances.ts";
+import { updateGuest } from "../../model/vm/guest.ts";
 
 /** @param imported describes the original's hardware. Returns the configuration that the VM has at home. */
 export function planMoveHome(tx: Transaction, vmId: string, instanceId: string, imported: VmDefinition): VmConfig {
   const vm = tx.requireVm(vmId);
   const { name, labels, restart, ha, description, startOrder, startDelay, partition, requirements, rank } = vm.definition;
   if (vm.instance?.id !== instanceId) throw precondition("instance-changed", `VM ${name} no longer has that instance`);
-  requireNotMovingHome(vm);
   if (vm.member !== undefined)
     throw precondition("vm-in-service", `VM ${name} belongs to a service`, "change its role's target, which replaces the role's VMs");
   if (!["running", "stopped", "failed"].includes(vm.state) || tx.listOpenTasks(vm.id).length > 0)
@@ -50,8 +50,8 @@ export function leaveCloud(tx: Transaction, vm: Vm): Vm {
 export function onMoveHomeFailed(tx: Transaction, vm: Vm, task: Task): void {
   const [job] = task.jobs;
   if (findMoveHome(task)?.shutsDown !== true || job!.attempt === 0) return;
-  // The leader may not have seen yet that it is off.
-  if (vm.claim !== null && !job!.steps.some(({ name }) => name === STEPS.originalOff)) return;
-  if (vm.claim !== null) tx.putVm(releaseMovingVm(tx, vm, msg("moving-home")));
+  // The leader may not have seen yet that it is off. Or its guest is still shutting down, and the start waits for that.
+  const isOff = job!.steps.some(({ name }) => name === STEPS.originalOff);
+  if (vm.claim !== null) tx.putVm(isOff ? releaseMovingVm(tx, vm, msg("moving-home")) : updateGuest(vm, { shutdownTimedOutAtMs: tx.atMs }));
   tryStart(tx, vm);
 }

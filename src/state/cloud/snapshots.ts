@@ -15,8 +15,8 @@ import type { Change } from "../settle.ts";
 import { abandonTask, enqueue } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { setDesired, tryStart } from "../vm/vm.ts";
-import { requireNotMovingHome } from "./instances.ts";
+import { setDesired } from "../vm/vm.ts";
+import { tryStart } from "../vm/power-requests.ts";
 
 type Named = Pick<Snapshot, "id" | "name" | "description" | "inTrash">;
 
@@ -46,8 +46,7 @@ export function rollBackInstance(tx: Transaction, snapshot: Snapshot, { start, f
 }
 
 function requireSettled(vm: Vm): void {
-  requireNotMovingHome(vm);
-  if (["running", "stopped", "failed"].includes(vm.state) && !vm.desired.deleted) return;
+  if (["running", "stopped", "failed"].includes(vm.state)) return;
   throw precondition("vm-state", `VM ${vm.definition.name} is ${formatVmState(vm.state)}`, "try again when it is running or stopped");
 }
 

@@ -12,7 +12,6 @@ import type { CommandResult } from "../outcome.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { getDiskVolume, swapFile } from "../volume/copy-rows.ts";
-import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { listReplicatedDisks, MAX_NAME_PREFIX, requireReplica, trashCopiesOfDeletedDisks } from "./replicas.ts";
 import { isCutOffFromDisks } from "./lost-source.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
@@ -49,7 +48,6 @@ export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"
 function requireStranded(tx: Transaction, vm: Vm): void {
   const { name } = vm.definition;
   const home = tx.requireNode(vm.homeNodeId ?? "").name;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   if (!isCutOffFromDisks(tx, vm, requireReplica(tx, vm.id)))
     throw precondition(
       "source-healthy",
@@ -64,8 +62,6 @@ function requireStranded(tx: Transaction, vm: Vm): void {
     const hint = `make sure that ${home} is powered off, then run \`roost node fence ${home}\``;
     throw precondition("vm-may-be-running", `VM ${name} may still be running`, hint);
   }
-  // A rollback or restore does not hold up a failover. It fails if the disks that it keeps are then on another node.
-  if (vm.reservedDefinition === undefined) requireNoDiskMove(tx, vm);
 }
 
 /** The replica's node has merged the last sync into its files. */

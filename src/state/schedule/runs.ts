@@ -15,8 +15,9 @@ import { scale, setPower } from "../service/services.ts";
 import { retainSnapshot } from "../snapshot/retention.ts";
 import { create as createSnapshot } from "../snapshot/snapshots.ts";
 import type { Transaction } from "../transaction.ts";
-import { setDesired } from "../vm/vm.ts";
 import { beginRun, endQueuing, recordFailure, requireTriggerable, trackTask } from "./history.ts";
+import { requestPower } from "../vm/power-requests.ts";
+import { rejectOverlap } from "../vm/overlaps.ts";
 
 type RunningSchedule = Schedule & { lastRun: RunPosition };
 
@@ -76,10 +77,11 @@ function act(tx: Transaction, schedule: Schedule, { targetId, snapshot }: Comman
     case "stop":
       return actsOnService(schedule)
         ? setPower(tx, { type: "service.power", serviceId: targetId, power: action === "start" ? "on" : "off" })
-        : setDesired(tx, { type: "vm.desire", vmId: targetId, action: action === "start" ? "start" : "shutdown", nodeId: null });
+        : requestPower(tx, tx.requireVm(targetId), action === "start" ? "on" : "off");
     case "snapshot": {
       assert(snapshot !== undefined, "expected the snapshot's id and name");
       const description = msg("scheduled-snapshot", { schedule: name });
+      rejectOverlap(tx, tx.requireVm(targetId), "snapshot");
       const result = createSnapshot(tx, { ...snapshot, kind: "vm", sourceId: targetId, description });
       retainSnapshot(tx, snapshot.id);
       return result;

@@ -50,7 +50,6 @@ export function start(tx: Transaction, { vmId, job, params }: Command<"task.star
   if (!isVmJob(job)) throw invalid("job", `unknown job ${JSON.stringify(job)}`, "list the jobs with `roost task start --help`");
   const problem = validateJobData(job, "params", params);
   if (problem !== null) throw invalid("", problem, "list the parameters with `roost task start --help`");
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   if (vm.homeNodeId === null) {
     const hint = `start it first with \`roost vm start ${name}\``;
     throw precondition("vm-not-placed", `VM ${name} has never been started, so no node can run the job`, hint);

@@ -8,13 +8,11 @@ import type { Claim, DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
-import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import type { DiskIoError } from "../../model/vm/records.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { renewDiskSource } from "../volume/sources.ts";
-import { requireNotSuspended } from "./suspended.ts";
 import { giveUp, markWritten } from "../volume/content.ts";
 
 /** A node is about to start a guest of this VM. */
@@ -47,12 +45,10 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
         own.length === 0 ? "it has no disks of its own" : `choose from ${own.join(", ")}`,
       );
   }
-  if (vm.claim !== null || vm.desired.deleted) {
-    const why = vm.desired.deleted ? "is being deleted" : `is ${formatVmState(vm.state)}, so its disks are in use`;
-    throw precondition("vm-not-stopped", `VM ${name} ${why}`, `stop it first with \`roost vm stop ${name} --force\``);
+  if (vm.claim !== null) {
+    const hint = `stop it first with \`roost vm stop ${name} --force\``;
+    throw precondition("vm-not-stopped", `VM ${name} is ${formatVmState(vm.state)}, so its disks are in use`, hint);
   }
-  requireNoDiskMove(tx, vm);
-  requireNotSuspended(tx, vm);
   const disks = vm.definition.disks.map((disk) => {
     if (!targets.includes(disk.target)) return disk;
     requireKnownSize(tx, vm, disk);

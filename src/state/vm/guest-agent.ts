@@ -8,7 +8,6 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { listNames, type Message, msg } from "../../model/messages/message.ts";
-import { requireNotSuspended } from "./suspended.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 
 export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
@@ -23,7 +22,6 @@ export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce
   if (forMs < QUIESCE_MS.least || forMs > QUIESCE_MS.most)
     throw invalid("for", `expected a duration from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
   if (vm.state !== "running") throw precondition("vm-not-running", `VM ${name} is ${formatVmState(vm.state)}`);
-  requireNotSuspended(tx, vm);
   const earlier = getGuest(vm).quiesced;
   if (earlier !== undefined) {
     const hint = `run \`roost vm show ${name}\` to see when it will be thawed`;

@@ -5,7 +5,6 @@
 import { precondition, RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listPersistentPools } from "../../model/placement/constraints.ts";
-import { checkIndependentOfBackups } from "../../model/backup/dependencies.ts";
 import { listPossibleNvramDisks } from "../../model/volume/nvram.ts";
 import { newVolumeFileName } from "../../model/volume/names.ts";
 import { findAttachedVolume, listNodesWithPool, volumeReference, type Volume } from "../../model/volume/volume.ts";
@@ -20,7 +19,6 @@ import { applyLiveFields, diffDefinitions } from "../../model/vm/validate.ts";
 import { type Claim, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
-import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { getVolumePool } from "../volume/volumes.ts";
 import { enqueue, updateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
@@ -28,7 +26,6 @@ import { UseIndex } from "../volume/uses.ts";
 import { isWriting, listVmUses, type Use } from "../../model/volume/uses.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "./transitions.ts";
-import { requireNotSuspended } from "./suspended.ts";
 import { describeDeviceUse } from "../../model/placement/host-devices.ts";
 import { msg } from "../../model/messages/message.ts";
 import { startDeletion } from "../task/volumes.ts";
@@ -66,10 +63,6 @@ function requireSuspendable(tx: Transaction, vm: Vm): Claim {
   const [task] = tx.listOpenTasks(vm.id);
   if (task !== undefined)
     throw refuse(`task ${task.id} (${task.action}) has not finished`, `wait for it with \`roost task watch ${task.id}\``);
-  if (vm.migration !== undefined) throw refuse("an aborted migration is being cleaned up", "try again in a moment");
-  requireNoDiskMove(tx, vm);
-  const dependency = checkIndependentOfBackups(tx.state, vm);
-  if (dependency !== null) throw dependency;
   const guest = getGuest(vm);
   if ((vm.nextDefinition ?? vm.plugging ?? guest.pendingUnplugs ?? guest.detachedDevices) !== undefined)
     throw refuse("it has changes that are pending a restart", `first run \`roost vm restart ${name} --wait\``);
@@ -107,12 +100,7 @@ function buildImageVolume(tx: Transaction, { id: vmId, definition }: Vm, claim: 
   };
 }
 
-/** Refuses a definition that would invalidate the VM's memory image. */
-export function requireImageKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
-  if (vm.memoryImage !== undefined && changesHardware(vm.definition, wanted)) requireNotSuspended(tx, vm);
-}
-
-function changesHardware(before: VmDefinition, after: VmDefinition): boolean {
+export function changesHardware(before: VmDefinition, after: VmDefinition): boolean {
   return diffDefinitions(applyLiveFields(before, after), after).length > 0;
 }
 

@@ -16,15 +16,13 @@ import { updateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { addVolumes, resizeVolumes } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { onVmRenamed } from "../network/firewalls.ts";
 import { requestDeviceUpdate, requestHotplug, checkHotAdd } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../volume/attachments.ts";
-import { requireImageKept } from "./suspend.ts";
+import { changesHardware } from "./suspend.ts";
 import { findCloud, isInHypervisor, requireOnHost } from "../../model/cloud/cloud.ts";
 import { chooseType } from "../../model/cloud/offer.ts";
-import { requireNotMovingHome } from "../cloud/instances.ts";
 import { msg } from "../../model/messages/message.ts";
 import { listRejections } from "../../model/placement/rejections.ts";
 import { findPendingLocalSource } from "../../model/volume/disk-transfer.ts";
@@ -32,11 +30,11 @@ import { findRestartBooking } from "./bookings.ts";
 import { toTrialSpec } from "../../model/vm/next-run.ts";
 import { pick } from "../../base/pick.ts";
 import { validateMachineLimits } from "../../model/vm/validate-hardware.ts";
+import { rejectOverlap } from "./overlaps.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.set">): CommandResult {
   const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   if (revision !== undefined && revision < (vm.definitionRevision ?? 0)) {
     const reason = `VM ${name} was changed by someone else since you loaded it (revision ${revision}, now ${vm.definitionRevision})`;
     throw conflict("revision-mismatch", reason, "reload it and make your change again");
@@ -55,11 +53,10 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   // Retry the hot plug: the guest may now release a device that it held on to before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
   if (vm.instance !== undefined) requireInstanceChange(tx, vm, wanted);
-  requireNoDiskMove(tx, vm);
   const local = vm.migration?.phase === "incoming" ? findPendingLocalSource(tx.state, { ...vm, nextDefinition: wanted }) : undefined;
   if (local !== undefined)
     throw precondition("vm-state", `VM ${name} is migrating, and ${local} is local to a node`, "wait for the migration to finish");
-  requireImageKept(tx, vm, wanted);
+  if (changesHardware(vm.definition, wanted)) rejectOverlap(tx, vm, "change-hardware");
   if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
   requireMachineLimitsKept(vm, wanted);
   requireHotAddFits(tx, vm, wanted);
@@ -100,7 +97,6 @@ function rebook(tx: Transaction, vm: Vm): Vm {
 export function protect(tx: Transaction, command: Command<"vm.protect">): CommandResult {
   const vm = tx.requireVm(command.vmId);
   const { name, protected: before = false } = vm.definition;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   if (command.protected && vm.restoreTest !== undefined)
     throw precondition(
       "vm-temporary",
@@ -126,7 +122,6 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
 
 /** Of what needs a restart, a cloud can change at most the size. */
 function requireInstanceChange(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
-  requireNotMovingHome(vm);
   const { cpus, memoryMib, disks } = wanted;
   const live = applyLiveFields(vm.definition, wanted);
   const resized = { ...live, cpus, memoryMib, disks: live.disks.map((disk, i) => ({ ...disk, sizeBytes: disks[i]?.sizeBytes ?? null })) };

@@ -10,7 +10,7 @@ import { getVmOverheadMib } from "../../model/placement/capacity.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
 import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/vm/trash.ts";
 import type { Task } from "../../model/task/task.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
 import { type AddressCursors, allocateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { cancelDrainRestart } from "../node/transitions.ts";
@@ -18,7 +18,6 @@ import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import { addVolumes } from "../task/vm-volumes.ts";
-import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { recordAgentRun } from "../node/node.ts";
 import { requireNoShutdown } from "../cluster/shutdown.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
@@ -32,16 +31,17 @@ import { discardImage } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/volume/disk-transfer.ts";
 import { startColdMigration } from "../volume/disk-transfer.ts";
 import { skipStartQueue } from "./start-order.ts";
-import { requireNotSuspended } from "./suspended.ts";
-import { requireNotMovingHome } from "../cloud/instances.ts";
 import { addSaveJobs } from "../volume/save.ts";
 import { getFairShare, hasFairShare } from "../access/fair-share.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { msg, quoteError } from "../../model/messages/message.ts";
+import { msg } from "../../model/messages/message.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import { isStoppedForMaintenance, requireRestartBooking } from "./bookings.ts";
 import { toTrialSpec, toStoppedSpec } from "../../model/vm/next-run.ts";
+import { isStoppedInCloud } from "../../model/cloud/cloud.ts";
+import { cancelPlannedStart, deferPower, dropDeferredPower, mayStillStop } from "./deferred-power.ts";
+import { applyUnlessBusy } from "./overlaps.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -81,22 +81,32 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
   return { ids: command.vms.map((vm) => vm.id), taskIds };
 }
 
+/** For other appliers, which start, stop or delete a VM as a user would. */
 export function setDesired(tx: Transaction, command: Command<"vm.desire">): CommandResult {
+  return applyUnlessBusy(tx, command, () => applyDesire(tx, command));
+}
+
+export function applyDesire(tx: Transaction, command: Command<"vm.desire">): CommandResult {
+  checkPreconditions(tx.requireVm(command.vmId), command);
+  if (STOP_ACTIONS.has(command.action) || command.action === "start" || command.action === "deploy") dropDeferredPower(tx, command.vmId);
   const vm = tx.requireVm(command.vmId);
-  checkPreconditions(vm, command);
-  requireNotMovingHome(vm);
   if (command.action === "start" || command.action === "deploy") {
     requireNoShutdown(tx);
     if (vm.state === "suspended") requireCurrentImage(tx.state, vm);
     skipStartQueue(tx, vm);
   }
   if (command.action === "delete" && command.keepVolumes === true) keepVolumes(tx, vm);
-  if (STOP_ACTIONS.has(command.action)) cancelDrainRestart(tx, vm.id);
+  if (STOP_ACTIONS.has(command.action)) {
+    cancelDrainRestart(tx, vm.id);
+    cancelPlannedStart(tx, vm.id);
+  }
   const legal = allowedActions(vm.state);
   if (!legal.includes(command.action)) {
     // If the wanted state is reached already, or on its way, this is no error, because scripts repeat requests.
     if (isNoOp(vm, command.action)) {
-      if (!STOP_ACTIONS.has(command.action)) cancelShutdown(tx, vm);
+      if (STOP_ACTIONS.has(command.action)) keepStopped(tx, vm, command.action);
+      else if (mayStillStop(tx, vm)) deferPower(tx, vm, "on");
+      else cancelShutdown(tx, vm);
       return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
     }
     throw new RoostError({
@@ -106,18 +116,8 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
       legal: formatVmActions(legal),
     });
   }
-  // A live move ends with the claim. A VM whose disks are being replaced can always be kept from starting.
-  const isStaying = vm.reservedDefinition !== undefined && (command.action === "shutdown" || command.action === "force-shutdown");
-  if (vm.claim === null && !isStaying) requireNoDiskMove(tx, vm);
   if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
-  if (vm.desired.deleted)
-    throw new RoostError({
-      kind: "precondition",
-      code: "vm-being-deleted",
-      reason: `VM ${vm.definition.name} is being deleted`,
-      legal: [],
-    });
-  if (vm.desired.power === "off" && vm.claim !== null && !STOP_ACTIONS.has(command.action))
+  if (vm.desired.power === "off" && vm.claim !== null && !vm.desired.deleted && !STOP_ACTIONS.has(command.action))
     throw new RoostError({
       kind: "precondition",
       code: "vm-shutting-down",
@@ -126,7 +126,6 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
     });
   if (command.nodeId !== null) tx.requireNode(command.nodeId);
   const discardsMemory = command.action === "force-shutdown" || command.action === "delete";
-  if (!discardsMemory && vm.claim !== null) requireNotSuspended(tx, vm);
   tx.emit("vm.desired", vm.id, vm.definition.name, msg("action-requested", { action: command.action }), vm.claim?.nodeId ?? "");
   // Its row may be gone by the end of this command, and must release what its pending changes have taken.
   const settled = vm.claim === null && command.action === "delete" ? redefineVm(tx, vm, toStoppedSpec(vm)) : vm;
@@ -134,11 +133,12 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
-/** For the end of a task, which cannot be refused. */
-export function tryStart(tx: Transaction, { id, definition }: Vm): void {
-  // For example, the cluster may be shutting down.
-  const refusal = tx.attempt(() => setDesired(tx, { type: "vm.desire", vmId: id, action: "start", nodeId: null }));
-  if (refusal !== null) tx.emit("vm.desired", id, definition.name, msg("not-started", { why: quoteError(refusal) }));
+/** Otherwise the VM would get its claim back when its cloud starts it again. */
+function keepStopped(tx: Transaction, vm: Vm, action: VmAction): void {
+  if (!isStoppedInCloud(vm)) return;
+  const why = msg("action-requested-by", { action, actor: tx.envelope.actor });
+  const entry = { state: vm.state, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
+  tx.putVm({ ...vm, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) });
 }
 
 /** Checked in the applier, because the VM may have been protected or changed since the request was made. */
@@ -312,7 +312,6 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
   if (vm.homeNodeId === node.id) return { ids: [vm.id] };
   const running = tx.get("tasks", vm.diskMove?.taskId ?? "");
   if (running?.action === "cold-migrate" && running.targetNodeId === node.id) return { ids: [vm.id], taskIds: [running.id] };
-  requireNoDiskMove(tx, vm);
   requireImportNode(tx, vm, node.id);
   const free: Vm = { ...withoutHomeNode(tx.state, vm), desired: { ...vm.desired, nodeId: null } };
   const refusal = checkPlacement(tx.state, free, node, { usage: tx.state.usage });

@@ -24,7 +24,6 @@ import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
 import { findReattachable } from "./attachments.ts";
-import { requireNoDiskMove } from "./disk-move.ts";
 import { findKeptLocalDisk, requireRestartable, requireStoppable } from "./switch.ts";
 import { deriveDefinition } from "../../model/vm/inheritance.ts";
 import { planBoot, planDiskInPlace, type Return } from "./returning-files.ts";
@@ -305,9 +304,6 @@ function withDisksOf({ config }: CopySource, vm: Vm, wanted: readonly SourceDisk
 /** Returns the VM as it will be once it has stopped, which applies its pending changes. */
 function requireReplaceable(tx: Transaction, vmId: string, force: boolean): Vm {
   const vm = tx.requireVm(vmId);
-  const { name } = vm.definition;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
-  requireNoDiskMove(tx, vm);
   requireStoppable(tx, vm, force);
   return { ...vm, definition: vm.nextDefinition ?? vm.definition };
 }

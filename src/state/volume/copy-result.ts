@@ -24,7 +24,7 @@ import { abandonTask } from "../task/queue.ts";
 import { addVolumes, newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
-import { tryStart } from "../vm/vm.ts";
+import { tryStart } from "../vm/power-requests.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
 import { listNames, type Message, msg, type Text } from "../../model/messages/message.ts";
 import { discardVolume, keepOriginal, swapFile } from "./copy-rows.ts";

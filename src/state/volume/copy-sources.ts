@@ -11,7 +11,6 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { listVolumeUses } from "./uses.ts";
-import { checkRestored } from "../../model/backup/dependencies.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
@@ -52,7 +51,7 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
   const vm = tx.requireVm(vmId);
   const { definition } = vm;
   const { name } = definition;
-  requireCapturable(tx, vm);
+  requireHypervisorSupport(tx.state, vm, "capture");
   const own = definition.disks.filter(isOwnDisk);
   if (own.length === 0)
     throw precondition("no-disks", `VM ${name} has no disks of its own`, `save its configuration with \`roost vm export ${name}\` instead`);
@@ -80,13 +79,6 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
     disks,
     nodeId: null,
   };
-}
-
-export function requireCapturable(tx: Transaction, vm: Vm): void {
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${vm.definition.name} is being deleted`);
-  const incomplete = checkRestored(tx.state, vm);
-  if (incomplete !== null) throw incomplete;
-  requireHypervisorSupport(tx.state, vm, "capture");
 }
 
 export function requireCreated(tx: Transaction, { id, homeNodeId, definition: { name } }: Vm, disk: DiskDefinition): void {

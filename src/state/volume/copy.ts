@@ -25,7 +25,6 @@ import { enqueue } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import type { CopySource, SourceDisk } from "./copy-sources.ts";
-import { requireNoDiskMove } from "./disk-move.ts";
 import { getVolumePool } from "./volumes.ts";
 import { checkHypervisor } from "../../model/placement/hypervisor.ts";
 import { canUseNode } from "../../model/access/grants.ts";
@@ -82,8 +81,6 @@ export function startCopy(
 ): string {
   const { origin } = source;
   const vm = origin.kind === "vm" ? tx.requireVm(origin.vmId) : undefined;
-  // It would wait for the other copy, and then read other disks than it was planned for.
-  if (vm?.reservedDefinition !== undefined) requireNoDiskMove(tx, vm);
   const required = vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId ?? undefined);
   if (nodeId !== undefined && nodeId !== required)
     throw invalid("node", `${formatText(source.label)} can only be copied on its own node`, "omit the node");

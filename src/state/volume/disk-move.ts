@@ -14,24 +14,21 @@ import type { Transaction } from "../transaction.ts";
 import { getVolumePool } from "./volumes.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
-import { diskMoveInProgressError, reassignDisks, startLiveMove, startStoppedMove } from "./disk-transfer.ts";
-import { checkRestored } from "../../model/backup/dependencies.ts";
+import { reassignDisks, startLiveMove, startStoppedMove } from "./disk-transfer.ts";
 import { msg } from "../../model/messages/message.ts";
 import { requireTask } from "../task/queue.ts";
-import { findCopyTask } from "../task/volumes.ts";
-import { requireNotSuspended } from "../vm/suspended.ts";
 import { requireReportedVm } from "../vm/guest-agent.ts";
 import { getDiskVolume } from "./copy-rows.ts";
 import { checkHypervisor, getHypervisor, requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { getGuest } from "../../model/vm/guest.ts";
+import { diskMoveInProgressError } from "../vm/overlaps.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
   const pool = getVolumePool(tx, command);
   const { definition } = vm;
   const { name } = definition;
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   if (command.disks === undefined && !definition.disks.some(isOwnDisk)) {
     const hint = "to give it its own copy of a file, name that disk";
     throw precondition("no-disks", `VM ${name} has no disks of its own; it uses existing files in place`, hint);
@@ -42,10 +39,6 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   const wanted = listDisksToMove(definition, pool.name, command.disks).filter((disk) => !isNvram(disk));
   const isCovered = wanted.every(({ target }) => moving?.includes(target) !== false);
   if (same?.targetPool === pool.name && same.state !== "rolling-back" && isCovered) return { ids: [vm.id], taskIds: [same.id] };
-  requireNoDiskMove(tx, vm);
-  requireNotSuspended(tx, vm);
-  const incomplete = checkRestored(tx.state, vm);
-  if (incomplete !== null) throw incomplete;
   const targets = command.disks;
   if (targets !== undefined) requireMovable(tx, vm, targets);
   requireHypervisorSupport(tx.state, vm, "capture");
@@ -54,10 +47,6 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   const disks = listStoredDisksToMove(tx, vm, pool, targets);
   if (disks.length === 0) return { ids: [vm.id] };
   if (vm.desired.power === "on") throw unsettledError(vm);
-  if (vm.migration !== undefined) {
-    const hint = `run \`${formatDiskMoveCommand(name, pool.name, true)}\``;
-    throw precondition("vm-not-stopped", `VM ${name} is ${formatVmState(vm.state)}; disks can only be moved while it is stopped`, hint);
-  }
   // No node has had the VM, so it has no files yet.
   if (vm.homeNodeId === null) {
     if (listAttachedVolumes(tx.state, vm).some(({ role }) => role.kind === "standalone")) {
@@ -135,11 +124,6 @@ export function rescueDisk(tx: Transaction, command: Command<"vm.rescue-disk">):
   const disk = disks.find(({ target }) => target === command.target);
   if (disk === undefined || !canRescue(tx.state, disk) || locateDisk(tx.state, vm.id, disk).file !== command.file)
     throw precondition("disk-moved", `the disk of VM ${name} no longer has the file that was reported as lost`);
-  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
-  requireNoDiskMove(tx, vm);
-  requireNotSuspended(tx, vm);
-  const incomplete = checkRestored(tx.state, vm);
-  if (incomplete !== null) throw incomplete;
   requireMovable(tx, vm, [disk.target]);
   requireHypervisorSupport(tx.state, vm, "capture");
   const pool = getVolumePool(tx, locateDisk(tx.state, vm.id, disk));
@@ -173,8 +157,7 @@ function requireSettledDevices(tx: Transaction, vm: Vm, pool: Pool, disks: reado
 }
 
 function requireMirrorable(tx: Transaction, vm: Vm, claim: Claim, pool: Pool): void {
-  if ((vm.state !== "running" && vm.state !== "paused") || vm.migration !== undefined || vm.desired.power === "off")
-    throw unsettledError(vm);
+  if ((vm.state !== "running" && vm.state !== "paused") || vm.desired.power === "off") throw unsettledError(vm);
   const node = tx.requireNode(claim.nodeId);
   const space = node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available);
   if (space === undefined) {
@@ -184,10 +167,10 @@ function requireMirrorable(tx: Transaction, vm: Vm, claim: Claim, pool: Pool): v
   requireSpace(pool, space);
 }
 
-function unsettledError({ definition: { name }, state, migration }: Vm): RoostError {
+function unsettledError({ definition: { name }, state }: Vm): RoostError {
   return precondition(
     "vm-state",
-    `VM ${name} is ${formatVmState(migration === undefined ? state : "migrating")}; disks can only be moved while it is running, paused or stopped`,
+    `VM ${name} is ${formatVmState(state)}; disks can only be moved while it is running, paused or stopped`,
     `try again later, or first run \`roost vm stop ${name} --wait\``,
   );
 }
@@ -195,16 +178,6 @@ function unsettledError({ definition: { name }, state, migration }: Vm): RoostEr
 function requireSpace(pool: Pool, space: PoolSpace): void {
   if (getSpaceLevel(space) !== "full") return;
   throw exhausted("pool-full", `pool ${pool.name} is ${formatPoolSpace(space)}`, "free up space in the pool, or use another one");
-}
-
-/** The copies reflect the VM as it was when the move started, so it must not start, change or be deleted until the move finishes. */
-export function requireNoDiskMove(tx: Transaction, vm: Vm): void {
-  const { id, definition, diskMove } = vm;
-  if (diskMove !== undefined) throw diskMoveInProgressError(tx, vm, diskMove);
-  const copy = findCopyTask(tx, id);
-  if (copy === undefined) return;
-  const hint = `wait with \`roost task watch ${copy.id}\`, or cancel with \`roost task cancel ${copy.id}\``;
-  throw precondition("disks-not-ready", `VM ${definition.name} is waiting for its disks (${copy.action}, ${copy.id})`, hint);
 }
 
 /** The node that makes the copies. If one of the pools is local to a node, only the VM's home can. */

@@ -7,7 +7,7 @@
  *    was used in place is kept instead, and the path of a file that was lost is left alone.
  * 4. However the task ends, separate tasks delete the copies that are still `making`, so that no VM waits for an absent node.
  */
-import { precondition, type RoostError } from "../../base/errors.ts";
+import { precondition } from "../../base/errors.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { backgroundQueue, isDiskReader } from "../../model/task/conflicts.ts";
 import { canStartJob, findJob } from "../../model/task/flow.ts";
@@ -36,12 +36,12 @@ import {
   takeOverCopy,
   toCopyUses,
 } from "./copy-rows.ts";
-import { checkRestored } from "../../model/backup/dependencies.ts";
 import { withPoolFormats } from "../../model/volume/disk-move.ts";
 import { findLostPool } from "../../model/replica/replica.ts";
 import { listNames, type Message, msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { rejectOverlap } from "../vm/overlaps.ts";
 
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
@@ -85,8 +85,7 @@ export function startStoppedMove(tx: Transaction, vm: Vm, node: Node, pool: Pool
 
 export function startColdMigration(tx: Transaction, vm: Vm, home: Node, node: Node): Task {
   const { name } = vm.definition;
-  const incomplete = checkRestored(tx.state, vm);
-  if (incomplete !== null) throw incomplete;
+  rejectOverlap(tx, vm, "move-disks");
   const hasReplica = (tx.get("diskReplicas", vm.id)?.point ?? null) !== null;
   const orFailOver = hasReplica ? `, or start the VM from its replica with \`roost vm failover ${name}\`` : "";
   if (!isResponsive(home)) {
@@ -288,16 +287,4 @@ function completeRescue(tx: Transaction, vm: Vm, { rescued = [], phase, generati
   const [saved] = partition(copies, rescued);
   const own = saved.filter(({ target }) => vm.definition.disks.some((disk) => disk.target === target && isOwnDisk(disk)));
   return switchToCopies(tx, vm, own, targetNodeId);
-}
-
-export function diskMoveInProgressError(tx: Transaction, { definition }: Vm, { taskId, phase }: DiskMove): RoostError {
-  const { targetPool, targetNodeId, state } = requireTask(tx, taskId);
-  const to = targetPool === undefined ? `node ${tx.get("nodes", targetNodeId ?? "")?.name ?? ""}` : `pool ${targetPool}`;
-  const cancel =
-    phase === "copying" && state !== "rolling-back" ? `, or keep the original disks with \`roost task cancel ${taskId} --wait\`` : "";
-  return precondition(
-    "disk-move-in-progress",
-    `the disks of VM ${definition.name} are being moved to ${to} (${taskId})`,
-    `wait for the move with \`roost task watch ${taskId}\`${cancel}`,
-  );
 }

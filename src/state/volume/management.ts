@@ -16,7 +16,6 @@ import type { Transaction } from "../transaction.ts";
 import { change } from "../vm/update.ts";
 import { copyIntoVolume } from "./copy-into-volume.ts";
 import { getVolumeSource, requireUsableVolume } from "./copy-sources.ts";
-import { requireNoDiskMove } from "./disk-move.ts";
 import { getVolumePool, remove, requireDeletable, requireVolumeNameFree } from "./volumes.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { chooseFormat } from "../../model/pool/pool.ts";
@@ -149,7 +148,6 @@ export function detach(tx: Transaction, { volumeId }: Command<"volume.detach">):
       `VM ${name} needs a disk of its own, because its firmware or TPM state is stored next to it`,
       "first add another disk",
     );
-  requireNoDiskMove(tx, vm);
   tx.put("volumes", volume.id, { ...volume, role: { kind: "standalone" }, revision: tx.index });
   const bootOrder = wanted.bootOrder?.filter((entry) => entry !== target);
   return changeVm(tx, vm, volume, { disks, ...(bootOrder !== undefined && { bootOrder }) });

@@ -10,7 +10,6 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { requireNotSuspended } from "../vm/suspended.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { swapFile } from "./copy-rows.ts";
 import { findObstacle } from "./attachments.ts";
@@ -73,8 +72,7 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
 
 function requireIdle(tx: Transaction, vm: Vm): void {
   const { name } = vm.definition;
-  requireNotSuspended(tx, vm);
-  if (vm.claim !== null || vm.desired.deleted || (vm.state !== "stopped" && vm.state !== "failed"))
+  if (vm.claim !== null || vm.desired.power === "on")
     throw precondition("vm-not-stopped", `VM ${name} is ${formatVmState(vm.state)}`, `stop it first with \`roost vm stop ${name} --wait\``);
   const [task] = tx.rows("tasks", ({ object, endedAtMs }) => object.id === vm.id && endedAtMs === null);
   if (task !== undefined)

@@ -13,7 +13,6 @@ import { cancelVmTasks, revertToRunning } from "../task/effects.ts";
 import { enqueue, tryUpdateTask, updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardImage } from "../vm/suspend.ts";
-import { requireNotSuspended } from "../vm/suspended.ts";
 import { DATA_LOSS } from "../../model/volume/data-loss.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import type { DiskCopy } from "../../model/volume/copy.ts";
@@ -35,15 +34,12 @@ const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot
 /** Rejects at once what would otherwise fail after the copy. */
 export function requireStoppable(tx: Transaction, vm: Vm, force: boolean): void {
   const { name } = vm.definition;
-  if (vm.migration !== undefined)
-    throw precondition("vm-migrating", `VM ${name} is migrating`, "try again when the migration has finished");
   if (vm.state === "unknown")
     throw precondition(
       "vm-may-be-running",
       `VM ${name} may still be running, because its node is unreachable`,
       `if the node is powered off, confirm that with \`roost node fence ${tx.get("nodes", vm.claim?.nodeId ?? "")?.name ?? "NODE"}\``,
     );
-  if (vm.state !== "suspended") requireNotSuspended(tx, vm);
   if (!force && (vm.state === "paused" || vm.state === "suspended")) {
     const hint = "resume it first, or pass `--force` to discard its memory";
     throw precondition("cannot-shut-down", `VM ${name} is ${formatVmState(vm.state)}, so its guest cannot shut down`, hint);

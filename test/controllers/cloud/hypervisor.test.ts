@@ -296,3 +296,54 @@ await t.test("a rollback does not continue after a wait in which the guest may h
   await pass(40);
   t.same(vc.reverts, []);
 });
+
+await t.test("a rollback does not discard what a short run in vSphere has written", async (t) => {
+  const { addHypervisor, pass, roost, store } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  const erp = vc.addForeignVm("erp", "stopped");
+  await roost("cloud adopt vc erp");
+  await roost("snapshot create erp clean");
+  await pass(4);
+  await roost("snapshot rollback erp clean --yes");
+  const getTask = () => [...store.state.tasks.values()].find(({ action }) => action === "roll-back-instance")!;
+  store.subscribe(() => {
+    if (getTask().jobs[0]!.state !== "done" || getTask().jobs[1]!.attempt > 0) return;
+    vc.setState(erp, "running");
+    vc.setState(erp, "stopped");
+  });
+  await pass(20);
+  t.same(vc.reverts, []);
+  t.match(getTask(), { state: "failed", error: { message: /has run in its cloud/ } });
+});
+
+await t.test("a VM starts again if its move home is cancelled while its guest is shutting down", async (t) => {
+  const { addHypervisor, moves, pass, roost, store, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  const erp = vc.addForeignVm("erp", "running");
+  await roost("cloud adopt vc erp");
+  moves.ignoresShutdown = true;
+  await roost(`vm move-home erp ${HOME}`);
+  await pass(4);
+  await roost(`task cancel ${[...store.state.tasks.values()].find(({ action }) => action === "import")!.id}`);
+  await pass(4);
+  vc.setState(erp, "stopped");
+  await pass(40);
+  t.same([erp.state, vm("erp").state], ["running", "running"]);
+});
+
+await t.test("a VM that is stopped while another datacenter has it down stays stopped", async (t) => {
+  const { addCloud, changeLeader, createVm, pass, roost, store, vm } = await cloudCluster(t);
+  const other = await addCloud("other");
+  for (const name of ["kept", "stopped"]) await createVm(name, "--target other");
+  await pass(20);
+  for (const row of store.state.clouds.values()) store.state.write({ table: "clouds", key: row.id, row: { ...row, driver: "roost" } });
+  changeLeader();
+  for (const instance of other.instances) other.setState(instance, "stopped");
+  await pass(20);
+  await roost("vm stop stopped");
+  for (const instance of other.instances) other.setState(instance, "running");
+  await pass(30);
+  const listStates = (name: string) => [vm(name).state, other.instances.find(({ vmId }) => vmId === vm(name).id)?.state];
+  t.same(listStates("kept"), ["running", "running"]);
+  t.same(listStates("stopped"), ["stopped", "stopped"]);
+});

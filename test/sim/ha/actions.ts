@@ -86,6 +86,8 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
       const about = { vmId, generation, incoming: vm.migration.claim.generation };
       return push(shared, host, target, about, (ok) => done(ok ? null : "failed"));
     }
+    case "report-reboot":
+      return done(null);
     case "resume":
       Object.assign(memory.entry(plan), { resumed: true, ended: false });
       if (domain?.generation !== generation || domain.incoming) return done("failed");

@@ -12,6 +12,8 @@ export class FakeHypervisor extends FakeCloud {
   readonly reverts: string[] = [];
   /** The generation that has barred an instance, by its id. */
   readonly bars = new Map<string, number>();
+  /** How often each instance has run, by its id. */
+  readonly #runs = new Map<string, number>();
   readonly #listVms: () => CloudVm[];
 
   constructor(clock: ConstructorParameters<typeof FakeCloud>[0], listVms: () => CloudVm[]) {
@@ -28,6 +30,7 @@ export class FakeHypervisor extends FakeCloud {
 
   override setState(instance: FakeInstance, state: FakeInstance["state"]): void {
     if (state === "pending" && this.bars.has(instance.id)) throw precondition("injected", "the host does not have enough CPU");
+    if (state === "running") this.#runs.set(instance.id, (this.#runs.get(instance.id) ?? 0) + 1);
     super.setState(instance, state);
   }
 
@@ -49,6 +52,7 @@ export class FakeHypervisor extends FakeCloud {
       },
       snapshots: {
         create: async (id, key) => void (await get(id), keys(id).includes(key) || keys(id).push(key)),
+        readContentId: async (id) => String(this.#runs.get(id)),
         revert: async (id, key) => void (this.setState(await get(id), "stopped"), this.reverts.push(key)),
         delete: async (id, key) => {
           await get(id);

@@ -192,6 +192,8 @@ export class Reconciler {
         return this.#deleteOwnDisks(vmId);
       case "push":
         return this.#push(plan);
+      case "report-reboot":
+        return await this.#reporter.report(vmId, generation, { kind: "rebooted" });
       case "report":
         return await this.#reporter.report(vmId, generation, action.observed);
       case "answer":

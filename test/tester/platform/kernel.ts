@@ -144,6 +144,8 @@ export class Machine {
   readonly databases = new Map<Inode, Database>();
   /** The VMs that its hypervisor had before roost, by name. */
   readonly unmanagedDomains = new Map<string, UnmanagedDefinition>();
+  /** The domains whose guests have powered themselves off, by `refKey`. Like libvirt's logs, it outlasts a reboot. */
+  readonly poweredOffDomains = new Set<string>();
   readonly processes = new Set<Process>();
   /** Listening TCP ports. */
   readonly ports = new Map<number, Socket>();

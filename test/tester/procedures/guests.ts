@@ -8,11 +8,13 @@ import { type Procedure, RETURN_LIMIT_MS } from "./support.ts";
 const SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ann";
 
 export const GUEST_PROCEDURES = {
-  /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`. */
-  async "check-restart-policy"(run, _hosts, name) {
+  /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`, whether or not its agent was up. */
+  async "check-restart-policy"(run, _hosts, name, agent = "up") {
     const vm = findUndisturbedVm(run, name);
     if (vm === undefined) return "skipped";
+    if (agent === "down") await run.step(`kill-agent ${run.view.nodes.get(vm.claim!.nodeId)!.name}`);
     await run.step(`guest-shutdown ${name}`);
+    if (agent === "down") await run.waitUntil(() => run.view.vms.get(vm.id)!.claim?.generation !== vm.generation, RETURN_LIMIT_MS);
     await run.step("wait 3000");
     if (vm.definition.restart === "always") return await run.requireRunning([vm.id]);
     const { state } = run.view.vms.get(vm.id)!;

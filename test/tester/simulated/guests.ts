@@ -1,5 +1,6 @@
 /** The guests, and the disks that no guest has open. Both are compared with the model. A guest reads each of its disks, and then writes to it. */
 import { basename } from "node:path";
+import { refKey } from "../../../src/hypervisor/driver-helpers.ts";
 import { defaultPoolPath } from "../../../src/storage/dir/allowed-paths.ts";
 import { findPoolByName, hasFiles } from "../../../src/model/pool/pool.ts";
 import { type Volume, volumeName, volumeReference } from "../../../src/model/volume/volume.ts";
@@ -98,11 +99,12 @@ export class Guests {
     }
   }
 
-  /** As after `poweroff` in the guest. Only an agent that is running learns why the domain has ended. */
+  /** As after `poweroff` in the guest. */
   shutDown(qemu: Qemu): void {
     if (qemu.domain.state === "paused") return;
     const { agent, driver } = driverByMachine.get(qemu.machine)!;
     this.#poweredOff.add(qemu);
+    qemu.machine.poweredOffDomains.add(refKey(qemu.domain));
     if (agent.dead) qemu.stop();
     else agent.run(() => void Promise.allSettled([driver.end(qemu.domain, "shutdown")]));
   }

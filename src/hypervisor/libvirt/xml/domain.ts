@@ -96,6 +96,8 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
       on_reboot: "restart",
       // roost decides what happens next, by the VM's restart policy. libvirt must never start a domain by itself.
       on_crash: "destroy",
+      // A desktop guest would go to sleep when it is idle, and stop serving.
+      ...(options.arch === "x86_64" && { pm: { "suspend-to-mem": { "@_enabled": "no" } } }),
       devices: {
         emulator: options.emulatorPath,
         controller: [

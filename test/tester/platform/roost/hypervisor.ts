@@ -35,6 +35,8 @@ export const openDriver: typeof drivers.openDriver = async ({ clusterId, owns, c
     kind: "script",
     guestAgents: GUEST_AGENTS,
     login: async (how?: "direct") => withLatency(withDisks(await login(how), specs)),
+    findEnd: async (ref: DomainRef) =>
+      agent.machine.poweredOffDomains.has(refKey(ref)) ? { cause: "shutdown" as const, detail: "" } : null,
     async detachedDisks(ref: DomainRef, { probe } = { probe: false }) {
       const drives = [...(findQemu(agent.machine, ref)?.drives ?? [])].filter(([, { readonly }]) => !readonly);
       return drives.flatMap(([target, { path, image, isDetached }]) => {

@@ -82,6 +82,7 @@ function openDriver({ listVms }: CloudContext): CloudDriver {
     snapshots: {
       create: (id, key) => change(id, ({ snapshots }) => snapshots.add(key)),
       delete: (id, key) => change(id, ({ snapshots }) => snapshots.delete(key)),
+      readContentId: (id) => request((vms) => String(vms.get(id)?.boots)),
       revert: (id, key) =>
         change(id, (vm) => {
           if (!vm.snapshots.has(key)) throw precondition("snapshot-disk-lost", "the snapshot has been deleted");
