@@ -126,10 +126,10 @@ async function isInert(emulator: Emulator): Promise<boolean> {
   return true;
 }
 
-/** The domain's processes that are not inert, and those that may be such. */
-async function listActive(scan: ProcessScan, mark: DomainMark): Promise<{ active: Emulator[]; unclear: readonly Process[] }> {
+/** The processes that are not inert, of one domain or of all, and those that may be such. */
+async function listActive(scan: ProcessScan, mark?: DomainMark): Promise<{ active: Emulator[]; unclear: readonly Process[] }> {
   const active: Emulator[] = [];
-  for (const emulator of scan.find(mark)) if (!(await isInert(emulator))) active.push(emulator);
+  for (const emulator of mark === undefined ? scan.emulators : scan.find(mark)) if (!(await isInert(emulator))) active.push(emulator);
   // Without its command line, the devices of a process are not known.
   const mayHaveDevices = scan.unclear.length > 0 && (await hasVfioDevices());
   return { active, unclear: scan.unclear.filter((process) => mayHaveDevices || !processes.isExiting(process)) };
@@ -190,11 +190,11 @@ export async function isGone(recipe: KillRecipe): Promise<boolean> {
   return true;
 }
 
-/** Roost's domains on this host, of all clusters, by their processes. Throws if the processes could not be seen. */
+/** Roost's domains that can run on this host, of all clusters, by their processes. Throws if the processes could not be seen. */
 export async function listProcesses(): Promise<(DomainRef & { name: string })[]> {
-  const { argvs, unclear } = await processes.scan();
+  const { active, unclear } = await listActive(await processes.scan());
   if (unclear.length > 0) throw unclearError(unclear);
-  return argvs.flatMap((argv) => parseQemuArgv(argv) ?? []);
+  return active.flatMap(({ argv }) => parseQemuArgv(argv) ?? []);
 }
 
 /**

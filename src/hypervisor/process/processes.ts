@@ -26,8 +26,8 @@ export interface Emulator extends Process {
 /** A snapshot of the emulator processes. */
 export interface ProcessScan {
   find(recipe: DomainMark): Emulator[];
-  /** The command lines of all emulators that could be read. */
-  argvs: readonly (readonly string[])[];
+  /** All emulators whose command line could be read. */
+  emulators: readonly Emulator[];
   /** Emulators whose command line is not known: they hang, or are dying and were never seen before. They may belong to any domain. */
   unclear: readonly Process[];
 }
@@ -153,7 +153,7 @@ export class ProcessTable {
     const all = [...seen.values()];
     return {
       find: (recipe) => all.filter((emulator) => matchesRecipe(emulator.argv, recipe)),
-      argvs: all.map(({ argv }) => argv),
+      emulators: all,
       unclear,
     };
   }
