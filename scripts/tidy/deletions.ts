@@ -115,6 +115,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "storage/dir/downloads.ts": 2,
     "storage/dir/files.ts": 2,
     "storage/dir/mark-files.ts": 3,
+    "storage/dir/reserve.ts": 2,
     "storage/dir/tags.ts": 1,
     "storage/dir/uploads.ts": 3,
     "storage/iscsi/addresses.ts": 2,

@@ -248,6 +248,12 @@ const RULES = {
     ...numberWithin(10_000, { min: 10, max: 1_000_000 }),
     about: "Number of finished tasks to retain. The oldest are deleted first.",
   },
+  "tasks.stallMs": {
+    ...duration("5m", { min: "10s", max: "1d" }),
+    storedOnlyIfSet: true,
+    about:
+      "How long a task may make no progress before it raises an alert and loses its slot. A backup that waits three times as long for a node that is down fails.",
+  },
   "trash.keepMs": {
     ...duration("1d", { min: "0s", max: "1 year" }),
     about: "How long deleted VMs, volumes and backups, and expired backups and snapshots, stay in the trash. 0 deletes them immediately.",

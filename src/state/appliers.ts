@@ -72,6 +72,7 @@ import * as snapshotRetention from "./snapshot/retention.ts";
 import { reportFailure } from "./backup/store-failures.ts";
 import { place } from "./vm/place.ts";
 import { applyUnlessBusy } from "./vm/overlaps.ts";
+import { recordStall } from "./task/stalls.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -223,6 +224,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "task.start": task.start,
   "task.cancel": task.cancel,
   "task.dispatch": task.dispatch,
+  "task.stall": recordStall,
   "task.begin": task.begin,
   "task.progress": task.progress,
   "task.answer": task.recordResult,

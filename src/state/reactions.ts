@@ -36,10 +36,12 @@ import { rehomeChangedVm } from "./node/inherited-pools.ts";
 import { followDiskChanges, settleClusterRuns, settleNextRun, settleNodeRuns } from "./vm/next-run.ts";
 import { bookCompanions } from "./vm/bookings.ts";
 import { applyDeferredPower } from "./vm/power-requests.ts";
+import { assignVmWorkers, assignWorker, followNodeAbilities } from "./task/assign.ts";
 
 export const REACTIONS: Reactions = {
   tasks: {
     markCanary: markCanary("tasks"),
+    assignWorker: (tx, { after }) => assignWorker(tx, after),
     failIfHomeRemoved: (tx, { after }) => void failIfHomeRemoved(tx, after),
     followTask,
     endTask,
@@ -47,7 +49,15 @@ export const REACTIONS: Reactions = {
     recordScheduledTask,
     releaseSources: releaseSources("tasks"),
   },
-  nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention, settleNodeRuns },
+  nodes: {
+    followNodeAbilities,
+    abandonNodeTasks,
+    releaseNodeSlots,
+    followStorageNode,
+    updateNodeReplicas,
+    restartRetention,
+    settleNodeRuns,
+  },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
     followDiskChanges,
@@ -62,6 +72,7 @@ export const REACTIONS: Reactions = {
     collectDeletedVm,
     rehomeChangedVm,
     checkCaptures,
+    assignVmWorkers,
     moveBackgroundJobs,
     advanceSwitches: (tx, { key }) => advanceSwitches(tx, key),
     deleteFinishedTest: (tx, { key }) => deleteFinishedTest(tx, key),
@@ -101,7 +112,7 @@ export const REACTIONS: Reactions = {
   vmBackups: { markCanary: markCanary("vmBackups"), recallExpiredBackups },
   services: { releaseUserData: releaseUserData("services"), releaseSources: releaseSources("services") },
   userData: { deleteIfUnused: (tx, { key }) => deleteUnusedUserData(tx, key) },
-  diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key) },
+  diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key), settleNextRun },
   schedules: { forgetRuns },
   backupSchedules: { forgetRuns },
   ceph: { advanceStorageTasks },

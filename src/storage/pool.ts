@@ -472,6 +472,8 @@ export interface CreateVolumeOptions extends ProgressOptions {
   replace?: boolean;
   /** Only in a pool of files: a user chose the name, which may be in a subdirectory. No link is followed to get there. */
   mayNest?: boolean;
+  /** Only in a pool of files: it is a small copy without which a VM cannot start, so it is made even if the pool is full. */
+  mayUseReserve?: boolean;
   /** Ignored by pools that offer no choice. */
   policy?: StoragePolicy | undefined;
 }

@@ -27,6 +27,7 @@ import { formatText } from "../../src/model/messages/format.ts";
 import { isSaved } from "../../src/model/vm/memory-image.ts";
 import { DEFAULT_VDC } from "../../src/model/vm/vm.ts";
 import { REFUSED_CPUS } from "./platform/qemu.ts";
+import { RESERVE_NAME } from "../../src/storage/dir/reserve.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -395,6 +396,8 @@ async function checkLeftovers(run: Run): Promise<void> {
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
     file === TAGS_NAME ||
+    // It stays with a mark that is excused.
+    file === RESERVE_NAME ||
     FOREIGN_DISK.test(file) ||
     isExcused("interrupted upload", UPLOAD.test(file)) ||
     isExcused("checkpoint after a recovery", file.includes("/checkpoint/") && mayBeForgotten(file)) ||

@@ -14,7 +14,7 @@ import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { withDisks } from "../../src/state/volume/copy-into-vm.ts";
 import { watchEvictions, watchGroups, watchReplicas, watchRestarts } from "./disruptions.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
-import { watchSlots } from "./slots.ts";
+import { watchSlots, watchWaitingSlots, watchWorkers } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
 import { matchesSelector } from "../../src/model/vm/selector.ts";
 import type { Task } from "../../src/model/task/task.ts";
@@ -445,6 +445,8 @@ export const INVARIANTS = [
   watchFailovers,
   watchAddresses,
   watchSlots,
+  watchWaitingSlots,
+  watchWorkers,
   watchInstances,
   ...IDENTITY_INVARIANTS,
   ...RESTART_INVARIANTS,

@@ -287,6 +287,16 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "slot",
     script: "slots-of-a-failed-node.txt",
   },
+  "a backup waits for a migration in a slot": {
+    edits: [["model/task/target.ts", "return vm !== undefined && !canCapture", "return !MUTATED && vm !== undefined && !canCapture"]],
+    causes: "slot",
+    script: "backup-behind-a-migration.txt",
+  },
+  "a stopped VM's work stays with its last node": {
+    edits: [["state/task/assign.ts", "if (worker === undefined) return;", "if (MUTATED) return; $&"]],
+    causes: "stuck",
+    script: "stopped-vm-on-a-failed-node.txt",
+  },
   "a cancelled job keeps its slot": {
     edits: [["state/task/reduce.ts", "onCancelled(withoutSlots(task), ", "onCancelled(MUTATED ? task : withoutSlots(task), "]],
     causes: "slot",

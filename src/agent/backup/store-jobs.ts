@@ -231,5 +231,5 @@ async function updateIndex<T>(
 }
 
 export function toStoreCall({ signal, progress }: JobContext, what: string): StoreCall {
-  return { signal, progress: (done, total) => progress({ what, done, total, unit: "bytes" }) };
+  return { signal, progress: (done, total) => progress({ what, done, total: total || null, unit: "bytes" }) };
 }

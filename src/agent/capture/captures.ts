@@ -10,13 +10,22 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { captureAtRest, capturePlanned } from "./at-rest.ts";
-import { type CaptureContext, type CaptureDeps, type Instant, type InstantDisk, interruptedError } from "./context.ts";
+import {
+  type CaptureContext,
+  type CaptureDeps,
+  type Instant,
+  type InstantDisk,
+  interruptedError,
+  busyError,
+  getPatienceMs,
+} from "./context.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "./contract.ts";
 import { withHostState } from "./host-state.ts";
 import { checkSoleWriter, openInPlace } from "./in-place.ts";
-import { isSteady, RunningCapture } from "./running.ts";
+import { RunningCapture } from "./running.ts";
 import { findSources, selectDisks } from "./sources.ts";
 import { createCheckpointSweeper } from "./stale-checkpoints.ts";
+import { canCapture } from "../../model/backup/steady.ts";
 
 const READ_TIMEOUT_MS = 10_000;
 const STEADY_POLL_MS = 200;
@@ -130,26 +139,34 @@ export class Captures {
   }
 
   /** A job can arrive while its VM is still starting, stopping or migrating. */
-  async #waitUntilSteady({ vmId, signal }: CaptureRequest): Promise<Vm> {
+  async #waitUntilSteady({ vmId, signal, isBackup }: CaptureRequest): Promise<Vm> {
     const { store, nodeId, clock } = this.#deps;
     for (let view = await store.read({ timeoutMs: READ_TIMEOUT_MS }); ; view = store.view()) {
       signal.throwIfAborted();
       const vm = view.vms.get(vmId);
       if (vm === undefined || vm.desired.deleted) throw notFound("vm", vm?.definition.name ?? vmId);
       if (vm.claim !== null && vm.claim.nodeId !== nodeId) throw interruptedError(vm, "it is on another node now");
-      if (vm.claim === null ? vm.migration === undefined : isSteady(view, vm)) return vm;
+      if (canCapture(view, vm)) return vm;
+      // The leader sends it again when the VM is steady.
+      if (isBackup === true) throw busyError(vm, "it is starting, stopping, migrating or being changed");
       await delay(clock, STEADY_POLL_MS, signal);
     }
   }
 
   /** Somebody is waiting for a snapshot or a clone, so it displaces a backup, which is retried. */
   async #takeTurn(context: CaptureContext, unlocked: Promise<void>): Promise<void> {
-    const { vm, request, signal, cleanup } = context;
+    const { vm, request, signal, cleanup, clock } = context;
+    const patienceMs = getPatienceMs(request);
+    const stopTimer =
+      patienceMs === Infinity || !this.#turns.has(vm.id)
+        ? undefined
+        : clock.after(patienceMs, () => context.fail(busyError(vm, "an export or a replica's sync is reading them")));
     for (let other = this.#turns.get(vm.id); other !== undefined; other = this.#turns.get(vm.id)) {
       if (request.checkpoint === undefined && other.context.request.checkpoint !== undefined)
         other.context.fail(interruptedError(vm, "a snapshot or clone needed them"));
       await abortable(other.ended, signal);
     }
+    stopTimer?.();
     const ended = Promise.withResolvers<void>();
     this.#turns.set(vm.id, { context, unlocked, ended: ended.promise });
     cleanup.defer(() => {

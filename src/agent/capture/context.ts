@@ -9,7 +9,7 @@ import type { exportUnlocked } from "../../storage/copy/export.ts";
 import { type Checkpoint, type ScratchFile, type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import type { GuestManager } from "../guest-agents/guests.ts";
 import type { Hypervisor } from "../hypervisor.ts";
-import { InterruptedError } from "../jobs/handler.ts";
+import { InterruptedError, BusyError } from "../jobs/handler.ts";
 import type { Pools } from "../vm/disks/disks.ts";
 import type { VmHold } from "../vm/executor.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "./contract.ts";
@@ -93,4 +93,16 @@ function bindToTarget({ series, name, since }: Checkpoint, target: string): Chec
 
 export function interruptedError({ definition }: Vm, reason: string): RoostError {
   return new InterruptedError(`reading the disks of VM ${definition.name} was interrupted: ${reason}`);
+}
+
+/** A backup holds a slot of its store, so it gives that back instead of waiting for long. */
+const BACKUP_PATIENCE_MS = 10_000;
+
+/** How long a capture waits for other work on its VM. */
+export function getPatienceMs({ isBackup }: CaptureRequest): number {
+  return isBackup === true ? BACKUP_PATIENCE_MS : Infinity;
+}
+
+export function busyError({ definition }: Vm, reason: string): RoostError {
+  return new BusyError(`the disks of VM ${definition.name} cannot be read yet: ${reason}`);
 }

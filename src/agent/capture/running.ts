@@ -11,8 +11,6 @@ import type { CopyConsistency } from "../../model/volume/copy.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../model/pool/pool.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
-import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm/vm.ts";
 import type { ScratchFile, StoragePool } from "../../storage/pool.ts";
 import { InterruptedError } from "../jobs/handler.ts";
 import type { VmHold } from "../vm/executor.ts";
@@ -25,11 +23,13 @@ import {
   interruptedError,
   planSnapshot,
   reserveScratch,
+  busyError,
+  getPatienceMs,
 } from "./context.ts";
 import type { Source } from "./sources.ts";
 import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
-import { mayHaveImage } from "../../model/vm/memory-image.ts";
 import { openFile } from "../../storage/open-volume.ts";
+import { isSteady } from "../../model/backup/steady.ts";
 
 const HOLD_RETRY_MS = 50;
 const WATCH_INTERVAL_MS = 500;
@@ -51,13 +51,6 @@ interface FileCopy {
   take(how: "reflink" | "copy"): Promise<void>;
   /** For small files only. */
   isCurrent(): Promise<boolean>;
-}
-
-/** True if the guest is running or paused, and it is not being migrated, reconfigured or suspended. */
-export function isSteady(view: View, vm: Vm): boolean {
-  // A suspend waits for the VM's earlier backups and copies. If they waited for it too, none would ever finish.
-  const isChanging = vm.migration !== undefined || vm.plugging !== undefined || mayHaveImage(view, vm.id);
-  return (vm.state === "running" || vm.state === "paused") && !isChanging;
 }
 
 export class RunningCapture {
@@ -242,11 +235,12 @@ export class RunningCapture {
   }
 
   async #withHold<T>(signal: AbortSignal, work: (hold: VmHold) => Promise<T>): Promise<T> {
-    const { holdVm, clock } = this.#context;
-    for (;;) {
+    const { holdVm, clock, request, vm } = this.#context;
+    for (const sinceMs = clock.monotonicMs(); ;) {
       signal.throwIfAborted();
       const hold = holdVm(this.#ref);
       if (hold === null) {
+        if (clock.monotonicMs() - sinceMs > getPatienceMs(request)) throw busyError(vm, "its node is working on it");
         await delay(clock, HOLD_RETRY_MS, signal);
         continue;
       }

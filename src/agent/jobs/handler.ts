@@ -83,6 +83,9 @@ export class InterruptedError extends RoostError {
   }
 }
 
+/** The job has not begun, because other work is using its VM. It waits without a slot, and this attempt does not count. */
+export class BusyError extends InterruptedError {}
+
 /** Returns the VM that the job's task is about. */
 export function requireVm({ task, view }: JobContext): Vm {
   const vm = view().vms.get(task.object.id);

@@ -24,18 +24,22 @@ import {
   type TaskError,
   toStallError,
   toTaskError,
+  VM_BUSY,
 } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { PoolStalledError } from "../../storage/errors.ts";
 import { listDiskPools, type Pools } from "../vm/disks/disks.ts";
-import { InterruptedError, type JobContext, type NodeServices } from "./handler.ts";
+import { InterruptedError, type JobContext, type NodeServices, BusyError } from "./handler.ts";
 import { runHandler } from "./handlers.ts";
 import { recordNewFiles } from "../volume/measure.ts";
 
 const REPORT_RETRY_MS = 500;
 /** The progress of a long job is reported at this interval. */
 const PROGRESS_INTERVAL_MS = 1_000;
+/** How long the report of a timeout waits for the handler to end. */
+const ABORT_GRACE_MS = 30_000;
+const DIAGNOSIS_TIMEOUT_MS = 60_000;
 
 interface Effects extends NodeServices {
   /** The node's pools at this moment, by name. */
@@ -107,24 +111,28 @@ export class JobWorker {
     signal.addEventListener("abort", () => work.abort.abort());
     const stopWatching = this.#store.subscribe(({ view }) => isWanted(view, work) || work.abort.abort());
     const stopReporting = this.#startProgressReports(work);
+    const handler = this.#callHandler(work);
     let report: JobReport;
     try {
-      const result = await this.#callHandler(work);
+      const result = await this.#withJobTimeout(work, handler);
       report = { outcome: { ok: true }, ...(result !== undefined && { result }) };
     } catch (thrown) {
       const isCancelled = work.abort.signal.aborted && task.cancel === null && this.#isCancelled(task);
+      // A handler that hangs in the kernel ignores its signal, and must not keep the cluster from learning of the failure.
+      await settled(withTimeout(settled(handler), ABORT_GRACE_MS, "ending a job", this.#effects.clock));
       report = { outcome: { ok: false, error: isCancelled ? CANCELLED : await this.#diagnose(work, thrown) } };
     }
     stopReporting();
     stopWatching();
     await this.#reportResult(work, report);
+    // The undo or the next attempt must find nothing here that is still changing.
+    await settled(handler);
   }
 
   #isCancelled({ id }: Task): boolean {
     return this.#store.view().tasks.get(id)?.cancel !== null;
   }
 
-  /** Settles only after the handler has, even on a timeout, so that the undo finds nothing that is still changing. */
   async #callHandler(work: ActiveJob): Promise<object | undefined> {
     const { task, job, steps, abort } = work;
     const context: JobContext = {
@@ -142,15 +150,9 @@ export class JobWorker {
       confirmAttempt: () => this.#retry(work, () => this.#reportProgress(work)),
       report: (command) => this.#retry(work, async () => void (await this.#store.propose(command, { actor: `node:${this.#nodeId}` }))),
     };
-    const done = runHandler(context).then(async (result) => {
-      if (job.state === "sent") await recordNewFiles(context, this.#nodeId);
-      return result;
-    });
-    try {
-      return await this.#withJobTimeout(work, done);
-    } finally {
-      await settled(done); // `#withJobTimeout` has thrown this error, or the timeout
-    }
+    const result = await runHandler(context);
+    if (job.state === "sent") await recordNewFiles(context, this.#nodeId);
+    return result;
   }
 
   /** Aborts a job that takes too long, and names the setting. */
@@ -168,13 +170,16 @@ export class JobWorker {
 
   /** A read that hangs inside QEMU or its tools does not say why, so the pools are asked. */
   async #diagnose({ task, job }: ActiveJob, thrown: unknown): Promise<TaskError> {
+    if (thrown instanceof BusyError) return toTaskError(thrown, VM_BUSY);
     const error = toTaskError(asRoostError(thrown), thrown instanceof InterruptedError ? INTERRUPTED : undefined);
     const vm = this.#store.view().vms.get(task.object.id);
     if (JOBS[job.name].waitsForPools !== true || vm === undefined || !mayBeStall(error)) return error;
     if (thrown instanceof PoolStalledError) return { ...error, code: POOL_STALLED };
-    const pools = listDiskPools(vm, await this.#effects.pools());
-    const statuses = await Promise.all(pools.map(async (pool) => await pool?.status()));
-    return statuses.some((status) => status?.available === false) ? toStallError(error) : error;
+    const asking = this.#effects.pools().then((pools) => Promise.all(listDiskPools(vm, pools).map(async (pool) => await pool?.status())));
+    const statuses = await withTimeout(asking, DIAGNOSIS_TIMEOUT_MS, "checking the pools", this.#effects.clock).catch(
+      logFailure(this.#effects.log, "failed to check the pools of a failed job"),
+    );
+    return (statuses ?? []).some((status) => status?.available === false) ? toStallError(error) : error;
   }
 
   /** Reports the progress of the job when it has changed. Returns a function that stops this. */
@@ -218,7 +223,8 @@ export class JobWorker {
   }
 
   /** Resends the result until the cluster has it or no longer needs it. */
-  async #reportResult({ task, job, steps }: ActiveJob, report: JobReport): Promise<void> {
+  async #reportResult(work: ActiveJob, report: JobReport, isLastResort = false): Promise<void> {
+    const { task, job, steps } = work;
     const { path, attempt, generation } = job;
     const command = { type: "task.answer", taskId: task.id, path, attempt, nodeId: this.#nodeId, generation, ...report, steps } as const;
     while (!this.#isStopped) {
@@ -226,10 +232,13 @@ export class JobWorker {
         await this.#store.propose(command, { actor: `node:${this.#nodeId}` });
         return;
       } catch (thrown) {
-        const { fault } = asRoostError(thrown);
+        const { fault, message } = asRoostError(thrown);
         if (!isRetryable(fault)) {
-          this.#effects.log.debug("job result arrived too late", { task: task.id, path, reason: asRoostError(thrown).message });
-          return;
+          if (isLastResort || fault.kind === "precondition" || fault.kind === "not-found")
+            return this.#effects.log.debug("job result arrived too late", { task: task.id, path, reason: message });
+          // Without any result, the job would stay sent for ever.
+          const error = { code: "internal", message: `the cluster rejected the job's result: ${message}`, hint: "" };
+          return await this.#reportResult({ ...work, steps: [] }, { outcome: { ok: false, error } }, true);
         }
         await delay(this.#effects.clock, REPORT_RETRY_MS);
       }

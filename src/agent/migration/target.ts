@@ -68,6 +68,9 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
     }
     wire.closed.throwIfAborted();
     const taken = deps.runExclusive(ref, async ({ session: login, signal, register, giveUp }) => {
+      // Not every step ends when the plan is aborted, and the source waits for its ticket for as long as the connection is open.
+      const onAbort = (): void => void wire.fail(signal.reason, name);
+      signal.addEventListener("abort", onAbort, { once: true });
       try {
         const session = await login();
         const ended = AbortSignal.any([signal, wire.closed]);
@@ -84,6 +87,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           const { diskSocketPath } = immigration;
           const disks =
             diskSocketPath === undefined ? null : await deps.transport.offer(diskSocketPath, { peerId: caller, signal: wire.closed });
+          signal.removeEventListener("abort", onAbort);
           wire.send({
             say: "ticket",
             ticket: Buffer.from(immigration.ticket).toString("base64"),

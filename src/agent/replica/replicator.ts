@@ -22,7 +22,6 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Capture, CaptureVm } from "../capture/contract.ts";
-import { isSteady } from "../capture/running.ts";
 import { InterruptedError } from "../jobs/handler.ts";
 import type { Tunnels } from "../transfer/transport.ts";
 import type { ReplicaReceiver, SyncRequest } from "./receiver.ts";
@@ -31,6 +30,7 @@ import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Pools } from "../vm/disks/disks.ts";
 import { DiskLostError } from "../vm/disks/errors.ts";
+import { isSteady } from "../../model/backup/steady.ts";
 
 /** They must fit in one API message. With more, the disks are compared. */
 const MAX_RANGES = 50_000;

@@ -1,10 +1,10 @@
 /** Runs reconcile plans: serially per VM, concurrently across VMs. Transient errors replan; permanent ones fail the job. */
 import { asRoostError, conflict, isRetryable, unavailable } from "../../base/errors.ts";
-import { runInBackground } from "../../base/failures.ts";
+import { runInBackground, logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef, Session } from "../../hypervisor/driver.ts";
-import { STEPS } from "../../model/task/definitions.ts";
-import { POOL_STALLED, type TaskError, toTaskError } from "../../model/task/task.ts";
+import { STEPS, isHypervisorJob } from "../../model/task/definitions.ts";
+import { POOL_STALLED, type TaskError, toTaskError, isDispatched } from "../../model/task/task.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
 import { unreportedSteps } from "./reconcile-cache.ts";
 import { ClaimLostError, JobTimeoutError, KeeperRejectedError, type OperationDeps, Operations } from "./operations.ts";
@@ -15,6 +15,7 @@ import { DiskLockedError } from "./disks/pool-access.ts";
 import type { Action, DispatchedJob, Plan } from "./plan.ts";
 import { DataLossError } from "./disks/only-copy.ts";
 import { DATA_LOSS } from "../../model/volume/data-loss.ts";
+import { backgroundQueue, listOpenTasks } from "../../model/task/conflicts.ts";
 
 export interface ExecutorDeps extends OperationDeps {
   log: Logger;
@@ -223,7 +224,7 @@ export class Executor {
         cache.trackJob(plan, plan.job).lastProblem = reason;
         cache.step(plan, plan.job, STEPS.waits, reason);
         runInBackground("reporting progress", this.#reportProgress(plan, plan.job, log));
-      }
+      } else if (!work.abort.signal.aborted) runInBackground("reporting an obstacle", this.#reportObstacle(plan, reason, log));
       if (work.next === null) cache.retryLater(plan);
     }
     stopReporting();
@@ -317,6 +318,19 @@ export class Executor {
       stopped = true;
       cancel();
     };
+  }
+
+  /** A plan that serves no job still holds up the VM's task on this node, such as a migration, so the task shows its error. */
+  async #reportObstacle({ vmId }: Plan, detail: string, log: Logger): Promise<void> {
+    const { view, nodeId, reporter, clock } = this.#deps;
+    for (const { id: taskId, jobs } of [vmId, backgroundQueue(vmId)].flatMap((queue) => listOpenTasks(view(), queue))) {
+      const job = jobs.find((one) => isDispatched(one) && one.nodeId === nodeId && isHypervisorJob(one.name));
+      if (job === undefined || job.steps.some((step) => step.detail === detail)) continue;
+      const step = { atMs: Math.floor(clock.wallMs()), name: STEPS.waits, detail };
+      await reporter
+        .progress({ key: { taskId, path: job.path, attempt: job.attempt } }, [step], null)
+        .catch(logFailure(log, "failed to report job progress", { level: "debug" }));
+    }
   }
 
   /** Progress is informational, so a failed report is harmless. */

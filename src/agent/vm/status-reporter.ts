@@ -26,7 +26,7 @@ export interface StatusReporter {
   ): Promise<void>;
   /** Throws unless the list is committed, because the guest must not be asked before that. */
   pendingUnplugs(vmId: string, generation: number, devices: readonly string[]): Promise<void>;
-  progress(job: DispatchedJob, steps: Step[], progress: JobProgress | null): Promise<void>;
+  progress(job: Pick<DispatchedJob, "key">, steps: Step[], progress: JobProgress | null): Promise<void>;
 }
 
 /** @param afterRun the earlier run that, according to the state, is known to be over */

@@ -58,7 +58,7 @@ export interface NewFile {
   policy?: StoragePolicy | undefined;
 }
 
-interface CopyRequest extends Pick<CreateVolumeOptions, "compare" | "keepBitmaps"> {
+interface CopyRequest extends Pick<CreateVolumeOptions, "compare" | "keepBitmaps" | "mayUseReserve"> {
   /** Names the copy in the job's steps and progress, as in `vda to pool fast`. Absent: it is not reported. */
   what?: string;
   /** Default: the size of the source. */
@@ -70,11 +70,11 @@ export async function copyIntoFile(
   pool: StoragePool,
   target: NewFile,
   source: VolumeLocation,
-  { what, sizeBytes = null, compare = false, keepBitmaps = false }: CopyRequest = {},
+  { what, sizeBytes = null, compare = false, keepBitmaps = false, mayUseReserve = false }: CopyRequest = {},
 ): Promise<VolumeInfo> {
   const { file, format } = target;
   if (what !== undefined) writer.step?.(STEPS.copyStarted, what);
-  const options = { ...toCreateOptions(writer, target, what && `copying ${what}`), compare, keepBitmaps };
+  const options = { ...toCreateOptions(writer, target, what && `copying ${what}`), compare, keepBitmaps, mayUseReserve };
   const made = await pool.clone(source, file, { format: format ?? "raw", sizeBytes }, options);
   const outcome = `${pool.pool.name}/${file}, ${formatBytes(made.allocatedBytes)}${compare ? ", compared" : ""}`;
   if (what !== undefined) writer.step?.(STEPS.copyFinished, outcome);

@@ -266,6 +266,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "task.answer": CLUSTER,
   "task.begin": CLUSTER,
   "task.dispatch": CLUSTER,
+  "task.stall": CLUSTER,
   "task.progress": CLUSTER,
   "template.collect": CLUSTER,
   "token.create": CLUSTER,

@@ -10,6 +10,7 @@ import { waitForNodes } from "../wait-for-nodes.ts";
 import { isHostRoot } from "../auth/authenticate.ts";
 import { findResource } from "../lookup.ts";
 import type { ResourceKind } from "../../model/resource.ts";
+import { voterRequiredError } from "../../state/authorization.ts";
 
 /** Opens the store with its new settings, which initializes an empty location. Returns the spec with the id in the store's marker. */
 export async function openNewStore(
@@ -21,6 +22,7 @@ export async function openNewStore(
   if (before !== undefined && isDeepEqual([spec.address, spec.secrets], [before.address, before.secrets])) return spec;
   if (before?.keyUnconfirmed === true && spec.keyUnconfirmed !== true) requireSameKey(spec, before, view, context);
   // Nothing is initialized for a request that the applier would refuse.
+  if (view.nodes.get(context.nodeId)?.role !== "voter") throw voterRequiredError(view, context.nodeId, "it cannot set up a backup store");
   if (before === undefined && [...view.backupStores.values()].some(({ name }) => name === spec.name))
     throw alreadyExists("backup store", spec.name);
   BACKUP_STORE.checkConflicts?.(spec, view, before);

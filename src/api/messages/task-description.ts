@@ -12,7 +12,7 @@ import { getTaskDisks, type StorageJob } from "../../model/task/storage-tasks.ts
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import { JOBS, STEPS, TASK_DEFINITIONS } from "../../model/task/definitions.ts";
 import { isStartTask, canStartJob, canUndoJob, findMigrationJob } from "../../model/task/flow.ts";
-import { getJobTarget } from "../../model/task/target.ts";
+import { getJobTarget, isWaitingForVm } from "../../model/task/target.ts";
 import { findBlockingTask, listOpenTasks } from "../../model/task/conflicts.ts";
 import type { View } from "../../model/view.ts";
 import { describeMigrationWait, findMigrationWait } from "../../model/vm/migration-queue.ts";
@@ -24,6 +24,8 @@ import { resolveNodeNames } from "./convert.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { describeBusyVm } from "../../model/health/tasks.ts";
+import { findAwaitedImageCopy } from "../../model/task/awaited-image.ts";
 
 export interface Wait {
   /** Path of the job; empty: the task as a whole. */
@@ -115,6 +117,7 @@ function listJobWaits(view: View, task: Task, job: Job, nowMs: number): Wait[] {
         });
       return (
         unreachableTargetWaits(view, task, job, wait, nowMs) ??
+        vmWaits(view, task, job, wait) ??
         slotWaits(view, task, job, wait, nowMs) ??
         wait("worker", "the job is about to start")
       );
@@ -176,6 +179,12 @@ function slotWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: n
     return wait("slot", text, { pool: pool.key, place: at + 1 });
   }
   return null;
+}
+
+function vmWaits(view: View, task: Task, job: Job, wait: WaitFactory): Wait[] | null {
+  const copy = findAwaitedImageCopy(view, task, job);
+  if (copy !== undefined) return wait("turn", `${copy.id} must first copy the VM's image to its node`);
+  return isWaitingForVm(view, task, job) ? wait("guest", describeBusyVm(findTaskVm(view, task)!)) : null;
 }
 
 /** The wait of a job that cannot be dispatched because its node is unreachable. */

@@ -11,6 +11,7 @@ import { auditOutcome } from "../auth/audit-notes.ts";
 import { requireRole } from "../auth/authorize.ts";
 import { type ApiHandlers, readState } from "../context.ts";
 import { findVm } from "../lookup.ts";
+import { findReaderNodeId } from "../../model/task/worker.ts";
 
 export const exportService: ApiHandlers<"ExportService"> = {
   async *DownloadVm({ vm: reference }, context) {
@@ -43,13 +44,13 @@ function findExportNode(view: View, vm: Vm): Node {
       `an OVA cannot describe VM ${name}, because it ${boot === null ? `is for ${arch}` : "boots a kernel directly"}`,
       hint,
     );
-  const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "");
+  const node = view.nodes.get(findReaderNodeId(view, vm) ?? "");
   if (node === undefined) {
     const hint = `start it once with \`roost vm start ${name}\``;
     throw precondition("disk-not-created", `the disks of VM ${name} have not been created yet`, hint);
   }
   if (!isResponsive(node)) {
-    const hint = `wait for it, or migrate the stopped VM with \`roost vm migrate ${name}\``;
+    const hint = "bring it back online; see its state with `roost node list`";
     throw precondition("node-unreachable", `the node of VM ${name} is unreachable`, hint);
   }
   return node;

@@ -13,7 +13,16 @@ export const NOT_INSPECTED = "not-inspected";
 
 const SILENT_NODE = new Set(["node", "unasked", NOT_INSPECTED]);
 /** These follow from the state. Any other alert about a node stays open while that node is silent. */
-const KNOWN_WITHOUT_NODE = new Set([...SILENT_NODE, "node-down", "job-waits", "retry-fails", "undo-fails", "disk-trouble", "vm-sigstop"]);
+const KNOWN_WITHOUT_NODE = new Set([
+  ...SILENT_NODE,
+  "node-down",
+  "job-waits",
+  "task-stalled",
+  "retry-fails",
+  "undo-fails",
+  "disk-trouble",
+  "vm-sigstop",
+]);
 
 /** What also goes unreported if a node responds, but one of its checks or pools fails. */
 const SEEN_BY_NODE = new Set([

@@ -8,7 +8,7 @@ import type { VmBackup } from "../../model/backup/backup.ts";
 import { checkLeasable, findNetworkByName, withBridges } from "../../model/network/network.ts";
 import { isForeignSource, preferredPool } from "../../model/pool/pool.ts";
 import { type VmConfig, vmConfigSchema } from "../../model/snapshot/snapshot.ts";
-import { volumeReference } from "../../model/volume/volume.ts";
+import { volumeReference, findAttachedVolume } from "../../model/volume/volume.ts";
 import { findInPlaceFile, isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { pick } from "../../base/pick.ts";
 import { getBackupVolumeId, isLeftOutOfBackups } from "../../model/backup/contents.ts";
@@ -133,9 +133,9 @@ class Adapter {
     this.#request = request;
     this.#current = view.vms.get(request.vmId);
     const { disks = [] } = (request.isDiskList === true ? undefined : (this.#current?.nextDefinition ?? this.#current?.definition)) ?? {};
-    this.keptDisks = disks.filter(
-      (disk) => (isLeftOutOfBackups(disk) || (isOwnDisk(disk) && this.#wasLeftOut(disk) && !this.#isStored(disk))) && this.#canKeep(disk),
-    );
+    const isLacking = (disk: DiskDefinition): boolean =>
+      isOwnDisk(disk) && (this.#wasLeftOut(disk) || this.#wasTakenOver(disk)) && !this.#isStored(disk);
+    this.keptDisks = disks.filter((disk) => (isLeftOutOfBackups(disk) || isLacking(disk)) && this.#canKeep(disk));
   }
 
   /** True if the backup's disk is not restored, because the VM keeps the one that has its target or its volume. */
@@ -162,6 +162,14 @@ class Adapter {
     const { config, disks } = this.#request.manifest;
     const disk = config.definition.disks.find((one) => one.target === target);
     return disk !== undefined && isOwnDisk(disk) && disk.backup === false && disks.every((one) => one.target !== target);
+  }
+
+  /** True if the VM's own disk has replaced a file that it used in place, and that the backup lacks. */
+  #wasTakenOver(own: DiskDefinition): boolean {
+    const { manifest, wholeView, vmId } = this.#request;
+    const disk = manifest.config.definition.disks.find(({ target }) => target === own.target);
+    if (disk === undefined || isOwnDisk(disk) || disk.readonly || manifest.disks.some(({ target }) => target === own.target)) return false;
+    return findAttachedVolume(wholeView, vmId, own)?.sourceId !== undefined;
   }
 
   /** A disk on a failed node would keep the VM from being restored anywhere else, where its name may mean other data. */
@@ -330,8 +338,11 @@ class Adapter {
   }
 
   #adaptDisks(originals: readonly DiskDefinition[]): DiskDefinition[] {
-    const keep = ({ volumeId: _, save: _save, ...disk }: DiskDefinition): DiskDefinition => {
-      this.warnings.add(`${disk.target} is left out of backups, and keeps its current data`);
+    const keep = (kept: DiskDefinition): DiskDefinition => {
+      const { volumeId: _, save: _save, ...disk } = kept;
+      this.warnings.add(
+        `${disk.target} is ${this.#wasTakenOver(kept) ? "not part of the backup" : "left out of backups"}, and keeps its current data`,
+      );
       return disk;
     };
     const adapted = originals.flatMap((disk) => {

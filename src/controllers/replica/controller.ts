@@ -55,8 +55,9 @@ export function planReplication(view: View, nowMs: number): Command[] {
   for (const vm of vms) {
     const { nodeId, point, failover } = view.diskReplicas.get(vm.id)!;
     counts.set(nodeId, (counts.get(nodeId) ?? 0) + 1);
-    // It is about to start there.
-    if (isWaiting(vm) && (failover !== undefined || point === null)) reserve(point?.nodeId ?? vm.homeNodeId, vm);
+    // It is about to start there, unless its files cannot be merged.
+    if (isWaiting(vm) && failover?.isStuck !== true && (failover !== undefined || point === null))
+      reserve(point?.nodeId ?? vm.homeNodeId, vm);
   }
   for (const vm of vms) {
     const replica = view.diskReplicas.get(vm.id)!;

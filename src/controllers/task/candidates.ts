@@ -2,11 +2,12 @@
 import { findExecutor, type Slot } from "../../model/task/limits.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import { canRunGuest, listReadyJobs } from "../../model/task/flow.ts";
-import { admitJob, getJobTarget } from "../../model/task/target.ts";
+import { admitJob, getJobTarget, isWaitingForVm } from "../../model/task/target.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Backoff } from "./backoff.ts";
 import type { Command } from "../../state/commands.ts";
+import { findAwaitedImageCopy } from "../../model/task/awaited-image.ts";
 
 export type Dispatch = Command<"task.dispatch">["sends"][number];
 
@@ -59,7 +60,8 @@ export function* listTaskCandidates(
     if (jobRetryAtMs(task, job, atMs, backOff) > atMs || (canRunGuest(job, undo) && !isKnownWhatRuns)) continue;
     const target = getJobTarget(vm, task, job);
     const node = findExecutor(view, target?.nodeId);
-    if (target === null || node === undefined) continue;
+    if (target === null || node === undefined || isWaitingForVm(view, task, job)) continue;
+    if (findAwaitedImageCopy(view, task, job) !== undefined) continue;
     const kind = `${node.id} ${job.name} ${task.action} ${undo} ${task.connection ?? ""} ${task.vdc}`;
     const admission = admitted.get(kind) ?? admitJob(view, task, job, node, NONE_USED);
     admitted.set(kind, admission);

@@ -132,7 +132,11 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
     if (slot === null || slot.size === null) return { ...base, why: "it does not need a slot (openSession.faststatechanges)" };
     const pool = pools.find(({ key }) => key === slot.key) ?? poolView(view, connection, task.vdc);
     if (isDispatched(job))
-      return { ...base, pool, why: job.slot === null ? "its slot was freed by a cancellation or a node failure" : "it holds a slot" };
+      return {
+        ...base,
+        pool,
+        why: job.slot === null ? "its slot was freed by a cancellation, a stall or a node failure" : "it holds a slot",
+      };
     const place = pool.waiting.findIndex((one) => one.taskId === task.id && one.path === job.path) + 1;
     if (place === 0) return { ...base, pool, why: "it is waiting for earlier jobs in the task" };
     const free = isSlotFree(slot, (key) => view.slots.get(key) ?? 0);
@@ -150,10 +154,10 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
 
 function poolView(view: View, connection: Connection, vdc: string): PoolView {
   const { key, size, byVdc } = getSlotPool(view.cluster, connection, vdc);
-  const { pool, id, driver, sessions, recovery } = connection;
-  const base = recovery === true ? "ha.openSession" : pool === "compute" ? "openSession" : `${pool}.openSession`;
+  const { pool, id, driver, sessions, lane } = connection;
+  const base = lane === "recovery" ? "ha.openSession" : pool === "compute" ? "openSession" : `${pool}.openSession`;
   const own = `${driver}.${base}`;
-  const setting = recovery !== true && view.cluster?.limits?.[own] !== undefined && parseLimitKey(own) !== null ? own : base;
+  const setting = lane !== "recovery" && view.cluster?.limits?.[own] !== undefined && parseLimitKey(own) !== null ? own : base;
   const wished = Number(view.cluster?.limits?.[own] ?? view.cluster?.settings[base as "openSession"] ?? size);
   const capped = sessions !== null && sessions < wished;
   const node = findExecutor(view, id.slice(id.indexOf("/") + 1))?.name ?? id;
@@ -164,7 +168,7 @@ function poolView(view: View, connection: Connection, vdc: string): PoolView {
   const name = { compute: node, device: `${driver} on ${node}`, backup: id }[pool];
   const why = capped
     ? `the ${driver} driver allows ${sessions} (${setting} is ${wished})`
-    : `${setting}${byVdc ? ", per vdc" : recovery === true ? ", for failovers" : ""}`;
+    : `${setting}${byVdc ? ", per vdc" : lane === undefined ? "" : `, for ${lane === "recovery" ? "failovers" : "forced stops"}`}`;
   return { key, kind: pool, connection: name, vdc: byVdc ? vdc : "", limit: size, why, holders: [], waiting: [] };
 }
 

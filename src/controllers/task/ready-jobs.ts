@@ -18,6 +18,7 @@ import {
   createDispatchContext,
   jobRetryAtMs,
 } from "./candidates.ts";
+import { isCopyingImage } from "../../model/task/awaited-image.ts";
 
 /** The parts of a node's row that can change which jobs are ready. */
 interface NodeReadiness {
@@ -40,6 +41,8 @@ export class ReadyQueue {
   /** Objects with a job that is tried again later → when, ms on the caller's clock. */
   readonly #delayed = new Map<string, number>();
   readonly #nodes = new Map<string, NodeReadiness>();
+  /** The tasks that are copying an image, which the starts of any VMs may be waiting for. */
+  #imageCopies = new Set<string>();
   #settings: Pick<Cluster, "settings" | "limits"> | null = null;
   /** Whether the cluster has a network device, on which the keys of the compute pools may depend. */
   #hasDevice = false;
@@ -63,6 +66,8 @@ export class ReadyQueue {
     for (const map of [this.immediate, this.pools, this.#byObject, this.#objects, this.#heads, this.#blocked, this.#delayed, this.#nodes])
       map.clear();
     this.#settings = view.cluster;
+    const dispatched = [...view.tasksByNode.values()].flatMap((ids) => [...ids]);
+    this.#imageCopies = new Set(dispatched.filter((id) => isCopyingImage(view.tasks.get(id))));
     this.#hasDevice = hasDevice(view);
     for (const node of view.nodes.values()) this.#nodes.set(node.id, toReadiness(node));
     this.#context = createDispatchContext(view, this.#backOff);
@@ -82,7 +87,8 @@ export class ReadyQueue {
       // When a task ends, the next task of the same object gets its turn.
       const task = view.tasks.get(id);
       const objectId = task !== undefined ? queueKey(task) : isTaskId(id) ? this.#objects.get(id) : id;
-      if (view.vms.has(id) && this.#heads.has(backgroundQueue(id))) objects.add(backgroundQueue(id));
+      // A background job depends on its VM, and on the VM's other tasks.
+      if (objectId !== undefined && this.#heads.has(backgroundQueue(objectId))) objects.add(backgroundQueue(objectId));
       if (objectId !== undefined && (isTaskId(id) || view.vms.has(objectId) || this.#heads.has(objectId))) objects.add(objectId);
     }
     for (const objectId of this.#blocked) objects.add(objectId);
@@ -96,6 +102,7 @@ export class ReadyQueue {
       const { settings, limits } = this.#settings ?? {};
       return settings !== view.cluster?.settings || limits !== view.cluster?.limits;
     }
+    if (isTaskId(id)) return isCopyingImage(view.tasks.get(id)) !== this.#imageCopies.has(id);
     const node = view.nodes.get(id);
     const before = this.#nodes.get(id);
     if (node === undefined || before === undefined) return node !== undefined || before !== undefined;

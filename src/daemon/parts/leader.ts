@@ -47,6 +47,7 @@ import type { Inspector } from "../../controllers/health/inspection.ts";
 import { fetchManifest, type ManifestReader } from "../../controllers/backup/manifests.ts";
 import { getLoadAverages } from "../../agent/usage/load-averages.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
+import { createTaskWatchdog } from "../../controllers/task/watchdog.ts";
 
 const CALL_TIMEOUT_MS = 30_000;
 
@@ -111,6 +112,7 @@ export function createLeaderControllers(context: PartContext, deps: LeaderDeps):
     createStartOrderController(store, { clock, nodeId }),
     createReplicaController(store, { clock, log }),
     createTaskController(store, { clock }),
+    createTaskWatchdog(store, { clock }),
     clouds,
     autoscaling.createAutoscaler(clouds),
     createTrashController(store, { clock }),

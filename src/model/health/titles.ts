@@ -101,6 +101,7 @@ const TITLES = {
   quorum: () => "Quorum is at risk",
   recovery: ({ name }) => `The failover of VM ${name} is stuck`,
   replica: () => "Disk replicas need attention",
+  "task-stalled": ({ subject }) => `No progress in ${subject}`,
   "retry-fails": ({ subject }) => `Repeated job failures in ${subject}`,
   "role-at-maximum": ({ subject }) => `${capitalize(subject)} is at its maximum size`,
   "role-unmeasured": ({ subject }) => `The load of ${subject} is unknown`,

@@ -21,6 +21,8 @@ export const TASK_MESSAGES = {
   "for-task": (v: { action: string; task: string }) => `${v.action} ${v.task}`,
   "task-ended": (v: { task: string }) => `${v.task} has ended`,
   "vm-was-deleted": () => "the VM was deleted",
+  "superseded-by-copy": (v: { action: string; source: string; actor: string }) => `the ${v.action} from ${v.source} by ${v.actor}`,
+  "node-stayed-down": (v: { node: string; state: string }) => `node ${v.node} is still ${v.state}, and no other node can do the work`,
   "choose-another-home": (v: { vm: string }) => `give the VM another node with \`roost vm migrate ${v.vm} --node NODE\``,
   "restore-lost-disks": (v: { vm: string }) =>
     `its local disks were on a removed node; if they have survived, see \`roost docs reinstall\`; if it has a replica, run \`roost vm failover ${v.vm}\`; otherwise replace them with \`roost restore ${v.vm}\`, or run \`roost vm delete ${v.vm}\``,

@@ -107,6 +107,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   replica: { aspect: "failover", label: "replica problem" },
   "restore-failed": disks("restore stuck"),
   "retry-fails": HAS_OTHER_FINDING,
+  "task-stalled": HAS_OTHER_FINDING,
   "role-at-maximum": NOT_DATA,
   "role-unmeasured": NOT_DATA,
   "role-unplaced": NOT_DATA,

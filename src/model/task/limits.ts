@@ -16,7 +16,7 @@ import { type Cloud, CLOUD_TRAITS, findSourceId } from "../cloud/cloud.ts";
 
 /** What a job needs to be sent. */
 export interface Slot {
-  /** `compute/NODE`, `device/KIND/NODE` or `backup/NAME`, with `/vdc/VDC` if the limit applies to each vdc, and `/recovery` for recoveries. */
+  /** `compute/NODE`, `device/KIND/NODE` or `backup/NAME`, with `/vdc/VDC` if the limit applies to each vdc, and `/LANE` for a lane. */
   key: string;
   /** Number of slots of the pool; null: no limit, the slots are only counted. */
   size: number | null;
@@ -34,8 +34,8 @@ export interface Connection {
   sessions: number | null;
   /** Whether its driver supports per-vdc limits. */
   vdcs: boolean;
-  /** Failovers have their own slots, because they must finish within seconds. */
-  recovery?: true;
+  /** Failovers and forced stops each have their own slots, because they must finish within seconds. */
+  lane?: "recovery" | "force-stop";
 }
 
 /** What a job is sent to. The leader runs the jobs of a cloud. */
@@ -61,7 +61,8 @@ export function findJobConnection(view: View, task: Task, job: Job, node: Execut
     return task.connection === null ? null : { pool, id: task.connection, driver: "", sessions: null, vdcs: false };
   if (device !== undefined) return deviceConnection(view, node, device);
   const compute = computeConnection(view, node);
-  return task.action === "recover" ? { ...compute, vdcs: false, recovery: true } : compute;
+  if (task.action === "force-shutdown") return { ...compute, vdcs: false, lane: "force-stop" };
+  return task.action === "recover" ? { ...compute, vdcs: false, lane: "recovery" } : compute;
 }
 
 /** Each node has its own slots for a device, so the jobs of an unreachable node hold up no other node. */
@@ -109,13 +110,13 @@ export function getSlotPool(
   connection: Connection,
   vdc: string,
 ): { key: string; size: number; byVdc: boolean; fast: boolean } {
-  const { pool, id, driver, sessions, recovery } = connection;
+  const { pool, id, driver, sessions, lane } = connection;
   if (pool === "conversion") return { key: `${pool}/${id}`, size: 1, byVdc: false, fast: false };
   const byVdc = connection.vdcs && limitSetting(cluster, pool, driver, "byvdc") === "true";
   const wished =
-    recovery === true ? (cluster?.settings ?? defaultSettings())["ha.openSession"] : Number(limitSetting(cluster, pool, driver, "size"));
+    lane === "recovery" ? (cluster?.settings ?? defaultSettings())["ha.openSession"] : Number(limitSetting(cluster, pool, driver, "size"));
   return {
-    key: recovery === true ? `${pool}/${id}/recovery` : byVdc ? `${pool}/${id}/vdc/${vdc}` : `${pool}/${id}`,
+    key: lane !== undefined ? `${pool}/${id}/${lane}` : byVdc ? `${pool}/${id}/vdc/${vdc}` : `${pool}/${id}`,
     size: Math.max(1, Math.min(wished, sessions ?? wished)),
     byVdc,
     fast: pool === "compute" && limitSetting(cluster, pool, driver, "faststatechanges") === "true",

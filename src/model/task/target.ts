@@ -8,9 +8,22 @@ import type { View } from "../view.ts";
 import { isResponsive } from "../node/node.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 import type { JobParams } from "./worker-jobs.ts";
+import { isCaptureTask, isDiskReader } from "./conflicts.ts";
+import { canCapture } from "../backup/steady.ts";
 
 /** In these states a VM has no node yet, or its disks may not be ready there. */
 const STARTING: ReadonlySet<VmState> = new Set<VmState>(["pending", "recovering", "prolog", "boot"]);
+
+/** True if the task's jobs go wherever its VM is. Its `targetNodeId` then only stands in for the home node of a VM that is not running. */
+export function followsVm(task: Task): boolean {
+  return task.object.kind === "vm" && (isDiskReader(task) || isCaptureTask(task) || task.action === "finish-restore");
+}
+
+/** A start that no node can take may wait for days, and its VM's disks are at rest meanwhile. */
+function isAboutToStart(vm: Vm, task: Task): boolean {
+  const isHeldUp = vm.claim === null && vm.migration === undefined && (vm.pendingReasons.length > 0 || vm.desired.hold);
+  return STARTING.has(vm.state) && vm.startsAfter === undefined && !(isHeldUp && isDiskReader(task));
+}
 
 export interface JobTarget {
   nodeId: string;
@@ -26,8 +39,8 @@ export interface JobTarget {
 export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarget | null {
   if (task.object.kind !== "vm") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: 0 };
   if (vm === undefined) return null;
-  if (task.copy !== undefined && task.targetNodeId !== null) return { nodeId: task.targetNodeId, generation: 0 };
-  if (JOBS[job.name].background === true && STARTING.has(vm.state) && vm.startsAfter === undefined) return null;
+  if (task.copy !== undefined && task.targetNodeId !== null && !followsVm(task)) return { nodeId: task.targetNodeId, generation: 0 };
+  if (JOBS[job.name].background === true && isAboutToStart(vm, task)) return null;
   if (job.name === "copy-disks") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: vm.generation };
   // It is on its way into the trash.
   if (vm.desired.keepDisks === true && job.name === "unconfigure") return null;
@@ -40,8 +53,14 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
     return { nodeId: vm.instance.cloudId, generation: vm.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
   // Jobs for a stopped VM, such as its backup.
-  if (vm.homeNodeId !== null && JOBS[job.name].pool !== "compute") return { nodeId: vm.homeNodeId, generation: vm.generation };
-  return null;
+  const nodeId = (followsVm(task) ? task.targetNodeId : null) ?? vm.homeNodeId;
+  return nodeId === null || JOBS[job.name].pool === "compute" ? null : { nodeId, generation: vm.generation };
+}
+
+/** True if the job could only wait on its node, where it would hold a slot. It is sent once its VM has stopped changing. */
+export function isWaitingForVm(view: View, { object }: Task, { name, state }: Job): boolean {
+  const vm = name === "perform-backup" && state === "waiting" ? view.vms.get(object.id) : undefined;
+  return vm !== undefined && !canCapture(view, vm);
 }
 
 /** The slot that the job would hold on that node, or why it cannot be sent there. */

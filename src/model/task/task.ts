@@ -74,7 +74,7 @@ export interface Job {
   state: JobState;
   /** Number of dispatches, including undos. A result for another attempt is rejected. */
   attempt: number;
-  /** How many of the attempts ended because a pool had stalled. Absent: none. */
+  /** How many of the attempts ended because a pool had stalled, or the VM was busy. Absent: none. */
   stalls?: number;
   /** Where it was sent last, and under which claim; null before. */
   nodeId: string | null;
@@ -129,6 +129,9 @@ export const POOL_STALLED = "pool-stalled";
 /** The error code of a start that has tried pending changes. Another task starts the VM without them. */
 export const CHANGE_FAILED = "change-failed";
 
+/** The error code of a backup that has given its slot back, because other work is using its VM. It is tried again like one whose pool has stalled. */
+export const VM_BUSY = "vm-busy";
+
 /** True if a stalled pool can cause such an error. */
 export function mayBeStall({ code }: TaskError): boolean {
   return code === "timeout" || code === "unavailable" || code === INTERRUPTED;
@@ -182,7 +185,7 @@ export interface Task extends CanaryMark {
   endedAtMs: number | null;
   /** The revision at which it finished. Beyond `tasks.kept`, the oldest finished tasks are deleted. */
   endedRevision: number | null;
-  /** For `migrate`: where to. For tasks of volumes, and for `move-disks`: the node that does their jobs. */
+  /** For `migrate`: where to. Otherwise the node that does its jobs, unless they go to its VM's node (src/state/task/assign.ts). */
   targetNodeId: string | null;
   /** The placement decision that it carries out: the index of the command that made it, and the chosen node or cloud. */
   decision?: { index: number; nodeId: string };
@@ -195,6 +198,8 @@ export interface Task extends CanaryMark {
   jobs: Job[];
   /** Set when cancellation is requested. `by` names the user or the superseding task. */
   cancel: { by: Text; atMs: number } | null;
+  /** Set while it has made no progress for `tasks.stallMs` (src/controllers/task/watchdog.ts). */
+  isStalled?: true;
   /** The first failure. */
   error: StoredError | null;
   /** For a delete that removed its VM's row: the VM's state history, retained as long as the task (`tasks.kept`). */

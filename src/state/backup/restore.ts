@@ -27,9 +27,7 @@ import { dropTakenIdentity } from "./restore-identity.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
 import { canUseNode } from "../../model/access/grants.ts";
-import { cancelSlowTasks } from "../volume/disk-transfer.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
-import { isResponsive } from "../../model/node/node.ts";
 import { isLocalInPlace } from "../volume/switch.ts";
 
 /** How much longer than its boot timeout a test may take, for its copy to be placed and started. */
@@ -85,12 +83,6 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
     // It would only delay the restore, by fetching blocks for disks that are about to be replaced.
     const pull = findPullTask(tx, vmId);
     if (pull !== undefined) tryUpdateTask(tx, pull, { kind: "cancel", by: tx.envelope.actor });
-    const vm = tx.requireVm(vmId);
-    const home = tx.get("nodes", vm.claim?.nodeId ?? vm.homeNodeId ?? "");
-    const poolIds = vm.definition.disks.map((disk) => tx.state.poolIdByName.get(disk.pool));
-    const isPoolDown = home?.info?.pools.some(({ poolId, available }) => !available && poolIds.includes(poolId)) === true;
-    // A backup would wait for that node or pool, and the restore for the backup.
-    if (isPoolDown || (home !== undefined && !isResponsive(home))) cancelSlowTasks(tx, vm, msg("backup", { backupId: command.backupId }));
     return copyIntoVm(tx, { ...request, targets: into.targets, force: into.force });
   }
   const result = copyIntoVm(tx, { ...request, create: config.definition });

@@ -30,7 +30,8 @@ export function checkCaptures(tx: Transaction, { after: vm }: Change<Vm>): void 
 }
 
 export function abandonCapture(tx: Transaction, task: Task, nodeId: string, why: Message): void {
-  if ((task.jobs[0]?.nodeId ?? tx.state.vms.get(task.object.id)?.homeNodeId) === nodeId) abandonTask(tx, task, why, NOT_REPEATED_HINT);
+  const workerId = task.jobs.find(isDispatched)?.nodeId ?? task.targetNodeId ?? tx.state.vms.get(task.object.id)?.homeNodeId;
+  if (workerId === nodeId) abandonTask(tx, task, why, NOT_REPEATED_HINT);
 }
 
 /** Lets the start or the migration that has waited for this capture go ahead. */

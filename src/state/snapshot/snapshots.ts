@@ -28,6 +28,7 @@ import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume
 import { findCopyTask } from "../task/volumes.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
+import { listRetainedSnapshots } from "../../model/schedule/schedule.ts";
 
 type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */
@@ -108,13 +109,20 @@ export function requireCreatable(
   if (typeof description === "string" && description.length > VM_LIMITS.descriptionLength)
     throw invalid("description", `expected at most ${VM_LIMITS.descriptionLength} characters, not ${description.length}`);
   const all = [...tx.state.snapshots.values()].filter(({ expiredAtMs }) => expiredAtMs === undefined);
+  const overdue = listOverdueSnapshots(tx.state, sourceId).length;
   const what = kind === "template" ? "template" : "snapshot";
   const siblings = all.filter((row) => row.kind === kind && row.inTrash !== true && (kind === "template" || row.source.id === sourceId));
   if (siblings.some((row) => row.name === name)) throw alreadyExists(what, name, "choose another name");
   const hint = `delete one with \`roost ${what} delete\``;
-  if (kind !== "template" && siblings.length >= SNAPSHOT_LIMITS.perSource)
+  if (kind !== "template" && siblings.length - overdue >= SNAPSHOT_LIMITS.perSource)
     throw limitError(`this ${kind === "vm" ? "VM" : "volume"} already has ${formatCount(siblings.length, "snapshot")}`, hint);
   if (all.length >= SNAPSHOT_LIMITS.total) throw limitError(`the cluster already has ${all.length} snapshots and templates`, hint);
+}
+
+/** Those that only a hold on deletions has kept from expiring. If they counted, the hold would in the end stop their schedule. */
+function listOverdueSnapshots({ snapshots, schedules }: Transaction["state"], sourceId: string): Snapshot[] {
+  const ofSource = [...snapshots.values()].filter(({ source }) => source.id === sourceId);
+  return [...schedules.values()].flatMap((schedule) => listRetainedSnapshots(schedule, ofSource).slice(schedule.keep));
 }
 
 function limitError(what: string, hint: string): RoostError {

@@ -18,7 +18,7 @@ export function moveBackgroundJobs(tx: Transaction, { key, after }: Change<Vm>):
   }
 }
 
-/** A stopped VM's disks are read on its home node. A fenced node may return, but a removed one never does. Returns whether the task has failed. */
+/** A stopped VM's local disks are read on its home node. A fenced node may return, but a removed one never does. Returns whether the task has failed. */
 export function failIfHomeRemoved(tx: Transaction, task: Task | undefined): boolean {
   if (task?.endedAtMs !== null || !(isDiskReader(task) || task.action === "finish-restore")) return false;
   const node = tx.get("nodes", getJobTarget(tx.get("vms", task.object.id), task, task.jobs[0]!)?.nodeId ?? "");

@@ -28,6 +28,8 @@ export const TASK_COMMANDS = {
     },
     { byLeader: true },
   ),
+  /** The task has made no progress for a while, is moving again, or has waited too long for a node that is down. */
+  "task.stall": command({ taskId: text, verdict: oneOf("stalled", "moving", "overdue") }, { byLeader: true }),
   /** A job that cannot be repeated is about to act, in this run of the agent. `power-on` sends it too: it is repeated only if no vCPU can have run. */
   "task.begin": command({ ...jobKey, nodeId: text, run: text, afterRun: optional(afterRun) }),
   "task.progress": command({ ...jobKey, nodeId: text, steps: list(stepSchema), progress: nullable(jobProgressSchema) }),

@@ -26,6 +26,7 @@ import { advanceSwitches } from "../volume/switch.ts";
 import { skipUndoOnLostNode, failIfHomeRemoved } from "./background.ts";
 import { failDoneTask, findEndedTask } from "./queue.ts";
 import { onVolumeCreationEnded, onVolumeDeletionEnded } from "./volumes.ts";
+import { releaseImageWaiters } from "./slots.ts";
 
 interface TaskHooks {
   /** Called once, when the task has finished in any state. */
@@ -73,7 +74,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
       discardStagedFiles(tx, task);
     },
   },
-  "copy-image": { onEnd: onVolumeCreationEnded },
+  "copy-image": { onEnd: onVolumeCreationEnded, onChange: releaseImageWaiters },
   "create-volume": { onEnd: onVolumeCreationEnded },
   "delete-volume": { onEnd: onVolumeDeletionEnded },
   "export-image": { onEnd: onExportEnded },

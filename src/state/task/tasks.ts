@@ -5,7 +5,7 @@ import { invalid, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import { isStopTask, isStartTask, findJob, canRunGuest, WORKERLESS_JOBS } from "../../model/task/flow.ts";
-import { admitJob, getJobTarget } from "../../model/task/target.ts";
+import { admitJob, getJobTarget, isWaitingForVm } from "../../model/task/target.ts";
 import { queueKey, findBlockingTask, isCaptureTask } from "../../model/task/conflicts.ts";
 import {
   FINISHED_STATES,
@@ -16,6 +16,7 @@ import {
   type JobKey,
   type Step,
   type Task,
+  VM_BUSY,
 } from "../../model/task/task.ts";
 import { isVmJob, isWorkerJob, validateJobData } from "../../model/task/worker-jobs.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -40,6 +41,7 @@ import { findExecutor } from "../../model/task/limits.ts";
 import { msg, quoteVerdict, truncateText } from "../../model/messages/message.ts";
 import { requireLeader } from "../cloud/clouds.ts";
 import { NOT_REPEATED_HINT } from "../snapshot/captures.ts";
+import { findAwaitedImageCopy } from "../../model/task/awaited-image.ts";
 
 /** Longest text of a step or an error that is kept. */
 const MAX_TEXT_LENGTH = 512;
@@ -91,6 +93,8 @@ function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][
   if (before !== undefined || head === undefined) return `task ${before?.id ?? ""} must finish first`;
   const target = getJobTarget(vm, task, job);
   if (target?.nodeId !== send.nodeId || target.generation !== send.generation) return "the VM's claim has changed";
+  if (isWaitingForVm(tx.state, task, job)) return "the VM is being changed";
+  if (findAwaitedImageCopy(tx.state, task, job) !== undefined) return "its image is still being copied";
   if (canRunGuest(job, send.undo) && listExcludedNodes(tx.state).length > 0)
     return "VMs cannot start until the nodes left out of the cluster recovery have rejoined or been fenced";
   const admitted = admitJob(tx.state, task, job, node, used);
@@ -147,7 +151,7 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
     if (isCaptureTask(task)) outcome = { ok: false, error: { ...outcome.error, hint: NOT_REPEATED_HINT } };
     else if (isRetryDue(task, job, attempt)) return { taskIds: [updateTask(tx, task, { kind: "recalled", path }).id] };
   }
-  if (!outcome.ok && outcome.error.code === POOL_STALLED && canWaitForPools(tx, task, job, attempt))
+  if (!outcome.ok && [POOL_STALLED, VM_BUSY].includes(outcome.error.code) && canWaitForPools(tx, task, job, attempt))
     return { taskIds: [updateTask(tx, task, { kind: "stalled", path, error: outcome.error }).id] };
   const steps = truncateSteps(command.steps);
   const refused = outcome.ok && PREPARING_JOBS.has(job.name) ? (command.refusedDisks ?? []).slice(0, VM_LIMITS.disks) : [];

@@ -85,7 +85,8 @@ export function dropNeedlessBooking(tx: Transaction, vmId: string): void {
 
 function needsBooking(tx: Transaction, vm: Vm, { nodeId }: Booking): boolean {
   if (vm.instance !== undefined || tx.get("nodes", nodeId)?.state === "removed" || !isToRunAgain(tx, vm)) return false;
-  if (vm.claim === null) return true;
+  // A replica whose files cannot be merged must not keep other VMs from failing over to its node.
+  if (vm.claim === null) return tx.get("diskReplicas", vm.id)?.failover?.isStuck !== true;
   // Its guest has ignored the request to shut down. If it still does so, the end of its claim books a place.
   if (vm.state !== "shutdown" && getGuest(vm).shutdownTimedOutAtMs !== undefined && tx.listOpenTasks(vm.id).length === 0) return false;
   if (vm.restartsAfterStop === true || vm.desired.power === "off") return true;

@@ -109,7 +109,7 @@ export const VM_COMMANDS = {
     detached: optional(list(text)),
   }),
   /** From the VM's node: the pool no longer has this file of a disk, which QEMU still holds, and has space for a copy. */
-  "vm.rescue-disk": command({ vmId: text, generation: wholeNumber, target: text, file: text }),
+  "vm.rescue-disk": command({ vmId: text, generation: wholeNumber, target: text, file: text, isRetry: optional(flag) }),
   /** Cold migration: a stopped VM gets another home node. Its local disks are copied there first. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
   /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over. */

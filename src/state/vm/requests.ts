@@ -101,6 +101,7 @@ const REQUESTS: { [T in VmCommandType]: ListRequests<Command<T>> } = {
   "task.cancel": PROGRESS,
   "task.dispatch": PROGRESS,
   "task.progress": PROGRESS,
+  "task.stall": PROGRESS,
   "vm.abort-migration": PROGRESS,
   "vm.dequeue-starts": PROGRESS,
   "vm.devices": PROGRESS,

@@ -3,8 +3,7 @@ import { assert, RoostError } from "../../base/errors.ts";
 import { endClaim, releaseProof, type UnclaimedVm } from "../../model/ha/claim.ts";
 import { computeHaStatus } from "../../model/vm/new-vm.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { chooseNode } from "../../model/node/choose.ts";
-import { listPersistentPools, listRequiredPools } from "../../model/placement/constraints.ts";
+import { listPersistentPools } from "../../model/placement/constraints.ts";
 import type { Proof } from "../../model/ha/proof.ts";
 import { type Claim, listDefinitions, type VmSpec, type Vm, isFailingOver } from "../../model/vm/vm.ts";
 import { releaseLeases } from "../network/release.ts";
@@ -13,7 +12,6 @@ import { failMigrationTask } from "../task/migration.ts";
 import { abandonTask, requireTask, updateTask } from "../task/queue.ts";
 import { forgetVolumes, setVolumesPrepared } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { reassignDeletions } from "../volume/volumes.ts";
 import { isSaved } from "../../model/vm/memory-image.ts";
 import { listHostDisks } from "../../model/volume/host-disk.ts";
 import { type Message, msg, type Text } from "../../model/messages/message.ts";
@@ -23,6 +21,8 @@ import { findRestartBooking, isToRunAgain } from "./bookings.ts";
 import { toProvenSpec, toStoppedSpec, toTrialSpec } from "../../model/vm/next-run.ts";
 import { toBooking } from "../../model/placement/holds.ts";
 import { toVolumeRows } from "../volume/uses.ts";
+import { assignAllWorkers } from "../task/assign.ts";
+import { chooseWorker } from "../../model/task/worker.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -251,8 +251,8 @@ function isUnavailable(node: Node): boolean {
 
 /** Reassigns VMs and unattached volumes that an absent node was to delete to another node that can reach their pools, if any. */
 export function reassignCleanup(tx: Transaction): void {
+  assignAllWorkers(tx);
   abortStuckDiskMoves(tx);
-  reassignDeletions(tx);
   for (const vm of tx.rows("vms", (row) => row.state === "epilog" && row.claim === null)) {
     if (vm.homeNodeId === null) continue;
     const home = tx.get("nodes", vm.homeNodeId);
@@ -276,10 +276,9 @@ function abortStuckDiskMoves(tx: Transaction): void {
   }
 }
 
-/** A ready node that reaches all of the VM's pools. For local volumes this is the node that has them. */
+/** A node that reaches all of the VM's pools. For local volumes this is the node that has them. */
 function findCleanupNode(tx: Transaction, vm: Vm): string {
   if (vm.homeNodeId === null) throw new RoostError({ kind: "internal", reason: `VM ${vm.id} has no home node to clean up` });
   if (!hasOnlySharedStorage(tx, vm)) return vm.homeNodeId;
-  const poolIds = listRequiredPools(vm.definition).map((name) => tx.state.poolIdByName.get(name) ?? "");
-  return chooseNode(tx.rows("nodes"), { state: "ready", poolIds })?.id ?? vm.homeNodeId;
+  return chooseWorker(tx.state, tx.rows("nodes"), { pools: listPersistentPools(vm.definition) }, null)?.id ?? vm.homeNodeId;
 }

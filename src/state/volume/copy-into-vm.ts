@@ -2,9 +2,7 @@
 import { invalid, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { getBackupVolumeId } from "../../model/backup/contents.ts";
-import { isStoreReachable } from "../../model/backup/store.ts";
-import { backgroundQueue } from "../../model/task/conflicts.ts";
-import { getBackupParams } from "../../model/task/worker-jobs.ts";
+import { backgroundQueue, isDiskReader } from "../../model/task/conflicts.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { toMachine } from "../../model/snapshot/snapshot.ts";
@@ -14,10 +12,10 @@ import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { requireValidityKept } from "../../model/vm/validate.ts";
 import { type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { formatText } from "../../model/messages/format.ts";
-import { msg } from "../../model/messages/message.ts";
+import { msg, type Message } from "../../model/messages/message.ts";
 import { relinkLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
-import { tryUpdateTask } from "../task/queue.ts";
+import { tryUpdateTask, abandonTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { create as createVms } from "../vm/vm.ts";
@@ -97,7 +95,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   };
   const nodeId = requireHomeKept(tx, vm, disks, copies, request.nodeId);
   if (before !== null) requireRestartable(tx, vm, definition, nodeId ?? null);
-  if (before !== null) cancelDelayedBackups(tx, vmId);
+  if (before !== null) cancelDiskReaders(tx, vmId, msg("superseded-by-copy", { action, source: source.label, actor: tx.envelope.actor }));
   const subject = source.origin.kind === "vm" ? null : { vm };
   const cause = subject === null ? msg("to-vm", { vm: vm.definition.name }) : msg("from-source", { source: source.label });
   return { ids: [vmId], taskIds: [startCopy(tx, action, source, destination, copies, { subject, cause, nodeId, near: vm.homeNodeId })] };
@@ -111,19 +109,10 @@ function deriveReplacement(action: CopyAction, origin: VmDefinition, present: Vm
   return derived;
 }
 
-/**
- * The copy waits for the VM's earlier backups, and each of those for all others in its store's queue, which can take hours. One that is running
- * or that a user has requested still goes first, unless its store is down.
- */
-function cancelDelayedBackups(tx: Transaction, vmId: string): void {
-  for (const task of tx.listOpenTasks(backgroundQueue(vmId))) {
-    const backup = getBackupParams(task);
-    if (backup === undefined) continue;
-    const isQueuedBySchedule = backup.schedule !== undefined && task.jobs[0]?.state !== "sent";
-    const store = tx.get("backupStores", backup.storeId);
-    if (isQueuedBySchedule || store === undefined || !isStoreReachable(tx.state, store))
-      tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
-  }
+/** Otherwise the copy would wait for the VM's backups, and those for their stores. Their cleanup is skipped, because it needs the store too. */
+function cancelDiskReaders(tx: Transaction, vmId: string, by: Message): void {
+  for (const task of tx.listOpenTasks(backgroundQueue(vmId)).filter(isDiskReader))
+    abandonTask(tx, tryUpdateTask(tx, task, { kind: "cancel", by }), by);
 }
 
 /** Returns the definition that the VM has after the copy, and plans a volume for each disk that the source provides. */

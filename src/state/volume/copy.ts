@@ -28,11 +28,12 @@ import type { CopySource, SourceDisk } from "./copy-sources.ts";
 import { getVolumePool } from "./volumes.ts";
 import { checkHypervisor } from "../../model/placement/hypervisor.ts";
 import { canUseNode } from "../../model/access/grants.ts";
+import { findReaderNodeId } from "../../model/task/worker.ts";
 
 export interface Placement {
   /** The pool of the new volumes. Default: that of the disk that each replaces, or else of its source. */
   pool?: string | undefined;
-  /** The node that copies, and that keeps the volumes of a local pool. A VM is always copied on its own node. */
+  /** The node that copies, and that keeps the volumes of a local pool. It cannot be chosen for a copy of a VM. */
   nodeId?: string | undefined;
 }
 
@@ -81,10 +82,10 @@ export function startCopy(
 ): string {
   const { origin } = source;
   const vm = origin.kind === "vm" ? tx.requireVm(origin.vmId) : undefined;
-  const required = vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId ?? undefined);
+  const pools = new Set(disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId)?.pool ?? []));
+  const required = vm === undefined ? nodeId : (findReaderNodeId(tx.state, vm, pools) ?? undefined);
   if (nodeId !== undefined && nodeId !== required)
     throw invalid("node", `${formatText(source.label)} can only be copied on its own node`, "omit the node");
-  const pools = new Set(disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId)?.pool ?? []));
   // A restore has checked its node already, or was told to put the VM there so that it can be changed.
   const arrives = destination.kind === "vm" && (destination.isNew || origin.kind === "import") && action !== "restore";
   const created = arrives ? tx.get("vms", destination.vmId) : undefined;

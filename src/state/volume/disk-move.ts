@@ -23,6 +23,8 @@ import { checkHypervisor, getHypervisor, requireHypervisorSupport } from "../../
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 import { diskMoveInProgressError } from "../vm/overlaps.ts";
+import { backgroundQueue } from "../../model/task/conflicts.ts";
+import type { Task } from "../../model/task/task.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -130,7 +132,15 @@ export function rescueDisk(tx: Transaction, command: Command<"vm.rescue-disk">):
   requireMirrorable(tx, vm, vm.claim!, pool);
   requireSettledDevices(tx, vm, pool, [disk], true);
   requireNoOtherRescue(tx, vm.claim!, pool);
+  if (command.isRetry === true) requireNoBackup(tx, vm);
   return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, vm.claim!, pool, [disk], [disk.target]).id] };
+}
+
+/** A rescue cancels the VM's backups. If it keeps failing, a backup is the only other way to save the disk, so that must be able to finish. */
+function requireNoBackup(tx: Transaction, { id, definition }: Vm): void {
+  const isMoving = (task: Task): boolean => task.action === "backup" && task.isStalled !== true && task.jobs[0]?.error === null;
+  const backup = tx.listOpenTasks(backgroundQueue(id)).find(isMoving);
+  if (backup !== undefined) throw precondition("vm-busy", `VM ${definition.name} is being backed up (${backup.id})`);
 }
 
 /** Copies that each fit would fill the pool together, and all fail. */

@@ -71,7 +71,7 @@ export function startLiveMove(
 }
 
 /** They share the move's queue, may wait for their store for days, and can be repeated. A snapshot cannot, so it goes first. */
-export function cancelSlowTasks(tx: Transaction, vm: Vm, by: Message): void {
+function cancelSlowTasks(tx: Transaction, vm: Vm, by: Message): void {
   for (const task of tx.listOpenTasks(backgroundQueue(vm.id))) if (isDiskReader(task)) tryUpdateTask(tx, task, { kind: "cancel", by });
 }
 

@@ -19,6 +19,7 @@ import { hasOnlySharedStorage } from "../vm/transitions.ts";
 import { takeName } from "./foreign-files.ts";
 import { savesOverSource } from "../../model/volume/sources.ts";
 import { startDeletion } from "../task/volumes.ts";
+import { isNodeLost } from "../node/transitions.ts";
 
 const isSave = ({ name }: Job): boolean => name === "save-disk";
 
@@ -85,7 +86,10 @@ export function recordSaves(tx: Transaction, task: Task, before: Task): void {
       recordUnconfirmedFile(tx, task, job);
     }
   }
-  if (findUnsavedJob(task.jobs)?.state === "done")
+  // The node may have failed while the VM was still being powered off.
+  const node = tx.get("nodes", (findUnsavedJob(task.jobs)?.params as JobParams<"save-disk"> | undefined)?.nodeId ?? "");
+  if (node !== undefined && isNodeLost(node)) abandonSave(tx, task, node.id, msg("node-in-state", { node: node.name, state: node.state }));
+  else if (findUnsavedJob(task.jobs)?.state === "done")
     tryUpdateTask(tx, task, { kind: "abandoned", error: { code: "invalid", message: msg("no-result"), hint: "" } });
 }
 

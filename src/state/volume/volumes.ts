@@ -28,7 +28,7 @@ import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, findTaskUsing, startDeletion } from "../task/volumes.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
 import { isCutOffFromDisks } from "../replica/lost-source.ts";
-import { isResponsive, type Node } from "../../model/node/node.ts";
+import { type Node } from "../../model/node/node.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { listWriterUses } from "./copy-sources.ts";
 
@@ -250,19 +250,6 @@ export function getVolumePool(tx: Transaction, { pool: name }: Pick<Volume, "poo
   const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
   if (pool === undefined) throw notFound("pool", name, "list pools with `roost pool list`");
   return pool;
-}
-
-/** Reassigns unsent deletions to a reachable node. Sent ones stay: a node that returns late could delete a new volume of the same name. */
-export function reassignDeletions(tx: Transaction): void {
-  for (const volume of tx.rows("volumes", ({ state, nodeId }) => state === "deleting" && nodeId === null)) {
-    for (const task of tx.listOpenTasks(volume.id)) {
-      const node = tx.get("nodes", task.targetNodeId ?? "");
-      const isSent = task.jobs.some((job) => job.state !== "waiting");
-      if (isSent || (node !== undefined && isResponsive(node))) continue;
-      const targetNodeId = listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume)).find((id) => id !== task.targetNodeId);
-      if (targetNodeId !== undefined) tx.put("tasks", task.id, { ...task, targetNodeId });
-    }
-  }
 }
 
 /** Drops a removed node's local volumes and fails the tasks that are waiting for it. */

@@ -8,7 +8,7 @@ import { formatCount, formatList } from "../../base/text/words.ts";
 import { type ObjectInfo, TEMPORARY_PREFIX } from "./backends/backend.ts";
 import type { CollectResult, StoreCall } from "./contract.ts";
 import { readPage, readPageIds } from "./disk-index.ts";
-import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, toChunkKey, ZERO_ID } from "./format.ts";
+import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, toChunkKey, ZERO_ID, CHUNK_BYTES } from "./format.ts";
 import { Lease, LEASE_EXPIRY_MS, listByUuid, listLeases, readLease } from "./leases.ts";
 import { isDamage, type Repository } from "./repository.ts";
 import { removeUnusedNames } from "./names.ts";
@@ -59,6 +59,7 @@ class Collector {
   /** These times are by the store's clock. They decide only how soon space is freed. */
   #startMs = 0;
   #writingSinceMs = Infinity;
+  #examinedBytes = 0;
 
   constructor(repository: Repository, knownIds: readonly string[], call: StoreCall) {
     this.#repository = repository;
@@ -75,6 +76,7 @@ class Collector {
       const id = basename(object.key);
       if (!isChunkId(id) || object.key !== toChunkKey(id)) continue;
       this.#result.usedBytes += object.sizeBytes;
+      this.#reportProgress(object.sizeBytes);
       if (this.#isGarbage(object) && batch.push(object) === BATCH_CHUNKS) {
         await this.#sweep(batch);
         batch = [];
@@ -99,6 +101,12 @@ class Collector {
     }
     for (const { key, modifiedMs } of [...(await listLeases(this.#repository)), ...(await listByUuid(this.#repository, TEMPORARY_PREFIX))])
       if (this.#startMs - modifiedMs > LEASE_EXPIRY_MS) await backend.remove(key);
+  }
+
+  /** The total is not known in advance. Without this, a long collection would count as stalled. */
+  #reportProgress(bytes: number): void {
+    this.#examinedBytes += bytes;
+    this.#call.progress?.(this.#examinedBytes, 0);
   }
 
   #isGarbage({ key, modifiedMs }: ObjectInfo): boolean {
@@ -186,15 +194,16 @@ class Collector {
         const lease = await readLease(this.#repository, key);
         if (this.#startMs - modifiedMs < WRITER_SILENCE_MS)
           this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
-        if (lease?.isReader !== true) return lease?.roots;
+        if (lease === null) return undefined;
+        if (lease.isReader !== true && this.#startMs - modifiedMs < WRITER_SILENCE_MS) return lease.roots;
         await this.#markReadable(lease.roots);
         return [];
-      }, "wait for the running backups to finish, or for 24 hours if the node of one has failed");
+      }, "wait for the running backups to finish, or for an hour if the node of one has failed");
   }
 
   /**
    * While a damaged backup exists, its manifest stops the collection. Once it has been deleted, the lease of a reader that has crashed must not do
-   * the same for another day.
+   * the same for another day. Nor must that of a silent writer, whose backup would be damaged even if it were still committed.
    */
   async #markReadable(roots: readonly DiskRoot[]): Promise<void> {
     for (const root of roots)
@@ -229,6 +238,7 @@ class Collector {
     for await (const [page, ids] of prefetch(pageIds.length, 2, load)) {
       this.#call.signal?.throwIfAborted();
       if (ids === null) continue;
+      this.#reportProgress(ids.length * CHUNK_BYTES);
       for (const id of [pageIds[page]!, ...ids]) if (id !== ZERO_ID) this.#live.add(id);
       if (this.#markedPages.size >= MAX_REMEMBERED_PAGES) this.#markedPages.clear();
       this.#markedPages.add(pageIds[page]!);

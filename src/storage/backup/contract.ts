@@ -60,6 +60,7 @@ export interface DiskToStore extends BackupDisk {
 }
 
 export interface StoreCall extends CallOptions {
+  /** `totalBytes` is 0 if it is not known. */
   progress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
 }
 

@@ -75,11 +75,16 @@ export async function publish(temp: string, name: string, replace = false): Prom
 }
 
 /** Writes a small file durably, completely or not at all. Returns false if there is one with that name, unless that is to be replaced. */
-export async function writeAtomically(path: string, text: string, nodeId: string, { replace = false } = {}): Promise<boolean> {
+export async function writeAtomically(
+  path: string,
+  content: string | Uint8Array,
+  nodeId: string,
+  { replace = false } = {},
+): Promise<boolean> {
   using tempFile = new TempFile(nodeId);
   const temp = await tempFile.createIn(dirname(path));
   try {
-    await writeFile(temp, text, "r+");
+    await writeFile(temp, content, "r+");
     return await publish(temp, basename(path), replace);
   } finally {
     await tempFile.remove();

@@ -5,7 +5,6 @@ import { nullIfMissing } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import type { FileVersion, OverlayFile, PoolFiles, ScratchFile, ScratchUsage } from "../pool.ts";
 import { listTemps, sweepTemps, TempFile } from "./atomic-files.ts";
-import type { PoolDir } from "./downloads.ts";
 import { errorCode, toPoolError } from "./errors.ts";
 import type { FileGuard } from "./io-timeout.ts";
 import { MARKER_NAME, type PoolWithPath } from "./pool-marker.ts";
@@ -15,6 +14,7 @@ import { readMount } from "./mount.ts";
 import { isNetworkMount } from "../../model/pool/mount.ts";
 import { isTruncated, hasQcow2Magic } from "../images/truncation.ts";
 import { findOverlays } from "./overlays.ts";
+import type { ReservedDir } from "./reserve.ts";
 
 /** What file systems without reflinks answer. */
 const NO_REFLINK = ["ENOTSUP", "EOPNOTSUPP", "ENOTTY", "EINVAL", "EXDEV", "ENOSYS", "EPERM"];
@@ -25,13 +25,13 @@ const SCAN_TIMEOUT_MS = 600_000;
 const MAX_COMPARED_BYTES = 2 ** 26;
 
 export class DirFiles implements PoolFiles {
-  readonly #dir: PoolDir;
+  readonly #dir: ReservedDir;
   readonly #guard: FileGuard;
   readonly #pool: PoolWithPath;
   readonly #rawPaths: () => Promise<ReadonlySet<string>>;
   #hasReflink: boolean | null = null;
 
-  constructor(dir: PoolDir, guard: FileGuard, pool: PoolWithPath, rawPaths: () => Promise<ReadonlySet<string>>) {
+  constructor(dir: ReservedDir, guard: FileGuard, pool: PoolWithPath, rawPaths: () => Promise<ReadonlySet<string>>) {
     this.#dir = dir;
     this.#guard = guard;
     this.#pool = pool;

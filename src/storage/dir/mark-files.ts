@@ -10,7 +10,7 @@ import { staleError } from "../errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "../generation-marks.ts";
 import { checkVolumeName } from "../names.ts";
-import type { PoolDir } from "./downloads.ts";
+import type { ReservedDir } from "./reserve.ts";
 
 interface MarkDir {
   directory: string;
@@ -24,17 +24,25 @@ interface MarkFile {
   making: Record<string, string>;
 }
 
-export function createFileMarks(dir: PoolDir, nodeId: string, poolName: string): GenerationMarks {
+export function createFileMarks(dir: ReservedDir, nodeId: string, poolName: string): GenerationMarks {
   const run = async <T>(verb: string, owner: string, act: (at: MarkDir) => Promise<T>): Promise<T> => {
     checkVolumeName(owner);
     return await dir.withPool(`${verb} the generation marker file for ${owner}`, () => act({ directory: dir.path, poolName, nodeId }));
   };
   return {
-    add: (owner, generation, abandonedUpTo) => run("adding", owner, (at) => addMark(at, owner, generation, abandonedUpTo)),
+    async add(owner, generation, abandonedUpTo) {
+      const mark = await dir.reserve.use(() => run("adding", owner, (at) => addMark(at, owner, generation, abandonedUpTo)));
+      await dir.reserve.update();
+      return mark;
+    },
     check: (owner, generation, need) => run("checking", owner, (at) => checkMark(at, owner, generation, need)),
     read: (owner, generation) => run("reading", owner, (at) => getMark(at, owner, generation)),
-    record: (owner, generation, record) => run("updating", owner, (at) => recordVolumes(at, owner, generation, record)),
-    remove: (owner, generation) => run("removing", owner, (at) => removeMarks(at, owner, generation)),
+    record: (owner, generation, record) =>
+      dir.reserve.use(() => run("updating", owner, (at) => recordVolumes(at, owner, generation, record))),
+    async remove(owner, generation) {
+      await run("removing", owner, (at) => removeMarks(at, owner, generation));
+      await dir.reserve.update();
+    },
     async list() {
       const names = await dir.withPool("listing generation marker files", () => readdir(dir.path));
       return names.filter(isMarkName).map((name) => {

@@ -27,7 +27,7 @@ import { runTool, type ToolCommand, type ToolFiles } from "../confine.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
-import { type PoolDir, DirDownloads } from "./downloads.ts";
+import { DirDownloads } from "./downloads.ts";
 import { DirFiles } from "./files.ts";
 import { createOverlays } from "./backed-volumes.ts";
 import { FileGuard } from "./io-timeout.ts";
@@ -64,6 +64,7 @@ import {
 import { DirUploads } from "./uploads.ts";
 import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
 import { createIncrements } from "./increments.ts";
+import { PoolReserve, type ReservedDir } from "./reserve.ts";
 
 const FULL_RULE = "the last 5% is reserved so that running VMs can keep writing";
 const FULL_HINT = "free up space (see `roost trash list` and `roost trash empty`), or use another pool";
@@ -92,9 +93,11 @@ export class DirPool implements StoragePool {
   readonly #guard: FileGuard;
   readonly #allowedDirs: HostDirs | undefined;
   readonly #rawFiles: () => readonly string[];
-  readonly #dir: PoolDir & { path: string };
+  readonly #dir: ReservedDir & { path: string };
   ownerProblem: OwnerProblem | null = null;
   #swept = false;
+  /** False at first, and after the pool has been full. */
+  #isReserveCurrent = false;
   /** A status call that has not returned. The next caller waits for the same one, so that no second thread hangs. */
   #pendingStatus: Promise<PoolStatus> | null = null;
 
@@ -110,13 +113,17 @@ export class DirPool implements StoragePool {
       where: `pool ${JSON.stringify(pool.name)} (${pool.path})`,
       path: pool.path,
     });
-    const dir: PoolDir = (this.#dir = {
+    const dir: ReservedDir = (this.#dir = {
       path: pool.path,
       nodeId: options.nodeId,
       locate: (name) => this.#locate(name),
       protect: () => (options.protectsMounts === true ? protectMount(dir.path, pool.shared) : Promise.resolve()),
       withPool: (work, act) => this.#withPool(work, act),
       requireSpace: (bytes, work) => this.#requireSpace(bytes, work),
+      reserve: new PoolReserve(
+        () => this.#dir,
+        () => this.#readSpace(),
+      ),
     });
     this.marks = createFileMarks(dir, options.nodeId, pool.name);
     this.downloads = new DirDownloads(dir);
@@ -146,7 +153,13 @@ export class DirPool implements StoragePool {
   }
 
   async status(): Promise<PoolStatus> {
-    this.#pendingStatus ??= this.#readStatus().finally(() => (this.#pendingStatus = null));
+    this.#pendingStatus ??= this.#readStatus()
+      .then(async (status) => {
+        const canFill = status.available && getSpaceLevel(status) !== "full";
+        this.#isReserveCurrent = canFill && (this.#isReserveCurrent || (await this.#dir.reserve.update()));
+        return status;
+      })
+      .finally(() => (this.#pendingStatus = null));
     return await this.#pendingStatus;
   }
 
@@ -321,7 +334,12 @@ export class DirPool implements StoragePool {
     });
   }
 
-  async clone(
+  readonly clone: StoragePool["clone"] = (source, name, want, options) => {
+    const copy = (): Promise<VolumeInfo> => this.#clone(source, name, want, options);
+    return options.mayUseReserve === true ? this.#dir.reserve.use(copy) : copy();
+  };
+
+  async #clone(
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
@@ -334,7 +352,7 @@ export class DirPool implements StoragePool {
     const usable = requireUsableImage(source.path, from.header, source.format);
     if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) throw tooSmallError(want.sizeBytes, source.path, usable.sizeBytes);
     await this.#requireUnused(source.path, "writers", work, options);
-    const fits = await this.#hasSpace(from.allocatedBytes, work);
+    const fits = options.mayUseReserve === true || (await this.#hasSpace(from.allocatedBytes, work));
     const tooLarge = async (): Promise<RoostError> => {
       const space = await this.#withPool(work, () => this.#readSpace());
       return this.#poolFullError(work, space, `, and the copy requires ${formatBytes(from.allocatedBytes)}`);

@@ -121,6 +121,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "raft.checkpointMbps": { ...cluster, advanced, label: "Checkpoint bandwidth limit", unit: "Mbit/s" },
   "state.verifyMs": { ...cluster, advanced, label: "State verification interval", zero: "Never" },
   "state.eventsKept": { ...cluster, advanced, label: "Event history size" },
+  "tasks.stallMs": { ...cluster, advanced, label: "Task stall alert delay" },
   "tasks.kept": { ...cluster, advanced, label: "Task history size" },
   "usage.everyMs": { ...cluster, advanced, label: "Usage sampling interval" },
   "node.certificateMs": { ...cluster, advanced, label: "Node certificate lifetime" },

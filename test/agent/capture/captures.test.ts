@@ -152,6 +152,16 @@ t.test("a snapshot displaces a backup, and a backup waits for its turn", async (
   t.same(order, ["snapshot", "backup"]);
 });
 
+t.test("a backup does not wait long for an export, because it holds a slot", async (t) => {
+  const vm = await stoppedVm();
+  await vm.capture({}, () =>
+    t.rejects(
+      vm.capture({ checkpoint, isBackup: true }, async () => {}),
+      /cannot be read yet: an export/,
+    ),
+  );
+});
+
 t.test("the next agent ends a leftover backup job, but not one that is being read", async (t) => {
   const vm = await runningVm();
   const current = (): Promise<string | null> => node.session((session) => session.currentBackup(vm.ref()));

@@ -28,7 +28,7 @@ class FakeFabric implements Fabric {
 type JobErrors = Partial<Record<JobName, string>>;
 
 /** n1 has a worker, and n2 does not answer device jobs. Time stands still unless the test moves it. */
-async function serve(settings: Record<string, string | number> = {}, errors: JobErrors = {}) {
+async function serve(settings: Record<string, string | number> = {}, errors: JobErrors = {}, applyRules?: () => Promise<boolean>) {
   const fails = ({ job }: { job: JobName }) => (errors[job] === undefined ? null : { code: "timeout", message: errors[job], hint: "" });
   const factory = createDeviceFactory({ nodes: { n1: {}, n2: {} }, settings, fails, idle: (pool) => pool !== "compute" });
   const { store } = factory;
@@ -45,7 +45,7 @@ async function serve(settings: Record<string, string | number> = {}, errors: Job
   const startWorker = (): JobWorker => {
     const worker = new JobWorker("n1", store, {
       ...effects,
-      applyRules: (signal) => networks.applyRules(signal),
+      applyRules: applyRules ?? ((signal) => networks.applyRules(signal)),
       pools: () => Promise.resolve(new Map()),
       hypervisor: { detachedDisks: async () => [], withSession: absent },
       backupStores: { use: absent, readManifest: absent },
@@ -127,6 +127,15 @@ t.test("a time limit names its setting, and a cancel ends the wait", async (t) =
     error: { message: "register-firewall timed out after 20s (setting vm.operationTimeoutMs)" },
   });
   t.equal(task(2).state, "cancelled");
+});
+
+t.test("a handler that ignores its time limit is reported all the same, and its undo waits for it", async (t) => {
+  const { factory, settle, task } = await serve({ "vm.operationTimeoutMs": 20_000 }, {}, () => new Promise(() => {}));
+  factory.deploy("n1", "default", 1, "web", PROTECTED);
+  await settle();
+  await settle(20_001);
+  await settle(30_001);
+  t.match(task(1), { state: "rolling-back", error: { code: "timeout" }, jobs: { 1: { state: "undo-sent", slot: null } } });
 });
 
 t.test("the next agent finishes a job that its predecessor began", async (t) => {

@@ -217,6 +217,18 @@ t.test("a restore never succeeds with a disk missing", async (t) => {
   );
 });
 
+t.test("a disk that was taken over since a backup that lacks it keeps its data", async (t) => {
+  const { root, state, vm, original, backUp, tasks } = await setUp(t);
+  const [first, second] = original.definition.disks;
+  const { volumeId, ...inPlace } = second!;
+  backUp("early", { disks: [first!, { ...inPlace, source: "default/old.raw", clone: false }] }).disks.pop();
+  const volume = { ...state.volumes.get(volumeId!)!, sourceId: "the old file" };
+  state.write({ table: "volumes", key: volume.id, row: volume });
+  const { warnings } = await root("RestoreBackup", { backup: "early", replace: true });
+  t.match([tasks("restore")[0]?.state, warnings], ["done", [/vdb is not part of the backup, and keeps its current data/]]);
+  t.same([vm("app").definition.disks[1]?.volumeId, state.volumes.get(volume.id)?.file], [volume.id, volume.file]);
+});
+
 t.test("a VM's own copy of a CD is restored without its source", async (t) => {
   const { ann, vm, original, backUp } = await setUp(t);
   const [first, second] = original.definition.disks;
@@ -495,10 +507,9 @@ t.test("a restore does not wait in a store's queue behind its VM's backup", asyn
   const cases = [
     { name: "a scheduled backup", isScheduled: true, isStoreDown: false, restore: "done" },
     { name: "a backup to a store that is down", isScheduled: false, isStoreDown: true, restore: "done" },
-    { name: "unless a user wants that backup first", isScheduled: false, isStoreDown: false, restore: "waiting" },
-    { name: "also if its store has failed a read", isScheduled: false, isStoreDown: false, failures: { read: {} }, restore: "waiting" },
+    { name: "a backup that a user has requested", isScheduled: false, isStoreDown: false, restore: "done" },
   ];
-  for (const { name, isScheduled, isStoreDown, failures, restore } of cases) {
+  for (const { name, isScheduled, isStoreDown, restore } of cases) {
     const { root, state, lead, outcomes, tasks, original } = await setUp(t);
     const busy = { ...[...state.backupStores.values()][0]!, id: "busy", name: "busy" };
     state.write({ table: "backupStores", key: busy.id, row: busy });
@@ -511,7 +522,6 @@ t.test("a restore does not wait in a store's queue behind its VM's backup", asyn
       await lead({ type: "backup-schedule.trigger", scheduleId });
       await lead({ type: "backup-schedule.queue", scheduleId, cursor: "", backups: [{ vmId: original.id, backupId: "b2" }], isLast: true });
     } else await root("CreateBackup", { vm: "app", store: "busy" });
-    if (failures) state.write({ table: "backupStores", key: busy.id, row: { ...busy, failures: failures as never } });
     const backupStores = [{ storeId: busy.id, problem: isStoreDown ? "it does not respond" : "" }];
     for (const node of state.nodes.values())
       state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, backupStores } } });

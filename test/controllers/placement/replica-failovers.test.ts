@@ -4,6 +4,7 @@ import { forecastFailure } from "../../../src/controllers/ha/forecast.ts";
 import { planWithReserve } from "../../../src/controllers/placement/admission.ts";
 import { diskIn } from "../../state/log.ts";
 import { Cluster, HA, NODE } from "../../state/replica/cluster.ts";
+import { toBookingRequests } from "../../../src/controllers/placement/replica-failovers.ts";
 
 /** `v` and `web` do not both fit on n3, and `web` fits nowhere else. Then n2, where `v` runs, fails. */
 function setUp({ priority = 0, webNode = "n2" } = {}): Cluster {
@@ -57,4 +58,14 @@ t.test("a VM that waits for its replica is booked there", async (t) => {
   log.ok({ type: "vm.place", placements: [], rejections: [], bookings: [...bookings] });
   log.create("rival", { memoryMib: 2_560 });
   t.match(log.place("rival", "n3").refused, [{ code: "memory" }]);
+});
+
+t.test("a stuck failover gives its booking up", async (t) => {
+  const cluster = setUp({ priority: -1 });
+  const { log } = cluster;
+  const { bookings } = planWithReserve(log.state, { vms: ["v"], mode: "batch", kind: "recover", scoring: null }, "seed");
+  log.ok({ type: "vm.place", placements: [], rejections: [], bookings: toBookingRequests(bookings) });
+  log.ok({ type: "vm.fail-over", vmId: "v", acceptLoss: false });
+  log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, failure: "I/O error" }, { origin: "n3" });
+  t.equal(placeWeb(cluster), "n3");
 });

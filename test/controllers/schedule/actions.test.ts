@@ -7,6 +7,7 @@ import { createScheduleController } from "../../../src/controllers/schedule/cont
 import { catchError, create, createVm, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { at, startTimedHost } from "../../support/cluster/timed-host.ts";
 import { getRange } from "../../../src/model/service/scaling.ts";
+import type { DeletionHold } from "../../../src/model/retention/hold.ts";
 
 async function setUp(t: Test) {
   const timed = await startTimedHost(t, (store, clock, newId) => createScheduleController(store, { clock, newId }));
@@ -130,6 +131,20 @@ t.test("expired snapshots go to the trash, from where they come back, or give wa
   await until("01-09T00:00");
   t.same(snapshots(), ["c/daily-20210105-0000", "c/daily-20210109-0000"]);
   t.same([trashed(), problems()], [["daily-20210107-0000", "daily-20210108-0000"], []]);
+});
+
+t.test("a long hold does not stop a schedule at the limit of snapshots", async (t) => {
+  const { store, run, until, snapshots, problems } = await setUp(t);
+  await run("schedule create daily --action snapshot --vms a --cron @daily --keep 63");
+  const deletionHold = { cause: { kind: "recovery" }, atMs: store.nowMs, sinceMs: 0, renewedMs: 0 } as DeletionHold;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, deletionHold } });
+  for (const [month, first, last] of [
+    [1, 5, 31],
+    [2, 1, 28],
+    [3, 1, 11],
+  ] as const)
+    for (let day = first; day <= last; day++) await until(`0${month}-${String(day).padStart(2, "0")}T00:00`);
+  t.same([snapshots().length, problems(), store.state.cluster?.deletionHold !== undefined], [66, [], true]);
 });
 
 t.test("a snapshot with a date in the future displaces no newer one", async (t) => {

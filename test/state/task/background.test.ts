@@ -62,6 +62,8 @@ t.test("it follows a live migration at the handover, and the old node's answer i
   t.equal(job(), first, "the migration may still fail");
   log.report("v", { kind: "handed-over", generation: first.generation + 1 });
   t.match(log.refused(...answer(first)), { kind: "precondition" });
+  t.same(dispatch(), [], "until the guest runs there");
+  log.report("v", { kind: "running" });
   t.same(dispatch(), ["n2"]);
   t.match(job(), { attempt: 2, generation: first.generation + 1 });
   log.ok(...answer(job()));

@@ -89,8 +89,11 @@ t.test("a failed or cancelled rollback leaves the VM as it was, and deletes the 
     if (end === "fails") answer(log, id, "exhausted");
     if (end === "is cancelled") log.ok({ type: "task.cancel", taskId: id });
     if (end === "loses its node") {
+      // No other node can take the copy over.
+      for (const other of ["n1", "n3"]) log.hello(other, { pools: [] });
       log.suspect("n2");
       log.ok(fencing("n2"));
+      log.hello("n1", { pools: POOLS });
     }
     t.same([vmFiles(log), log.vm("v").definition.cpus, log.vm("v").nextDefinition], [before, 2, undefined], end);
     t.same([filesIn(log, "making"), filesIn(log, "deleting")], [[], copies]);
@@ -165,7 +168,7 @@ t.test("whatever interrupts the rollback of a running VM, the VM stays on unless
       (log) => log.ok(desire("unpause")),
       (log) => log.done("v", "unpause"),
     ],
-    ["failed: recovering, on, old disks, 3 CPUs", (log) => log.suspect("n2"), (log) => log.ok(fencing("n2"))],
+    ["running: recovering, on, old disks, 3 CPUs", (log) => log.suspect("n2"), (log) => log.ok(fencing("n2"))],
     ["running: stopped, off, old disks, 3 CPUs", stop],
     ["done: stopped, off, new disks, 2 CPUs", stop, answer],
     ["done: stopped, off, new disks, 2 CPUs", askGuest, stop],
@@ -233,7 +236,7 @@ t.test("a start waits for an earlier snapshot, which records when it was capture
     dispatch(log, id);
     if (ending === "done") answer(log, id);
     if (ending === "cancelled") log.ok({ type: "task.cancel", taskId: id });
-    if (ending === "failed") for (const step of [() => log.suspect("n2"), () => log.ok(fencing("n2"))]) step();
+    if (ending === "failed") answer(log, id, "exhausted");
     t.same([task(log, id).state, log.place("v", "n3").ids], [ending, ["v"]]);
     if (ending !== "done") continue;
     const capturedAtMs = task(log, id).jobs[0]?.sentAtMs;

@@ -166,7 +166,11 @@ t.test("the VM waits neither for a node that is gone nor for a pool that is brok
     log.ok(to("other"));
     const left = log.head("v").uses![0]!.id;
     log.send("v");
+    // No other node can take the move over.
+    for (const id of ["n1", "n3"])
+      log.hello(id, { pools: log.state.nodes.get(id)!.info!.pools.filter(({ poolId }) => poolId !== "p-shared") });
     end(log);
+    for (const id of ["n1", "n3"]) log.hello(id, { pools: log.state.nodes.get("n2")!.info!.pools });
     t.same(volumes(log), ["other/vol-ID.raw deleting -", "shared/vol-ID.raw ready v"], how);
     log.ok(desire("start"));
     log.done(left, "remove-volume");

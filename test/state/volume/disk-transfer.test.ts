@@ -303,7 +303,9 @@ t.test("a rescue does not wait for the VM's backups", async (t) => {
   storeBackup(log.state, log.vm("v"), { id: "aaaaaaaaaaaa", atMs: 1 });
   const storeId = log.state.vmBackups.get("aaaaaaaaaaaa")!.storeId;
   const backup = start(log, { type: "backup.create", vmId: "v", backupId: "bbbbbbbbbbbb", storeId, description: "" });
-  const task = log.ok(...rescue(log)).taskIds![0]!;
+  const [command, said] = rescue(log);
+  t.match(log.refused({ ...command, isRetry: true } as Command, said), { code: "vm-busy" }, "unless it has failed before");
+  const task = log.ok(command, said).taskIds![0]!;
   t.equal(findBlockingTask(log.state, log.state.tasks.get(task)!), undefined);
   t.match(log.state.tasks.get(backup), { state: "cancelled", cancel: { by: { code: "disk-rescue" } } });
 });

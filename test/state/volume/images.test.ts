@@ -111,6 +111,23 @@ t.test("an image in local pools is kept on two nodes, and copied to others when 
   t.same(listMissingCopies(log.state), [], "and none comes back");
 });
 
+t.test("starts that wait for the copy of their image hold no slot", async (t) => {
+  const log = withPools(3);
+  log.ok({ type: "volume.import", volume: { ...IMAGE, pool: "local" }, nodeId: "n1" });
+  log.done("i1", "copy-image");
+  for (const id of ["v", "w"]) {
+    log.create(id, { disks: [{ ...diskIn("local"), source: "local/image-debian", sizeBytes: null }] });
+    log.place(id, "n3");
+  }
+  log.send("v");
+  log.ok({ type: "image.copy", volumeId: "i3", name: "debian", nodeId: "n3" });
+  log.send("i3");
+  t.equal(log.state.slots.size, 0);
+  t.throws(() => log.send("w"), /nothing of w can be sent/);
+  log.answer("i3");
+  t.equal(log.sent("w"), "configure");
+});
+
 t.test("the image of a running VM's new CD is copied to its node", (t) => {
   const log = withPools(3);
   log.ok({ type: "volume.import", volume: { ...IMAGE, pool: "local" }, nodeId: "n1" });

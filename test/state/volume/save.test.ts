@@ -167,6 +167,13 @@ t.test("the VM is kept if the node that has the source is down, or fails before 
   late.done("v", "power-off");
   late.expire("n1");
   t.match(late.vm("v"), { state: "stopped", desired: { deleted: false } });
+
+  const meanwhile = afterMigration();
+  meanwhile.ok(request);
+  meanwhile.send("v");
+  meanwhile.expire("n1");
+  meanwhile.answer("v");
+  t.match(meanwhile.vm("v"), { state: "stopped", desired: { deleted: false } }, "also while the VM is being powered off");
 });
 
 t.test("a new file becomes a private volume", async (t) => {

@@ -11,12 +11,13 @@ import type { NbdAddress } from "../../../src/model/volume/disk.ts";
 import { DirBackend, hasHungCalls } from "../../../src/storage/backup/backends/dir.ts";
 import { Codec } from "../../../src/storage/backup/codec.ts";
 import { collectGarbage } from "../../../src/storage/backup/collect.ts";
-import { MAX_BACKUP_DISK_BYTES, type StoredManifest, toChunkKey } from "../../../src/storage/backup/format.ts";
+import { MAX_BACKUP_DISK_BYTES, type StoredManifest, toChunkKey, toChunkId } from "../../../src/storage/backup/format.ts";
 import { probeStore } from "../../../src/storage/backup/header.ts";
 import { Repository } from "../../../src/storage/backup/repository.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
 import { testBackupStore } from "../../contract/backup-store.ts";
 import { backUp, createPattern, createTempDir, MIB, readExport, restore, serveBuffer } from "./support.ts";
+import { Lease } from "../../../src/storage/backup/leases.ts";
 
 const CREATE = { nodeId: "n1", mayInitialize: true };
 
@@ -54,6 +55,19 @@ await t.test("a reader that never ends does not keep a deleted, damaged backup f
   await t.rejects(store.collectGarbage([], {}), { name: "RoostError", fault: { kind: "damaged" } }, "its manifest stops it");
   await store.delete("b1");
   t.match(await store.collectGarbage([], {}), { usedBytes: 0 });
+});
+
+await t.test("the lease of a failed writer whose index is damaged stops a collection only for an hour", async (t) => {
+  const path = join(await createTempDir(t), "store");
+  const store = await openBackupStore({ location: { kind: "dir", path }, key: null }, CREATE);
+  t.teardown(() => store.close());
+  const repository = await Repository.open(new DirBackend(path), null, CREATE);
+  await new Lease(repository, [{ sizeBytes: MIB, index: toChunkId("a".repeat(64), 0) }]).write();
+  await t.rejects(store.collectGarbage([], {}), { name: "RoostError", fault: { kind: "damaged" } });
+  const [lease] = await readdir(join(path, "leases"));
+  const earlier = new Date(Date.now() - 61 * 60_000);
+  await utimes(join(path, "leases", lease!), earlier, earlier);
+  await t.resolves(store.collectGarbage([], {}));
 });
 
 await t.test("blocks outside a disk's data ranges are not read", async (t) => {

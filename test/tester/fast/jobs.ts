@@ -1,5 +1,4 @@
 /** A node's worker. Each job waits for a random time, has its effect, and waits again before it answers, so the answers come in any order. */
-import { isSteady } from "../../../src/agent/capture/running.ts";
 import { interruptedError } from "../../../src/agent/capture/context.ts";
 import type { Capture, CaptureVm } from "../../../src/agent/capture/contract.ts";
 import { selectDisks } from "../../../src/agent/capture/sources.ts";
@@ -30,6 +29,7 @@ import { DISK_FILE } from "../testbed.ts";
 import { toExport } from "./backup-stores.ts";
 import type { Agent } from "./cluster.ts";
 import type { File, Place } from "./storage.ts";
+import { isSteady } from "../../../src/model/backup/steady.ts";
 
 const MAX_DELAY_MS = 150;
 const STEADY_POLL_MS = 400;

@@ -14,6 +14,7 @@ import { createTaskController } from "../../../src/controllers/task/controller.t
 import { createStartOrderController } from "../../../src/controllers/vm/start-order.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
 import type { Agent } from "./cluster.ts";
+import { createTaskWatchdog } from "../../../src/controllers/task/watchdog.ts";
 
 /** The product polls more often, which would be most of the work here. */
 const MIN_RESYNC_MS = 1_000;
@@ -28,6 +29,7 @@ export function startLeader(agent: Agent): void {
     createDrainController(store, { clock, nodeId }),
     createStartOrderController(store, { clock, nodeId }),
     createTaskController(store, { clock }),
+    createTaskWatchdog(store, { clock }),
     createTrashController(store, { clock }),
     createBackupStoreController(store, { clock }),
     createImageController(store, { clock, newId }),

@@ -482,13 +482,14 @@ async function createVolume(step: DiskPlan, holder: VolumeHolder, options: Volum
   }
   const { format, policy, sizeBytes } = disk;
   const target = { file: name, format, policy };
+  const request = { sizeBytes, mayUseReserve: isNvram(disk) };
   const writer = { ...options, confirmAttempt: stampInMark(pool, holder, name) };
   try {
     if (isTpmState(disk)) {
-      await withNewTpm(writer.signal, (path) => copyIntoFile(writer, pool, target, { kind: "file", path, format: "raw" }, { sizeBytes }));
+      await withNewTpm(writer.signal, (path) => copyIntoFile(writer, pool, target, { kind: "file", path, format: "raw" }, request));
       writer.step?.(STEPS.diskMade, `${at}, for a new TPM`);
     } else if (step.source !== null) {
-      await copyIntoFile(writer, pool, target, step.source, { what: `${disk.source ?? "the NVRAM template"} to ${at}`, sizeBytes });
+      await copyIntoFile(writer, pool, target, step.source, { what: `${disk.source ?? "the NVRAM template"} to ${at}`, ...request });
     } else if (sizeBytes !== null && disk.type === "swap") {
       await withNewSwap(disk, writer.signal, (path) => copyIntoFile(writer, pool, target, { kind: "file", path, format: "raw" }));
       writer.step?.(STEPS.diskMade, `${at}, ${formatBytes(sizeBytes)}`);

@@ -15,10 +15,10 @@ import { type DiskDefinition, listClaimedVms, type Vm } from "../../../model/vm/
 import { canRescue } from "../../../model/volume/disk-move.ts";
 import { locateDisk } from "../../../model/volume/volume.ts";
 import type { StoragePool } from "../../../storage/pool.ts";
-import { isSteady } from "../../capture/running.ts";
 import type { Hypervisor } from "../../hypervisor.ts";
 import { requireSpaceForMirror } from "../../volume/new-file.ts";
 import type { Pools } from "./disks.ts";
+import { isSteady } from "../../../model/backup/steady.ts";
 
 const POLL_MS = 5_000;
 /** A file that is only moved aside and back again needs no copy. */
@@ -152,7 +152,8 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
       call("measuring a disk", (session) => session.diskStatus({ vmId, generation }, target)),
     );
     await requireSpaceForMirror(pool, status);
-    await store.propose({ type: "vm.rescue-disk", vmId, generation, target, file }, { actor: `node:${nodeId}` });
+    const retry = record.attempts > 0 && { isRetry: true };
+    await store.propose({ type: "vm.rescue-disk", vmId, generation, target, file, ...retry }, { actor: `node:${nodeId}` });
     record.isRequested = true;
   }
 }
