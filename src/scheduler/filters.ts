@@ -6,7 +6,14 @@ import { requiredMachineType } from "../model/vm/machine-layout.ts";
 import { findTargetBlocker } from "../model/placement/migration-blockers.ts";
 import type { Node } from "../model/node/node.ts";
 import { getAwaitedHome } from "../model/cluster/shutdown.ts";
-import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools, rejection, listOwnNodes } from "../model/placement/constraints.ts";
+import {
+  PLACEMENT_CHECKS,
+  findTarget,
+  listRequiredPools,
+  rejection,
+  listOwnNodes,
+  findLocalDefinition,
+} from "../model/placement/constraints.ts";
 import type { PlacementContext, Rejection } from "../model/placement/constraints.ts";
 import { getSpaceLevel } from "../model/pool/pool.ts";
 import { findAttachedVolume } from "../model/volume/volume.ts";
@@ -26,7 +33,8 @@ import { describeStartWait } from "../model/vm/start-order.ts";
 import { listLocalDisks } from "../model/volume/disk-transfer.ts";
 import { listHostDisks } from "../model/volume/host-disk.ts";
 import { getHypervisor, listNeededFeatures } from "../model/placement/hypervisor.ts";
-import { checkCompanions, listDrainedCompanions } from "../model/placement/same-node.ts";
+import { checkCompanions, listDrainedCompanions, listCompanions } from "../model/placement/same-node.ts";
+import { countAddressBits } from "../model/vm/cpu-model.ts";
 
 export interface FilterContext extends PlacementContext {
   readonly request: PlanRequest;
@@ -53,7 +61,12 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   hypervisor: ({ view }, vm) => `${getHypervisor(vm.definition)} ${listNeededFeatures(view, vm).join()}`,
   architecture: (_context, vm) => vm.definition.arch,
   cpu: (_context, vm) =>
-    JSON.stringify([vm.definition.cpu ?? null, requiredMachineType(vm), vm.memoryImage?.isComplete && vm.memoryImage.host]),
+    JSON.stringify([
+      vm.definition.cpu ?? null,
+      requiredMachineType(vm),
+      vm.memoryImage?.isComplete && vm.memoryImage.host,
+      countAddressBits(vm.definition),
+    ]),
   firmware: (_context, vm) => `${vm.definition.firmware ?? ""} ${vm.definition.tpm ?? ""}`,
   "host-device": (_context, vm) => vm.definition.hostDevices?.join() ?? "",
   bridge: (_context, vm) => vm.definition.nics.map((nic) => nic.bridge).join(","),
@@ -62,7 +75,7 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   requirements: (_context, vm) => vm.definition.requirements ?? "",
   policy: (context, vm) => policyKey(context, vm),
   "home-node": (context, vm) =>
-    vm.instance?.cloudId ?? (vm.homeNodeId !== null && findLocalPool(context.view, vm.definition) !== null ? vm.homeNodeId : ""),
+    vm.instance?.cloudId ?? (vm.homeNodeId !== null && findLocalDefinition(context.view, vm) !== undefined ? vm.homeNodeId : ""),
 };
 
 const currentNodeFilter: Filter = {
@@ -129,8 +142,22 @@ const haReserveFilter: Filter = {
   },
 };
 
-function checkDrainedGroup(context: FilterContext, vm: Vm, node: Node): Rejection | null {
-  return checkCompanions(context.view, vm, listDrainedCompanions(context.view, vm, context.where), node, context);
+/**
+ * The members of the VM's `must` same-node groups that it must not be placed without: those that leave a drained node with it, and those that are
+ * down with it. One that no node could take, such as one whose disks are on the failed node, does not keep the others down.
+ */
+export function listBoundCompanions(context: FilterContext, vm: Vm, where = context.where): Vm[] {
+  const { view } = context;
+  const isReturning = ({ claim, state, booking }: Vm): boolean =>
+    claim === null && (state === "recovering" || (state === "pending" && booking !== undefined));
+  const drained = listDrainedCompanions(view, vm, where);
+  if (drained.length > 0 || !isReturning(vm)) return drained;
+  const hasNode = (other: Vm): boolean => [...view.nodes.values()].some((node) => runStaticFilters(context, other, node) === null);
+  return listCompanions(view, vm, where).filter((other) => isReturning(other) && hasNode(other));
+}
+
+function checkGroup(context: FilterContext, vm: Vm, node: Node): Rejection | null {
+  return checkCompanions(context.view, vm, listBoundCompanions(context, vm), node, context);
 }
 
 /** In order: the first filter that refuses a node gives the reason. */
@@ -140,8 +167,7 @@ export const FILTERS: readonly Filter[] = [
     about: link.about,
     kind: link.kind,
     key: CHECK_KEYS[link.code] ?? (() => ""),
-    check: (context, vm, node) =>
-      link.check(context, vm, node) ?? (link.code === "vm-policy" ? checkDrainedGroup(context, vm, node) : null),
+    check: (context, vm, node) => link.check(context, vm, node) ?? (link.code === "vm-policy" ? checkGroup(context, vm, node) : null),
   })),
   currentNodeFilter,
   liveFilter,

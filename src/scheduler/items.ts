@@ -10,12 +10,20 @@ import { getVdcName } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, sharedCpuLimit, USED_CPUS, USED_MEMORY, WIDTH } from "./arena.ts";
-import { classKey, type FilterContext, interVmPolicies, type MemberNodes, preferenceTier, runStaticFilters } from "./filters.ts";
+import {
+  classKey,
+  type FilterContext,
+  interVmPolicies,
+  type MemberNodes,
+  preferenceTier,
+  runStaticFilters,
+  listBoundCompanions,
+} from "./filters.ts";
 import { getScorer, type Scorer } from "./scoring/scorers.ts";
 import type { PlanKind, Scoring } from "./types.ts";
 import { checkDevicesFree } from "../model/placement/host-devices.ts";
 import { checkHugePages, needsScarceHardware } from "../model/placement/huge-pages.ts";
-import { checkCompanions, listDrainedCompanions, listCompanions } from "../model/placement/same-node.ts";
+import { checkCompanions, listCompanions } from "../model/placement/same-node.ts";
 
 /** Requests that the fixed filters and the preferences treat alike. */
 export interface RequestClass {
@@ -40,6 +48,8 @@ export interface Item {
   readonly size: number;
   /** Rank in HA order: rank 0 is recovered first. All ranks are 0 if priority does not count. */
   readonly rank: number;
+  /** The ID of its first `must` same-node policy, or null. */
+  readonly groupId: string | null;
   /** Refusals and tiers that depend on where other VMs are now. Null for a VM without policies between VMs, its own CPUs or host devices. */
   readonly overlay: ((where: LocationOverrides) => Overlay) | null;
   /** Returns the CPUs that the VM would be pinned to on node `i`, or null if none. Itself null if the VM requests no pinning. */
@@ -121,7 +131,7 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
     const at: MemberNodes = (policy) => others.get(policy) ?? NO_NODES;
     const blocked = new Uint8Array(arena.nodes.length);
     const tiers = new Float64Array(arena.nodes.length);
-    const drained = listDrainedCompanions(context.view, vm, where);
+    const bound = listBoundCompanions(context, vm, where);
     const { mode, vms } = context.request;
     const waiting =
       mode === "batch" ? listCompanions(context.view, vm, where).filter(({ id, claim }) => claim === null && vms.includes(id)) : [];
@@ -131,7 +141,7 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
         ? BLOCKED_BY_POLICY
         : 0;
       tiers[i] = preferenceTier(context, vm, node, at);
-      if (!canFollow(context, arena, vm, drained, i)) blocked[i] = BLOCKED_BY_POLICY;
+      if (!canFollow(context, arena, vm, bound, i)) blocked[i] = BLOCKED_BY_POLICY;
       if (!canFollow(context, arena, vm, waiting, i)) tiers[i]! += SPLIT_GROUP_PENALTY;
       if (checkHugePages({ view: context.view, where }, vm, node) !== null) blocked[i] = BLOCKED_BY_HUGE_PAGES;
       if (checkDevicesFree({ view: context.view, inFlight: context.inFlight, where }, vm, node) !== null) blocked[i] = BLOCKED_BY_DEVICES;

@@ -41,6 +41,7 @@ import { DEFAULT_REPACK_STEPS, repack } from "./batch/repack.ts";
 import type { Scorer } from "./scoring/scorers.ts";
 import { DEFAULT_SEARCH_STEPS, search } from "./batch/search.ts";
 import type { Plan, PlanMethod, PlanRejection, PlanRequest, PlannedPlacement, Scoring } from "./types.ts";
+import { listSameNodePolicies } from "../model/placement/same-node.ts";
 
 /**
  * Plans the request on the view.
@@ -169,6 +170,7 @@ function buildItems(context: FilterContext, arena: Arena, vms: readonly Vm[], se
       class: own,
       size: internKey(sizes, `${own.id} ${memory} ${cpus}`),
       rank: recovery ? (rank.get(vm.definition.ha.priority) ?? 0) : 0,
+      groupId: listSameNodePolicies(context.view, vm)[0]?.id ?? null,
       overlay: createOverlay(context, arena, vm, own, pinning),
       pinning,
       score: scorerFor(vm),

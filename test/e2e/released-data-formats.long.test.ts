@@ -64,7 +64,7 @@ async function checkUnappliedLog(t: Test, host: DebianHost): Promise<void> {
   const before = await host.type(hashFiles);
   const { code, stderr } = await host.try(["roost", "up"], { timeoutMs: 60_000 });
   t.not(code, 0, "a log with unapplied entries is refused");
-  t.match(stderr, /has not applied[^]*start the previous binary/);
+  t.match(stderr, /has not applied[^]*install the previous binary again/);
   t.equal(await host.type(hashFiles), before, "and nothing is changed");
   await host.type(`cd ${PATHS.data} && rm -r raft* && mv /root/clean/* .`);
 }

@@ -100,7 +100,8 @@ export function chooseRestartScene(pick: Picker): string[] {
   if (pick.chance(60)) {
     const freeMib = getNodeLimits(node!, getSettings(view)).memoryMib - sumTakenMib(view, node!.id) - (vm.overheadMib ?? 0);
     pick.require(freeMib >= 128);
-    const [filler, rival] = [pick.newName("filler"), pick.newName("rival")];
+    const filler = pick.newName("filler");
+    const rival = pick.newName("rival");
     const definition = { name: rival, cpus: 1, memory: "128MiB", requirements: `name == "${node!.name}"` };
     setUp.push(
       `vm create ${filler} --memory ${freeMib}M --cpus 1 --pool shared --disk 2M --node ${node!.name} ${WAIT}`,

@@ -112,7 +112,7 @@ function nodeEntry(state: State, node: Node): Fields {
       hypervisor: info.hypervisor,
       ...info.computePlugin,
       accelerated: info.hardwareAccelerated ? undefined : false,
-      ...pick(info, ["cpuModel", "cpuVendor", "cpuModels", "cpuFeatures", "firmwares", "tpm", "hugePagesMib"]),
+      ...pick(info, ["cpuModel", "cpuVendor", "cpuModels", "cpuFeatures", "firmwares", "tpm", "hugePagesMib", "addressBits"]),
       hostDevices: info.deviceGroups?.flatMap((group) => (group.problem === "" ? (findGroupName(state, node, group) ?? []) : [])),
       numa: topology?.numa.length,
       threadsPerCore: topology?.threadsPerCore,

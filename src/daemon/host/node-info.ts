@@ -163,11 +163,16 @@ export function getRebootHost(config: NodeConfig): RebootHost {
 }
 
 /** A kernel without the feature has no such file. */
-async function readKernelSettings(): Promise<Pick<NodeInfo, "hugePagesMib" | "bridgeNetfilter">> {
+async function readKernelSettings(): Promise<Pick<NodeInfo, "hugePagesMib" | "bridgeNetfilter" | "addressBits">> {
   const read = async (path: string): Promise<number> => Number(await readFile(path, "utf8").catch(ignore(ANY_ERRNO, "0")));
   const pages = await read("/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages");
   const isFiltered = (await read("/proc/sys/net/bridge/bridge-nf-call-iptables")) === 1;
-  return { ...(pages > 0 && { hugePagesMib: 2 * pages }), ...(isFiltered && { bridgeNetfilter: true }) };
+  const [, bits] = /(\d+) bits physical/.exec(await readFile("/proc/cpuinfo", "utf8").catch(ignore(ANY_ERRNO, ""))) ?? [];
+  return {
+    ...(bits !== undefined && { addressBits: Number(bits) }),
+    ...(pages > 0 && { hugePagesMib: 2 * pages }),
+    ...(isFiltered && { bridgeNetfilter: true }),
+  };
 }
 
 function listHostIps(): string[] {

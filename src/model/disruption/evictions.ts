@@ -1,7 +1,7 @@
 /** Where the VMs that drains shut down could start again. Each that is only planned counts on what the earlier ones leave. Pure. */
 import { listNodes } from "../node/choose.ts";
 import type { Node } from "../node/node.ts";
-import { checkPlacement, findLocalPool, getSettings } from "../placement/constraints.ts";
+import { checkPlacement, getSettings, findLocalDefinition } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { Reservations } from "../placement/reservations.ts";
@@ -46,7 +46,7 @@ export class Evictions {
   findTarget(vm: Vm): Node | undefined {
     const view = this.#view;
     const stopped = toRestarted(vm);
-    if (findLocalPool(view, stopped.definition) !== null) return undefined;
+    if (findLocalDefinition(view, stopped) !== undefined) return undefined;
     const options = { usage: view.usage, inFlight: this.#reserved.byNode };
     const companions = listDrainedCompanions(view, vm, this.#reserved.where);
     const suits = (node: Node): boolean =>

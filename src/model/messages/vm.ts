@@ -75,6 +75,9 @@ export const VM_MESSAGES = {
   "change-failed": (v: { why: string }) => `it did not start with its changes, and goes back to its previous definition: ${v.why}`,
   "change-pending-again": (v: { vm: string }) =>
     `the change is pending again; correct it with \`roost vm edit ${v.vm}\`, and restart the VM`,
+  "local-changes-withdrawn": (v: { changes: string }) =>
+    `the pending change of ${v.changes} was withdrawn, because it needs the node that the VM has left`,
+  "change-not-placed": () => "no node has the capacity for it any more",
   "awaiting-incoming-cleanup": (v: { node: string }) => `waiting for ${v.node} to confirm that it has discarded the incoming migration`,
   "deleted-to-trash": () => "deleted; its disks are in the trash",
   "restored-by": (v: { actor: string }) => `restored by ${v.actor}`,

@@ -371,6 +371,8 @@ export const nodeInfoSchema = object({
   cpuModel: text,
   /** As libvirt names it: `Intel`, `AMD`. Only a node that uses KVM and knows the models and features of its guests has it. */
   cpuVendor: optional(text),
+  /** The width of its CPU's physical addresses. */
+  addressBits: optional(wholeNumber),
   /** Absent if detection failed, which disables pinning on this node. */
   cpuTopology: optional(cpuTopologySchema),
   /** Supported guest CPU models, sorted. If absent, any model is accepted. */

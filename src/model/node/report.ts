@@ -43,6 +43,7 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   cpus: "keep",
   cpuTopology: "keep",
   cpuVendor: "keep",
+  addressBits: "keep",
   driver: "keep",
   edgeKinds: "keep",
   electionMs: "keep",

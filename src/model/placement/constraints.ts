@@ -33,7 +33,7 @@ import { checkResumeSupport } from "../vm/memory-image.ts";
 import { roundCpus } from "../vm/cpu-share.ts";
 import { checkDevicesFree, checkDevicesPresent } from "./host-devices.ts";
 import { isHostDisk, listHostDisks, offersHostDisk } from "../volume/host-disk.ts";
-import { checkCpuSupport, resolveCpu } from "../vm/cpu-model.ts";
+import { checkCpuSupport, resolveCpu, countAddressBits } from "../vm/cpu-model.ts";
 import { checkHugePages } from "./huge-pages.ts";
 import { checkHypervisor } from "./hypervisor.ts";
 import { nodeName } from "../node/name.ts";
@@ -125,13 +125,23 @@ export function acceptsCanaries({ state, removing, lapsed }: Node): boolean {
   return (state === "ready" || state === "disabled" || state === "maintenance") && removing === undefined && lapsed === undefined;
 }
 
+/**
+ * The definition that ties the VM to its home node, if any. A fallback must stay possible, and a path in a pending change means that node's file or
+ * device. Only a failover goes ahead without such a change (state/vm/local-changes.ts).
+ */
+export function findLocalDefinition(view: View, { state, definition, fallbackDefinition, nextDefinition }: Vm): VmDefinition | undefined {
+  const definitions = [definition, fallbackDefinition, state === "recovering" ? undefined : nextDefinition];
+  return definitions.find((one) => one !== undefined && findLocalPool(view, one) !== null);
+}
+
 function isOnlyDisabled({ state, removing, lapsed, info }: Node): boolean {
   return state === "disabled" && removing === undefined && lapsed === undefined && (info?.notReady ?? null) === null;
 }
 
 /** The nodes to which the VM is not new: it runs there, is booked there, or has local disks there. */
-export function listOwnNodes(view: View, { claim, booking, homeNodeId, definition }: Vm): string[] {
-  const homeId = homeNodeId !== null && findLocalPool(view, definition) !== null ? homeNodeId : undefined;
+export function listOwnNodes(view: View, vm: Vm): string[] {
+  const { claim, booking, homeNodeId } = vm;
+  const homeId = homeNodeId !== null && findLocalDefinition(view, vm) !== undefined ? homeNodeId : undefined;
   return [claim?.nodeId, booking?.nodeId, homeId].filter((id) => id !== undefined);
 }
 
@@ -184,16 +194,16 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     check: (context, vm, node) => {
       if (vm.instance !== undefined) return rejection("home-node", node, "the VM's disk is in a cloud");
       if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
-      const [device] = listHostDisks(vm.definition);
+      const definition = findLocalDefinition(context.view, vm);
+      if (definition === undefined) return null;
+      const [device] = listHostDisks(definition);
       const former = context.view.nodes.get(vm.homeNodeId);
-      if (former?.state === "removed" && findLocalPool(context.view, vm.definition) !== null)
+      if (former?.state === "removed")
         return rejection("home-node", node, `the VM's local disks were on the removed node ${former.name} (see \`roost docs reinstall\`)`);
       if (device !== undefined)
         return rejection("home-node", node, `the VM uses host block device ${device} of ${nodeName(context.view, vm.homeNodeId)}`);
-      const pool = findLocalPool(context.view, vm.definition);
-      return pool === null
-        ? null
-        : rejection("home-node", node, `the VM's volumes in pool ${pool} are local to ${nodeName(context.view, vm.homeNodeId)}`);
+      const pool = findLocalPool(context.view, definition) ?? "";
+      return rejection("home-node", node, `the VM's volumes in pool ${pool} are local to ${nodeName(context.view, vm.homeNodeId)}`);
     },
   },
   {
@@ -420,7 +430,10 @@ function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<Rej
 }
 
 function checkCpuModel(_context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
-  const { machineTypes } = requireNodeInfo(node);
+  const { machineTypes, hardwareAccelerated, addressBits = Infinity } = requireNodeInfo(node);
+  const neededBits = countAddressBits(vm.definition);
+  if (hardwareAccelerated && neededBits > addressBits)
+    return rejection("cpu", node, `node's CPU has ${addressBits} address bits, but the VM's maximum memory needs ${neededBits}`);
   const notResumable = checkResumeSupport(vm, node);
   if (notResumable !== null) return rejection("cpu", node, notResumable);
   const machineType = requiredMachineType(vm);

@@ -1,7 +1,8 @@
 /** What a VM holds on a node, by a claim or by a booking. Everything that counts capacity reads it here. Pure. */
 import { listClaims } from "../ha/claim.ts";
 import type { View } from "../view.ts";
-import { type Booking, getVmSize, type Vm } from "../vm/vm.ts";
+import { getVmSize, type Vm } from "../vm/vm.ts";
+import type { Booking } from "../vm/records.ts";
 
 export interface Hold {
   nodeId: string;

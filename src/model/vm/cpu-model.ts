@@ -2,7 +2,7 @@
 import { type OptionValues, splitList } from "../../base/text/option-values.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { NodeInfo } from "../node/node.ts";
-import type { CpuDefinition, CpuNeeds, Vm } from "./vm.ts";
+import type { CpuDefinition, CpuNeeds, Vm, VmDefinition } from "./vm.ts";
 
 /** It has only what every x86-64 CPU has. */
 export const GENERIC_CPU_MODEL = "qemu64";
@@ -61,6 +61,14 @@ export function checkCpuSupport({ model, features }: CpuDefinition, { cpuModels,
   const offered = new Set(cpuFeatures);
   const missing = features.filter((feature) => !offered.has(feature));
   return missing.length === 0 ? null : `node lacks CPU ${missing.length === 1 ? "feature" : "features"} ${formatList(missing)}`;
+}
+
+/** Firmware puts the 64-bit PCI window above the memory. Every CPU can address a smaller VM. */
+const PCI_WINDOW_MIB = 64 * 1_024;
+
+/** The width of the physical addresses that the guest's memory needs; 0 if any CPU will do. */
+export function countAddressBits({ memoryMib, maxMemoryMib = memoryMib }: VmDefinition): number {
+  return maxMemoryMib < PCI_WINDOW_MIB ? 0 : Math.ceil(Math.log2(maxMemoryMib + PCI_WINDOW_MIB)) + 20;
 }
 
 /** What to do about a node that lowers the baseline. */

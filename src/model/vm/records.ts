@@ -192,3 +192,15 @@ export const refusedDiskSchema = object({
 });
 
 export type RefusedDisk = Infer<typeof refusedDiskSchema>;
+
+/** Capacity that is kept for a VM's next run. Unlike a claim, it permits nothing, so it has no generation, deadline or proof. */
+export interface Booking {
+  nodeId: string;
+  /** As in `getVmSize`. */
+  memoryMib: number;
+  cpus: number;
+  pinnedCpus?: number[];
+  /** Their names, once for each. */
+  hostDevices?: string[];
+  hugePagesMib?: number;
+}

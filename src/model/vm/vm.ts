@@ -21,6 +21,7 @@ import type {
   Membership,
   VmDecision,
   VmInstance,
+  Booking,
 } from "./records.ts";
 
 /** The allowed values. Where the default is fixed, it comes first. */
@@ -274,18 +275,6 @@ export interface Claim {
   thawedAtMs?: number;
   /** It follows a live migration. See `getGuest` and `updateGuest`. */
   guest?: Guest;
-}
-
-/** Capacity that is kept for a VM's next run. Unlike a claim, it permits nothing, so it has no generation, deadline or proof. */
-export interface Booking {
-  nodeId: string;
-  /** As in `getVmSize`. */
-  memoryMib: number;
-  cpus: number;
-  pinnedCpus?: number[];
-  /** Their names, once for each. */
-  hostDevices?: string[];
-  hugePagesMib?: number;
 }
 
 /** What a node must have to continue a guest. See cpu-model.ts. */

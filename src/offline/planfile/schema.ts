@@ -61,6 +61,7 @@ const NODE = {
   /** VMs can have a TPM here; absent: false. */
   tpm: { is: "boolean" },
   /** Memory that is reserved as huge pages; absent: none. */
+  addressBits: { is: "whole", min: 0 },
   hugePagesMib: { is: "whole", min: 0 },
   /** The name of each host device that it has. */
   hostDevices: { is: "names" },

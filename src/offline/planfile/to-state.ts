@@ -140,6 +140,7 @@ function nodeRow(node: PlanNode, peerId: number, cluster: PlanCluster, poolNames
       cpus: node.cpus,
       cpuModel: node.cpuModel ?? "",
       ...(node.cpuVendor !== undefined && { cpuVendor: node.cpuVendor }),
+      ...(node.addressBits !== undefined && { addressBits: node.addressBits }),
       ...(node.hugePagesMib !== undefined && { hugePagesMib: node.hugePagesMib }),
       ...(node.cpuModels === undefined ? {} : { cpuModels: node.cpuModels.toSorted() }),
       ...(node.cpuFeatures === undefined ? {} : { cpuFeatures: node.cpuFeatures.toSorted() }),

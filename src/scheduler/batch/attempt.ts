@@ -20,7 +20,8 @@ export interface Attempt {
 }
 
 /** Places each item in turn on its best node; leaves the arena as it was. */
-export function placeGreedily(arena: Arena, items: readonly Item[], order: readonly number[], score: Scorer, kind: PlanKind): Attempt {
+export function placeGreedily(arena: Arena, items: readonly Item[], wanted: readonly number[], score: Scorer, kind: PlanKind): Attempt {
+  const order = kind === "recover" ? keepGroupsTogether(items, wanted) : wanted;
   const before = markArena(arena);
   const node = new Int32Array(items.length).fill(-1);
   const scorers: (Scorer | undefined)[] = [];
@@ -37,6 +38,12 @@ export function placeGreedily(arena: Arena, items: readonly Item[], order: reado
   }
   rewindArena(arena, before);
   return { order, node, scorers, value: attemptValue(items, node) };
+}
+
+/** Otherwise a VM that comes between two members of a same-node group could take the capacity that the first has counted on. */
+function keepGroupsTogether(items: readonly Item[], order: readonly number[]): readonly number[] {
+  if (items.every(({ groupId }) => groupId === null)) return order;
+  return [...Map.groupBy(order, (k) => items[k]!.groupId ?? k).values()].flat();
 }
 
 /**

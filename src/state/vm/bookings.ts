@@ -15,9 +15,10 @@ import { listRejections } from "../../model/placement/rejections.ts";
 import { Reservations } from "../../model/placement/reservations.ts";
 import { listDrainedCompanions } from "../../model/placement/same-node.ts";
 import { getGuest } from "../../model/vm/guest.ts";
-import type { Booking, Vm, VmSpec } from "../../model/vm/vm.ts";
+import type { Vm, VmSpec } from "../../model/vm/vm.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
+import type { Booking } from "../../model/vm/records.ts";
 
 /** True unless somebody has stopped it. A drain and a cluster shutdown stop a VM only to start it again. */
 export function isToRunAgain(tx: Transaction, vm: Vm): boolean {

@@ -7,7 +7,7 @@ import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { canStartJob, isStopTask } from "../../model/task/flow.ts";
 import { FINISHED_STATES, type Job, type Task, toStoredError } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { type DiskDefinition, type Vm, type VmDefinition, type VmState, type Booking } from "../../model/vm/vm.ts";
+import { type DiskDefinition, type Vm, type VmDefinition, type VmState } from "../../model/vm/vm.ts";
 import { isNodeLost } from "../node/transitions.ts";
 import { cancelVmTasks, revertToRunning } from "../task/effects.ts";
 import { enqueue, tryUpdateTask, updateTask } from "../task/queue.ts";
@@ -27,6 +27,7 @@ import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listSources, type Source } from "../../model/volume/sources.ts";
 import { isKnownToExist } from "../../model/volume/users.ts";
 import { notRestartableError, requireRestartBooking } from "../vm/bookings.ts";
+import type { Booking } from "../../model/vm/records.ts";
 
 /** In these, the switch waits for the VM's next state. */
 const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot", "migrating", "unknown"]);

@@ -202,3 +202,31 @@ t.test("the reason for a pending VM comes from the node that matters", async (t)
   log.suspect("n1");
   t.match(plan(log, "v"), { v: /^n3: .*no marker/ });
 });
+
+t.test("a same-node group fails over whole or waits, unless a member could run nowhere else", async (t) => {
+  const recover = (second: Partial<VmDefinition>, neighborMib: number): string[] => {
+    const log = setUp();
+    log.running("a", "n1", { memoryMib: 1_024, disks: [DISK] });
+    log.running("between", "n1", { memoryMib: 512, disks: [DISK] });
+    log.running("b", "n1", { memoryMib: 1_024, disks: [DISK], ...second });
+    log.running("neighbor", "n2", { memoryMib: neighborMib });
+    const target = { kind: "vms", rule: "same-node" } as const;
+    const row = { id: "p", name: "p", enabled: true, members: ["a", "b"], strength: "must" as const, weight: 0, target, revision: 1 };
+    log.state.write({ table: "policies", key: "p", row });
+    fail(log, "n1");
+    const { placements } = planPlacements(log.state, { vms: ["a", "between", "b"], mode: "batch", kind: "recover", scoring: null }, "seed");
+    return placements.map(({ vmId }) => vmId).toSorted();
+  };
+  t.same(recover({}, 2_048), ["a", "b"]);
+  t.same(recover({}, 2_560), ["between"]);
+  t.same(recover({ disks: [diskIn("local")] }, 2_560), ["a", "between"]);
+});
+
+t.test("a node must be able to address a VM's maximum memory", async (t) => {
+  const log = setUp();
+  log.hello("n1", { addressBits: 39 });
+  log.hello("n2", { addressBits: 46, memoryMib: 1_024 });
+  for (const id of ["a", "b"]) log.create(id, { maxMemoryMib: 500 * 1_024 });
+  log.create("small", { maxMemoryMib: 448 * 1_024 });
+  t.match(plan(log, "a", "b", "small"), { a: /^n2$/, b: /^n1: .*39 address bits/, small: /^n1$/ });
+});
