@@ -93,6 +93,7 @@ function speed(): void {
         vm,
         tie: random.below(2 ** 32),
         rank: 0,
+        groupId: null,
         overlay: null,
         pinning: null,
         score: null,

@@ -41,7 +41,7 @@ function watchHardware(view: View, fail: Fail): Watcher {
   };
 }
 
-/** From the end of a claim to the next one, a VM that is to run again has a booking, unless the booked node was removed. */
+/** From the end of a claim to the next one, a VM that is to run again has a booking, unless the booked node has failed. */
 function watchBookings(view: View, fail: Fail): Watcher {
   const lastNodeIds = new Map<string, string>();
   return ({ command }) => {
@@ -55,7 +55,8 @@ function watchBookings(view: View, fail: Fail): Watcher {
         if (vm.claim === null && vm.booking !== undefined && !isDueToReturn(view, vm))
           fail(`restart: ${vm.definition.name} is ${vm.state}, and keeps its booking`);
         if (nodeId !== undefined) lastNodeIds.set(vm.id, nodeId);
-        else if (isOwed && last !== undefined && last.state !== "removed") fail(`restart: ${vm.definition.name} has lost its place`);
+        else if (isOwed && last !== undefined && last.state !== "removed" && last.state !== "fenced")
+          fail(`restart: ${vm.definition.name} has lost its place`);
         else lastNodeIds.delete(vm.id);
       }
     };

@@ -11,7 +11,7 @@ import { groupImageCopies } from "../../model/image/image.ts";
 import { findStaleLock } from "../../model/pool/mount.ts";
 import { needsSource, volumeReference, type Volume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
-import { listDefinitions, type PendingReason, type Vm, listClaimedVms } from "../../model/vm/vm.ts";
+import { listDefinitions, type PendingReason, type Vm, listClaimedVms, type VmDefinition } from "../../model/vm/vm.ts";
 import { compareHaOrder } from "../../scheduler/items.ts";
 import { viewAfterFailure } from "../../scheduler/tolerance/after-failure.ts";
 import { planPlacements } from "../../scheduler/plan.ts";
@@ -119,10 +119,15 @@ export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
   code: "ha-off" | "local-disk" | "replica" | "not-running" | "image" | "quorum" | "storage" | "no-proof" | "locked";
 }
 
-/** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
+/** A failover starts the definition that last ran, with any disk that is being hot-plugged. */
+function listFailoverDefinitions({ definition, fallbackDefinition, plugging }: Vm): VmDefinition[] {
+  return listDefinitions({ definition: fallbackDefinition ?? definition, ...(plugging && { plugging }) });
+}
+
+/** Finds an obstacle that holds on every node. */
 export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
   if (vm.instance !== undefined) return { code: "ha-off", fate: "stays-down", why: "HA does not apply in a cloud" };
-  const definitions = listDefinitions(vm);
+  const definitions = listFailoverDefinitions(vm);
   if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is disabled for this VM" };
   for (const definition of definitions) {
     const pool = findLocalPool(view, definition);
@@ -151,7 +156,7 @@ export function failoverObstacles(
       return state === "ready" && (nodeId === null || (node !== undefined && !gone.has(nodeId) && isResponsive(node)));
     };
     const findLostImage = (vm: Vm): string | undefined =>
-      listDefinitions(vm)
+      listFailoverDefinitions(vm)
         .flatMap(({ disks }) => disks)
         .find((disk) => {
           if (disk.source === null || parseImageName(disk.source) === null || !needsSource(view, vm, disk)) return false;

@@ -142,10 +142,9 @@ function keepsItsVms(node: Node | undefined): boolean {
   return node?.state === "ready" || node?.state === "disabled";
 }
 
-/** Members that their booked node has refused must not hold each other there. */
-function listMemberNodes(vm: Vm): string[] {
-  const booked = vm.booking === undefined || vm.pendingReasons.length > 0 ? [] : [vm.booking];
-  return [...listClaims(vm), ...booked].map(({ nodeId }) => nodeId);
+function listMemberNodes({ target }: Policy, vm: Vm): string[] {
+  const isLoose = vm.booking?.isRefused === true && target.kind === "vms" && target.rule === "same-node";
+  return [...listClaims(vm), ...(vm.booking === undefined || isLoose ? [] : [vm.booking])].map(({ nodeId }) => nodeId);
 }
 
 /** The nodes on which other members are staying, for a policy between VMs. Empty for other policies. */
@@ -156,7 +155,7 @@ export function otherMemberNodes(view: PolicyView, policy: Policy, vm: Vm, where
     if (id === vm.id) continue;
     const moved = where?.get(id);
     const other = view.vms.get(id);
-    const held = moved === undefined ? (other === undefined ? [] : listMemberNodes(other)) : [moved];
+    const held = moved === undefined ? (other === undefined ? [] : listMemberNodes(policy, other)) : [moved];
     for (const nodeId of held) if (nodeId !== null && keepsItsVms(view.nodes.get(nodeId))) nodes.add(nodeId);
   }
   return nodes;

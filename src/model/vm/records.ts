@@ -203,4 +203,6 @@ export interface Booking {
   /** Their names, once for each. */
   hostDevices?: string[];
   hugePagesMib?: number;
+  /** The node does not suit the VM at present, so the booking does not tie its same-node group there. */
+  isRefused?: true;
 }

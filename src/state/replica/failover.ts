@@ -23,6 +23,7 @@ import { toCopyUse } from "../../model/volume/uses.ts";
 import { isWritten } from "../../model/volume/volume.ts";
 import { listDataDisks } from "../../model/volume/data-disks.ts";
 import { GIVEN_UP, HAS_DATA } from "../volume/content.ts";
+import { withdrawLocalChanges } from "../vm/local-changes.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
 export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"vm.fail-over">): CommandResult {
@@ -76,7 +77,8 @@ export function promote(tx: Transaction, { vmId, revision }: Command<"replica.pr
 }
 
 /** The volumes keep their ids and get the replica's files. The scheduler then starts the VM on its new home node. */
-export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): void {
+export function switchToReplica(tx: Transaction, stranded: Vm, point: RecoveryPoint): void {
+  const vm = withdrawLocalChanges(tx, stranded);
   const lossMs = computeLossMs(requireReplica(tx, vm.id), tx.atMs) ?? 0;
   const copies = new Map<string, Volume>();
   const missing: string[] = [];

@@ -28,8 +28,12 @@ export function onClaimEnded(tx: Transaction, after: Vm, why: Message, cause: Me
 /** Fails the start that has tried a new definition, although the VM starts again. That start may have ended in this command already. */
 export function failTrial(tx: Transaction, { id, definition }: Vm, why: Message): void {
   const error: StoredError = { code: CHANGE_FAILED, message: why, hint: msg("change-pending-again", { vm: definition.name }) };
-  for (const task of tx.listOpenTasks(id))
-    if (isStartTask(task) && findPlaceJob(task)?.state !== "waiting") updateTask(tx, task, { kind: "claim-ended", again: false, error });
+  for (const task of tx.listOpenTasks(id).filter(isStartTask))
+    updateTask(
+      tx,
+      task,
+      findPlaceJob(task)?.state === "waiting" ? { kind: "abandoned", error } : { kind: "claim-ended", again: false, error },
+    );
   for (const task of tx.writtenRows("tasks"))
     if (task.object.id === id && isStartTask(task) && task.state === "failed") tx.put("tasks", task.id, { ...task, error });
 }

@@ -8,7 +8,7 @@ import { formatCauses } from "../../base/text/words.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { Node } from "../../model/node/node.ts";
 import { getNodeLimits, nodeUsage } from "../../model/placement/capacity.ts";
-import { checkPlacement } from "../../model/placement/constraints.ts";
+import { checkPlacement, findLocalDefinition } from "../../model/placement/constraints.ts";
 import { chooseCpus, isPinned, listPinnedCpus } from "../../model/placement/cpu-pinning.ts";
 import { toBooking, withoutBooking } from "../../model/placement/holds.ts";
 import { listRejections } from "../../model/placement/rejections.ts";
@@ -86,17 +86,21 @@ export function dropNeedlessBooking(tx: Transaction, vmId: string): void {
 
 function needsBooking(tx: Transaction, vm: Vm, { nodeId }: Booking): boolean {
   if (vm.instance !== undefined || tx.get("nodes", nodeId)?.state === "removed" || !isToRunAgain(tx, vm)) return false;
-  // A replica whose files cannot be merged must not keep other VMs from failing over to its node.
-  if (vm.claim === null) return tx.get("diskReplicas", vm.id)?.failover?.isStuck !== true;
+  if (vm.claim === null) {
+    // A replica whose files cannot be merged must not keep other VMs from failing over to its node.
+    if (tx.get("diskReplicas", vm.id)?.failover?.isStuck === true) return false;
+    // When a failed node returns, restart priorities decide among the VMs that could have run elsewhere.
+    const { outage, shutdown } = tx.requireCluster();
+    return tx.get("nodes", nodeId)?.state !== "fenced" || (outage ?? shutdown ?? findLocalDefinition(tx.state, vm)) !== undefined;
+  }
   // Its guest has ignored the request to shut down. If it still does so, the end of its claim books a place.
   if (vm.state !== "shutdown" && getGuest(vm).shutdownTimedOutAtMs !== undefined && tx.listOpenTasks(vm.id).length === 0) return false;
   if (vm.restartsAfterStop === true || vm.desired.power === "off") return true;
-  // It is about to follow its same-node group.
-  const isLeaving = tx.get("nodes", vm.claim.nodeId)?.drain !== undefined && vm.claim.nodeId !== nodeId;
-  return isLeaving && vm.migration?.claim.nodeId !== nodeId;
+  // It leaves a drained node with its same-node group.
+  return tx.get("nodes", vm.claim.nodeId)?.drain !== undefined && vm.claim.nodeId !== nodeId;
 }
 
-/** The first VM of a `must` same-node group that leaves a drained node books the place of the others. */
+/** The first VM of a `must` same-node group that leaves a drained node books the place of all, which also outlasts an aborted migration. */
 export function bookCompanions(tx: Transaction, { before, after }: Change<Vm>): void {
   if (before === undefined || after === undefined || after.claim === null) return;
   const getTargetId = ({ migration, booking }: Vm): string => (migration?.phase === "incoming" ? migration.claim : booking)?.nodeId ?? "";
@@ -105,7 +109,10 @@ export function bookCompanions(tx: Transaction, { before, after }: Change<Vm>): 
   const reserved = new Reservations();
   reserved.addExpected(tx.state, before, node);
   // The state does not show this command yet, so a policy would still tie them to no node.
-  for (const { id } of listDrainedCompanions(tx.state, before)) {
+  const companions = listDrainedCompanions(tx.state, before);
+  if (companions.length > 0 && after.booking === undefined)
+    tx.putVm({ ...after, booking: toBooking(after, node.id, after.migration?.claim.cpus) });
+  for (const { id } of companions) {
     const companion = tx.requireVm(id);
     const free = { ...companion, homeNodeId: null };
     const booking = companion.booking?.nodeId === node.id ? null : tryBooking(tx, free, node, reserved);
@@ -116,7 +123,7 @@ export function bookCompanions(tx: Transaction, { before, after }: Change<Vm>): 
 /** The VMs whose reason to run again, or whose booked node, this change may have ended. */
 export function listAffectedByNode(tx: Transaction, { key, before, after }: Change<Node>): string[] {
   const isSame = before?.drain === after?.drain && before?.restarting === after?.restarting;
-  if (isSame && after?.state !== "removed") return [];
+  if (isSame && (before?.state === after?.state || (after?.state !== "removed" && after?.state !== "fenced"))) return [];
   const { claimsByNode, bookingsByNode } = tx.state;
   return [...new Set([...listEvicted(before), ...(claimsByNode.get(key) ?? []), ...(bookingsByNode.get(key) ?? [])])].toSorted();
 }

@@ -1,7 +1,7 @@
 /** A failover cannot take along the local files and devices that a VM was only about to get. On another node, their names mean other data. */
 import { listNames, msg } from "../../model/messages/message.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
-import { diffDefinitions } from "../../model/vm/validate.ts";
+import { diffDefinitions, isDeepEqual } from "../../model/vm/validate.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { findAttachedVolume } from "../../model/volume/volume.ts";
@@ -18,7 +18,7 @@ export function withdrawLocalChanges(tx: Transaction, vm: Vm): Vm {
     !definition.disks.some(({ source, volumeId }) => (isOwnDisk(disk) ? volumeId === disk.volumeId : source === disk.source)) &&
     !(isOwnDisk(disk) && findAttachedVolume(tx.state, vm.id, disk)?.state === "planned");
   const targets = next.disks.filter(isLeftBehind).map(({ target }) => target);
-  const losesBoot = isLocal({ boot: next.boot, disks: [] });
+  const losesBoot = !isDeepEqual(next.boot, definition.boot) && isLocal({ boot: next.boot, disks: [] });
   if (targets.length === 0 && !losesBoot) return vm;
   const disks = next.disks.flatMap((disk) => (isLeftBehind(disk) ? definition.disks.filter(({ target }) => target === disk.target) : disk));
   const bootOrder = next.bootOrder?.filter((entry) => !targets.includes(entry) || disks.some(({ target }) => target === entry));

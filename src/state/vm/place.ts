@@ -8,7 +8,7 @@ import { precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
-import { verifyPlacement } from "../../model/placement/constraints.ts";
+import { verifyPlacement, checkPlacement } from "../../model/placement/constraints.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -26,6 +26,8 @@ import { Reservations } from "../../model/placement/reservations.ts";
 import { withoutBooking } from "../../model/placement/holds.ts";
 import { tryBooking } from "./bookings.ts";
 import { fallBack } from "./transitions.ts";
+import { withdrawLocalChanges } from "./local-changes.ts";
+import type { Booking } from "../../model/vm/records.ts";
 
 type Placement = Command<"vm.place">["placements"][number];
 type Rejection = Command<"vm.place">["rejections"][number];
@@ -100,8 +102,9 @@ function placeOnNode(tx: Transaction, placement: Placement, batch: Batch): { cod
   };
   const isFailover = vm.state === "recovering";
   const failover = isFailover && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
+  const moved = (vm.homeNodeId ?? nodeId) === nodeId ? vm : withdrawLocalChanges(tx, vm);
   const placed = grantClaim(
-    { ...withoutBooking(vm), ...batch.recordDecision(vm), homeNodeId: nodeId, pendingReasons: [], failover },
+    { ...withoutBooking(moved), claim: null, ...batch.recordDecision(vm), homeNodeId: nodeId, pendingReasons: [], failover },
     claim,
   );
   if (isFailover) tx.emit("failover.planned", vmId, vm.definition.name, msg("failover-planned", { node: node.name, generation }), nodeId);
@@ -128,9 +131,16 @@ function applyRejection(tx: Transaction, rejection: Rejection, batch: Batch): "i
   const details = pendingReasons.map(({ detail }) => detail);
   // Its booked node has failed, or no longer suits it. Another one may suit the definition that last ran.
   if (vm.fallbackDefinition !== undefined) tx.putVm(fallBack(tx, row, joinMessages(details, "; ")));
-  else tx.putVm({ ...row, pendingReasons });
+  else tx.putVm({ ...row, pendingReasons, ...(vm.booking && { booking: judgeBooking(tx, vm, vm.booking) }) });
   tx.emit("vm.pending", vm.id, vm.definition.name, joinMessages(details, "; "));
   return "waiting";
+}
+
+function judgeBooking(tx: Transaction, vm: Vm, { isRefused: _, ...booking }: Booking): Booking {
+  const rejection = checkPlacement(tx.state, vm, tx.requireNode(booking.nodeId), { usage: tx.state.usage });
+  // It waits for its replica, or for its turn.
+  const isWaiting = rejection === null || ["home-node", "start-order", "outage"].includes(rejection.code);
+  return isWaiting ? booking : { ...booking, isRefused: true };
 }
 
 /** The VM, if it is still waiting for a node as it was when the scheduler saw it. */

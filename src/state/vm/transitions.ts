@@ -9,7 +9,7 @@ import { type Claim, listDefinitions, type VmSpec, type Vm, isFailingOver } from
 import { releaseLeases } from "../network/release.ts";
 import { onClaimEnded, failTrial } from "../task/claim-ended.ts";
 import { failMigrationTask } from "../task/migration.ts";
-import { abandonTask, requireTask, updateTask } from "../task/queue.ts";
+import { abandonTask, requireTask, updateTask, enqueue } from "../task/queue.ts";
 import { forgetVolumes, setVolumesPrepared } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { isSaved } from "../../model/vm/memory-image.ts";
@@ -96,7 +96,10 @@ export function releaseVm(tx: Transaction, vm: Vm, requested: ReleaseOutcome): V
 export function fallBack(tx: Transaction, vm: Vm, why: Text): Vm {
   const reason = msg("change-failed", { why });
   tx.emit("vm.changed", vm.id, vm.definition.name, reason);
-  return { ...redefineVm(tx, vm, toProvenSpec(toVolumeRows(tx), vm)), reason };
+  const row = { ...redefineVm(tx, vm, toProvenSpec(toVolumeRows(tx), vm)), reason };
+  failTrial(tx, vm, reason);
+  enqueue(tx, { action: "deploy", vm: row, cause: reason });
+  return row;
 }
 
 /** Gives a VM whose claim has just ended the definition and the place of its next run. */
@@ -110,6 +113,8 @@ function prepareNextRun(tx: Transaction, vm: Vm, claim: Claim, outcome: ReleaseO
   // A guest that was slow to shut down has lost its booking.
   const booking = trial?.fallbackDefinition === undefined ? null : (vm.booking ?? findRestartBooking(tx, { ...vm, claim }, trial));
   if (trial !== undefined && booking !== null) return { ...redefine(trial), booking };
+  if (trial?.fallbackDefinition !== undefined)
+    tx.emit("vm.changed", vm.id, vm.definition.name, msg("change-failed", { why: msg("change-not-placed") }));
   const proven = redefine(toProvenSpec(rows, vm));
   return { ...proven, booking: vm.booking ?? toBooking(proven, claim.nodeId, claim.cpus) };
 }

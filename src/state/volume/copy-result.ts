@@ -34,6 +34,10 @@ import { releaseLeases } from "../network/release.ts";
 import { advanceSwitch, cancelRestart } from "./switch.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import { HAS_DATA } from "./content.ts";
+import { pick } from "../../base/pick.ts";
+import { toStoppedSpec, toTrialSpec } from "../../model/vm/next-run.ts";
+import { diffDefinitions } from "../../model/vm/validate.ts";
+import { toVolumeRows } from "./uses.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -157,10 +161,23 @@ function saveReplacedVolume(tx: Transaction, task: Task, old: Volume, name: stri
   return putTrashSnapshot(tx, task, { id, kind: "volume", source: { id: old.id, name }, config: null, disks });
 }
 
+/** The copy was planned for the VM with its pending changes. If it replaces only the data of its disks, the VM can still fall back from those. */
+function applyPendingChanges(tx: Transaction, vm: Vm, { disks }: VmDestination): Vm {
+  if ((vm.nextDefinition ?? vm.fallbackDefinition) === undefined) return vm;
+  const { definition } = toStoppedSpec(vm);
+  const listIds = (all: readonly DiskDefinition[]): string => all.map(({ target, volumeId }) => `${target} ${volumeId ?? ""}`).join();
+  const isOnlyData =
+    listIds(disks) === listIds(definition.disks) &&
+    diffDefinitions(definition, vm.reservedDefinition ?? definition).every((field) => field === "disks");
+  const applied = redefineVm(tx, vm, isOnlyData ? toTrialSpec(toVolumeRows(tx), vm) : { definition });
+  tx.putVm(applied);
+  return applied;
+}
+
 function completeVm(tx: Transaction, task: Task, destination: VmDestination, copied: readonly CopiedDisk[], nodeId: string | null): void {
   const found = tx.get("vms", destination.vmId);
   if (found === undefined) return;
-  const onHosts = found.instance === undefined ? found : leaveCloud(tx, found);
+  const onHosts = found.instance === undefined ? applyPendingChanges(tx, found, destination) : leaveCloud(tx, found);
   const { vm, disks } = reattachVolumes(tx, onHosts, destination, nodeId);
   const { machine, isNew } = destination;
   // The trash cannot keep a file that is missing, but the VM's replica still has its data.
@@ -193,7 +210,11 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     definition.smbiosUuid = getSystemUuid(vm);
   // The node that an earlier start named may not have the new disks.
   const desired = vm.desired.power === "on" ? { ...vm.desired, nodeId: vm.definedOn ?? null } : vm.desired;
-  const redefined = redefineVm(tx, { ...rebuilt, desired, homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
+  const redefined = redefineVm(
+    tx,
+    { ...rebuilt, desired, homeNodeId: nodeId, definitionRevision: tx.index },
+    { ...pick(vm, ["fallbackDefinition"]), definition },
+  );
   const row: Vm = { ...redefined, rewoundAtMs: tx.atMs };
   tx.putVm(row.state === "failed" ? tx.transitionVm(row, "stopped", msg("disks-replaced", { task: task.id })) : row);
   addVolumes(tx, row);

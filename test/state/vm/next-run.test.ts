@@ -56,12 +56,13 @@ const UNPLANNED: Record<string, (log: CommandLog) => void> = {
 };
 
 for (const [name, end] of Object.entries(UNPLANNED))
-  t.test(`${name} keeps a change pending, and books a place`, async (t) => {
+  t.test(`${name} keeps a change pending`, async (t) => {
     const log = setUp();
     log.running("v", "n1", { disks: [DISK] });
     set(log, "v", { memoryMib: 2_048 });
     end(log);
-    const kept = { claim: null, definition: { memoryMib: 1_024 }, nextDefinition: { memoryMib: 2_048 }, booking: { memoryMib: 1_024 } };
+    const kept = { claim: null, definition: { memoryMib: 1_024 }, nextDefinition: { memoryMib: 2_048 } };
+    t.equal(log.vm("v").booking?.memoryMib, name === "a failover" ? undefined : 1_024, "a place is booked, but not on a failed node");
     t.match(log.vm("v"), kept);
     set(log, "v", { labels: { a: "b" } });
     t.match(log.vm("v"), kept, "a label changes nothing about that");
@@ -136,6 +137,7 @@ t.test("a trial also ends with its node, and if no node takes it", async (t) => 
     log.done("v", "power-off");
     end(log);
     t.match(log.vm("v"), { definition: { cpus: 1 }, nextDefinition: { cpus: 2 }, desired: { power: "on" } }, name);
+    t.match([...log.state.tasks.values()].slice(-2), [{ state: "failed", error: { code: "change-failed" } }, { state: "waiting" }]);
   }
 });
 
@@ -229,4 +231,34 @@ t.test("a node must be able to address a VM's maximum memory", async (t) => {
   for (const id of ["a", "b"]) log.create(id, { maxMemoryMib: 500 * 1_024 });
   log.create("small", { maxMemoryMib: 448 * 1_024 });
   t.match(plan(log, "a", "b", "small"), { a: /^n2$/, b: /^n1: .*39 address bits/, small: /^n1$/ });
+});
+
+t.test("a restart that removes the last local disk stays on its node until that is released", async (t) => {
+  const log = setUp();
+  log.running("v", "n1", { disks: [DISK, { ...diskIn("local"), target: "sda", bus: "sata" }] });
+  set(log, "v", { disks: [DISK] });
+  log.ok(desire("v", "force-restart"));
+  log.report("v", CRASH);
+  t.match(log.place("v", "n2").refused, [{ code: "home-node" }]);
+});
+
+t.test("a pending local volume keeps a crashed VM on its node, and a failover leaves it there", async (t) => {
+  const setUpPending = (): CommandLog => {
+    const log = setUp();
+    log.running("v", "n1", { disks: [DISK] });
+    log.ok({ type: "volume.create", id: "data", name: "data", vdc: "default", pool: "local", nodeId: "n1", sizeBytes: 512, format: "raw" });
+    log.done("data", "create-volume");
+    log.ok({ type: "volume.attach", volumeId: "data", vmId: "v", bus: "sata", readonly: false });
+    set(log, "v", { cpus: 2 });
+    return log;
+  };
+  const crashed = setUpPending();
+  crashed.report("v", CRASH);
+  t.match(crashed.place("v", "n2").refused, [{ code: "home-node" }]);
+  const log = setUpPending();
+  fail(log, "n1");
+  log.place("v", "n2");
+  t.match(log.vm("v"), { claim: { nodeId: "n2" }, nextDefinition: { cpus: 2, disks: { length: 1 } } });
+  t.match(log.state.volumes.get("data"), { vmId: null, nodeId: "n1" });
+  t.same(log.replayed(3), log.state);
 });
