@@ -25,7 +25,7 @@ const STAND_INS: Readonly<Record<string, string>> = {
   "node:dns/promises": "node/none.ts",
   "node:fs": "node/fs.ts",
   "node:fs/promises": "node/fs-promises.ts",
-  "node:http": "node/none.ts",
+  "node:http": "node/http.ts",
   "node:http2": "node/http2.ts",
   "node:https": "node/none.ts",
   "node:net": "node/net.ts",
