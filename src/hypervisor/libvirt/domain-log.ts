@@ -47,7 +47,8 @@ export function parseDomainLog(log: string, { isOfThisBoot }: { isOfThisBoot: bo
   // libvirtd itself ends QEMU with a signal, once the guest has stopped.
   const [beforeSignal = "", afterSignal] = run.split(/^.*: terminating on signal /m);
   const traced = findGuestEnd(beforeSignal.split("\n"));
-  if (traced !== null) return traced;
+  // A host that shuts down asks the guest's agent if there is one, which leaves the same trace as the guest's own decision.
+  if (traced !== null) return traced === DOMAIN_ENDS.poweredOff && !isOfThisBoot ? null : traced;
   const reason = /^\S+ \S+: shutting down, reason=(\w+)$/m.exec(run)?.[1];
   if (reason === "destroyed") return DOMAIN_ENDS.destroyed;
   if (afterSignal === undefined && reason !== "shutdown") return reason === "crashed" ? DOMAIN_ENDS.exited : null;

@@ -22,7 +22,7 @@ interface Portability {
   mayRecall: (node: Node, tx: Transaction, task: Task) => boolean;
 }
 
-/** A late attempt does no harm: it only reads, or publishes its files after the cluster has confirmed it (src/agent/volume/new-file.ts). */
+/** A late attempt does no harm: it needs the disk's lock to write, or publishes its files after the cluster has confirmed it (src/agent/volume/new-file.ts). */
 const ALWAYS = (): boolean => true;
 const ONCE_FENCED = ({ state }: Node): boolean => state === "fenced" || state === "removed";
 

@@ -31,8 +31,10 @@ import { msg } from "../../model/messages/message.ts";
 import { startDeletion } from "../task/volumes.ts";
 import { getCpuNeeds } from "../../model/vm/cpu-model.ts";
 import { getGuest } from "../../model/vm/guest.ts";
+import { dropDeferredPower } from "./deferred-power.ts";
 
 export function suspend(tx: Transaction, { vmId }: Command<"vm.suspend">): CommandResult {
+  dropDeferredPower(tx, vmId);
   const vm = tx.requireVm(vmId);
   const same = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "suspend" && state !== "rolling-back");
   // This is no error, because scripts repeat requests.

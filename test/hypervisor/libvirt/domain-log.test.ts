@@ -39,9 +39,9 @@ t.test("the log tells why a domain has ended", async (t) => {
     t.same(parseDomainLog(toLog(lines), { isOfThisBoot: true }), expected && DOMAIN_ENDS[expected], what);
 });
 
-t.test("after the host's reboot, only a trace shows that the guest has powered off on its own", async (t) => {
+t.test("a power-off before the host's reboot may have been the host's request", async (t) => {
   t.same(parseDomainLog(toLog([BY_LIBVIRT, end("shutdown")]), { isOfThisBoot: false }), null);
-  t.same(parseDomainLog(toLog([...POWER_OFF, end("shutdown")]), { isOfThisBoot: false }), DOMAIN_ENDS.poweredOff);
+  t.same(parseDomainLog(toLog([...POWER_OFF, end("shutdown")]), { isOfThisBoot: false }), null);
 });
 
 t.test("only the log of the domain's own generation counts", async (t) => {

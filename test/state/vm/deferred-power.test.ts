@@ -96,3 +96,13 @@ t.test("a stop keeps a rollback or a clone from starting the VM", async (t) => {
     t.match(log.vm(vmId), STOPPED, vmId);
   }
 });
+
+t.test("a suspension replaces a start that is still waiting", async (t) => {
+  const log = stopping();
+  log.hello(log.vm("v").claim!.nodeId, { actions: ["suspend"] });
+  log.fails("v", "timeout");
+  log.ok(desire("start"));
+  t.equal(log.vm("v").deferredPower, "on");
+  log.ok({ type: "vm.suspend", vmId: "v" });
+  t.equal(log.vm("v").deferredPower, undefined);
+});
