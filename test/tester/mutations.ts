@@ -277,13 +277,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "restore-from-the-second-store.txt",
   },
   "a failed node keeps the slots of its jobs": {
-    edits: [
-      [
-        "state/reactions.ts",
-        "abandonNodeTasks, releaseNodeSlots, ",
-        "abandonNodeTasks, releaseNodeSlots: (...args) => MUTATED || releaseNodeSlots(...args), ",
-      ],
-    ],
+    edits: [["state/task/slots.ts", "const mayReturn = ", "if (MUTATED) return; $&"]],
     causes: "slot",
     script: "slots-of-a-failed-node.txt",
   },
