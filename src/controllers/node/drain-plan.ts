@@ -36,8 +36,12 @@ export function planDrain(view: View, node: Node, options: DrainOptions): DrainS
   const vms = listClaimedVms(view, node.id)
     .filter((vm) => vm.claim?.nodeId === node.id)
     .toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+  const settled = vms.filter(isSettled);
   // Each same-node group is planned in one piece and before the other VMs, which could take the capacity that it needs.
-  const groups = Map.groupBy(vms.filter(isSettled), (vm) => listSameNodePolicies(view, vm)[0]);
+  const groups = Map.groupBy(
+    settled.filter((vm) => !isUnconverged(vm, node)),
+    (vm) => listSameNodePolicies(view, vm)[0],
+  );
   const settledIds = [...groups]
     .toSorted(([a], [b]) => Number(a === undefined) - Number(b === undefined))
     .flatMap(([, members]) => members.map(({ id }) => id));
@@ -46,6 +50,7 @@ export function planDrain(view: View, node: Node, options: DrainOptions): DrainS
   const { moves, blocked } = planMigrations(drained, settledIds, { seed: node.id, keepsDisks: options.keepsDisks === true });
   const moveByVm = new Map(moves.map((move) => [move.vmId, move]));
   const reasonsByVm = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
+  for (const vm of settled) if (isUnconverged(vm, node)) reasonsByVm.set(vm.id, [describeUnconverged(vm)]);
   const evictions = new Evictions(drained, moves);
   return vms.map((vm) => {
     const move = moveByVm.get(vm.id);
@@ -72,6 +77,15 @@ function withDrainingNode(view: View, node: Node): View {
 function isSettled(vm: Vm): boolean {
   const isBusy = (vm.migration ?? vm.diskMove ?? vm.reservedDefinition) !== undefined;
   return isLiveMigratable(vm) && !isBusy && vm.desired.power === "on" && !vm.desired.deleted;
+}
+
+/** Each further attempt of this drain would throttle the guest again. */
+function isUnconverged({ claim }: Vm, { drain }: Node): boolean {
+  return drain !== undefined && (claim?.unconvergedAtMs ?? -Infinity) >= drain.beganMs;
+}
+
+function describeUnconverged({ definition }: Vm): string {
+  return `its migration failed although the guest was throttled; run \`roost vm migrate ${definition.name}\` when it is less busy`;
 }
 
 function isRefused(costs: readonly Cost[]): boolean {

@@ -273,6 +273,8 @@ export interface Claim {
   cpu?: GuestCpu;
   /** When the last reported freeze of the guest ended, by the node's boot clock, so that it is reported only once. */
   thawedAtMs?: number;
+  /** When a migration from this node last failed although it had throttled the guest heavily. Wall clock, ms. */
+  unconvergedAtMs?: number;
   /** It follows a live migration. See `getGuest` and `updateGuest`. */
   guest?: Guest;
 }

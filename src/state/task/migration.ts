@@ -8,6 +8,8 @@ import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask, enqueue, withDecision } from "./queue.ts";
 import { deleteMigratedFiles } from "../volume/copy-rows.ts";
 
+const HEAVY_THROTTLE_PERCENT = 50;
+
 /** The VM's unfinished migration task. A VM has at most one. */
 export function findMigrationTask(tx: Transaction, vmId: string): Task | undefined {
   return tx.listOpenTasks(vmId).find((task) => task.action === "migrate");
@@ -53,6 +55,11 @@ export function completeMigrationTask(tx: Transaction, vm: Vm, downtimeMs?: numb
   const outcome = { ok: true as const, ...(downtimeMs !== undefined && { result: { downtimeMs } }) };
   updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome, steps: [] });
   deleteMigratedFiles(tx, task);
+}
+
+/** True if the source has last reported a throttle at which another attempt would cost the guest more than it is likely to gain. */
+export function isMigrationThrottled(tx: Transaction, vmId: string): boolean {
+  return (findDispatchedJob(tx, vmId)[1]?.progress?.throttlePercent ?? 0) >= HEAVY_THROTTLE_PERCENT;
 }
 
 /** The VM stays on its source. If the migration was cancelled, the task has already finished. */

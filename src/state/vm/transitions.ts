@@ -8,7 +8,7 @@ import type { Proof } from "../../model/ha/proof.ts";
 import { type Claim, listDefinitions, type VmSpec, type Vm, isFailingOver } from "../../model/vm/vm.ts";
 import { releaseLeases } from "../network/release.ts";
 import { onClaimEnded, failTrial } from "../task/claim-ended.ts";
-import { failMigrationTask } from "../task/migration.ts";
+import { failMigrationTask, isMigrationThrottled } from "../task/migration.ts";
 import { abandonTask, requireTask, updateTask, enqueue } from "../task/queue.ts";
 import { forgetVolumes, setVolumesPrepared } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
@@ -50,8 +50,9 @@ export function abandonMigration(tx: Transaction, vm: Vm, why: Message): Vm {
   tx.emit("vm.migration", vm.id, vm.definition.name, msg("migration-aborted", { why }), migration.claim.nodeId);
   const to = tx.get("nodes", migration.claim.nodeId)?.name ?? migration.claim.nodeId;
   const reason = msg("migration-to-node-aborted", { node: to, why });
+  const claim = vm.claim !== null && isMigrationThrottled(tx, vm.id) ? { ...vm.claim, unconvergedAtMs: tx.atMs } : vm.claim;
   failMigrationTask(tx, vm.id, reason);
-  return { ...vm, reason, migration: { ...migration, phase: "aborting", why } };
+  return { ...vm, claim, reason, migration: { ...migration, phase: "aborting", why } };
 }
 
 export function withoutMigration(vm: Vm): Vm {

@@ -104,6 +104,26 @@ t.test("a drain keeps to its parallel limit across leader changes, until the nod
   t.match(node(), { state: "maintenance", drain: { done: true, blocked: [] } });
 });
 
+t.test("a migration that has throttled its guest in vain is not repeated, even by a new leader", async (t) => {
+  for (const [throttlePercent, allowRestart] of [
+    [99, false],
+    [99, true],
+    [20, false],
+  ] as const) {
+    const { log, leader, say, fails, drain, moving, node, vm } = cluster(1);
+    await drain({ allowRestart });
+    await reconcileAll(leader(), 1);
+    const progress = { what: "memory", done: 1, total: 2, unit: "bytes", throttlePercent } as const;
+    await say("n1", { type: "task.progress", taskId: log.head("v0").id, path: "0", attempt: 1, nodeId: "n1", steps: [], progress });
+    await fails("v0");
+    await reconcileAll(leader(), 1);
+    t.same(moving(), throttlePercent === 20 ? ["v0"] : []);
+    t.equal(vm("v0").desired.power, allowRestart ? "off" : "on");
+    if (throttlePercent === 20 || allowRestart) continue;
+    t.match(node().drain?.blocked, [{ name: "v0", reasons: [/was throttled; run `roost vm migrate v0`/, /--allow-restart/] }]);
+  }
+});
+
 t.test("a failed migration is reported, and retried after a delay", async (t) => {
   const { leader, fails, moves, drain, moving, node, time } = cluster(1);
   const service = leader();
