@@ -12,10 +12,13 @@ const MIGRATION_MS = 240_000;
 t.setTimeout(600_000);
 t.test("a migration that does not converge gives up, or finishes with a longer downtime", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "busy", 2);
-  await writeFile(join(cluster.lab.sharedDir, "memory.img"), memoryGuestDisk(3, 2));
-  await cluster.must(["vm", "create", "-f", "-", "--wait"], { input: guestDefinition("busy", "shared/memory.img") });
+  // Without KVM, QEMU 7.2 misses writes to pages that stay in its TLB, so the guest rewrites far more than fit there.
+  await writeFile(join(cluster.lab.sharedDir, "memory.img"), memoryGuestDisk(48, 40));
+  await cluster.must(["vm", "create", "-f", "-", "--wait"], {
+    input: guestDefinition("busy", "shared/memory.img").replace("16MiB", "64MiB"),
+  });
   const { node } = await cluster.vm("busy");
-  const settings = { migrateMibps: "1", migrateDowntimeMs: "10ms", migrateMaxDowntimeMs: "20ms", migrateThrottleTimeoutMs: "10s" };
+  const settings = { migrateMibps: "8", migrateDowntimeMs: "10ms", migrateMaxDowntimeMs: "20ms", migrateThrottleTimeoutMs: "10s" };
   for (const [key, value] of Object.entries(settings)) await cluster.must(["settings", "set", `vm.${key}`, value]);
 
   const failed = await cluster.roost(["vm", "migrate", "busy", "--wait"], { timeoutMs: MIGRATION_MS });
