@@ -48,8 +48,8 @@ async function dies(t: Tap, cluster: Cluster, victim: LabNode, who: string): Pro
   t.comment(`${who} killed → all of ${names.join(", ")} listed as running elsewhere: ${Date.now() - killedAtMs} ms`);
   t.match(
     await cluster.json<object>(["vm", "show", changed]),
-    { definition: { cpus: 2 }, restartPendingFields: [] },
-    "it has what waited for its restart",
+    { definition: { cpus: 1 }, restartPendingFields: ["cpus"] },
+    "it runs as before, and its change is still pending",
   );
   for (const vm of after) {
     t.same(

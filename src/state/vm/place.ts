@@ -104,7 +104,7 @@ function placeOnNode(tx: Transaction, placement: Placement, batch: Batch): { cod
   const failover = isFailover && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
   const moved = (vm.homeNodeId ?? nodeId) === nodeId ? vm : withdrawLocalChanges(tx, vm);
   const placed = grantClaim(
-    { ...withoutBooking(moved), claim: null, ...batch.recordDecision(vm), homeNodeId: nodeId, pendingReasons: [], failover },
+    { ...withoutBooking(moved), claim: vm.claim, ...batch.recordDecision(vm), homeNodeId: nodeId, pendingReasons: [], failover },
     claim,
   );
   if (isFailover) tx.emit("failover.planned", vmId, vm.definition.name, msg("failover-planned", { node: node.name, generation }), nodeId);

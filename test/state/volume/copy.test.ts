@@ -368,7 +368,7 @@ t.test("a running VM is not stopped for a rollback if it could not start again",
   run(log, snapshot("s"));
   const id = request(log, rollback("s"));
   dispatch(log, id);
-  log.ok({ type: "node.enable", nodeId: "n2", enabled: false });
+  log.hello("n2", { memoryMib: 512 });
   answer(log, id);
   t.match(worded(task(log, id)), { state: "failed", error: { message: /no node could start VM v again/ } });
   t.match([log.vm("v").state, log.state.tasksByObject.get("v")], ["running", undefined]);
