@@ -144,16 +144,16 @@ const haReserveFilter: Filter = {
 
 /**
  * The members of the VM's `must` same-node groups that it must not be placed without: those that leave a drained node with it, and those that are
- * down with it. One that no node could take, such as one whose disks are on the failed node, does not keep the others down.
+ * down with it, and planned with it. One that no node could take, such as one whose disks are on the failed node, does not keep the others down.
  */
 export function listBoundCompanions(context: FilterContext, vm: Vm, where = context.where): Vm[] {
   const { view } = context;
-  const isReturning = ({ claim, state, booking }: Vm): boolean =>
-    claim === null && (state === "recovering" || (state === "pending" && booking !== undefined));
+  const isReturning = ({ state, booking }: Vm): boolean =>
+    context.request.kind === "recover" || (state === "pending" && booking !== undefined);
   const drained = listDrainedCompanions(view, vm, where);
   if (drained.length > 0 || !isReturning(vm)) return drained;
   const hasNode = (other: Vm): boolean => [...view.nodes.values()].some((node) => runStaticFilters(context, other, node) === null);
-  return listCompanions(view, vm, where).filter((other) => isReturning(other) && hasNode(other));
+  return listCompanions(view, vm, where).filter((other) => isReturning(other) && context.request.vms.includes(other.id) && hasNode(other));
 }
 
 function checkGroup(context: FilterContext, vm: Vm, node: Node): Rejection | null {

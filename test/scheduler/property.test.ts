@@ -13,6 +13,7 @@ import { planPlacements, solve } from "../../src/scheduler/plan.ts";
 import { countReasons } from "../../src/scheduler/explain/pending-reasons.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
 import { poolStatus, testNode, testPool, testView, testVm } from "../support/cluster/builders.ts";
+import { listCompanions } from "../../src/model/placement/same-node.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 4_711);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 400);
@@ -79,6 +80,8 @@ t.test("plans never overcommit a node, and are deterministic", async (t) => {
     for (const { vmId } of found.rejections) {
       const vm = after.get(vmId)!;
       if (vm.desired.hold || (request.kind === "start" && vm.claim !== null) || (request.kind === "migrate" && vm.claim === null)) continue;
+      // A same-node group fails over whole, or waits.
+      if (request.kind === "recover" && listCompanions(now, vm).some(({ id }) => request.vms.includes(id))) continue;
       const left = [...view.nodes.values()].filter(
         (node) =>
           checkPlacement(now, vm, node, { usage, inFlight: request.inFlight }) === null &&

@@ -4,9 +4,11 @@ import { getGuest } from "../../model/vm/guest.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { SLOW_SHUTDOWN_MS } from "./reports.ts";
 import { getSnapshotParams } from "../../model/task/cloud-tasks.ts";
 import { findCopyTask } from "../task/volumes.ts";
+
+/** How long a guest may take to act on a request to shut down or reboot, for example while it installs updates. */
+export const SLOW_SHUTDOWN_MS = 3_600_000;
 
 export type Power = NonNullable<Vm["deferredPower"]>;
 

@@ -99,7 +99,7 @@ function toError(tx: Transaction, { vm, request, operation }: Overlap): RoostErr
   if (operation === "deleting" && POWER_REQUESTS.includes(request))
     return new RoostError({ kind: "precondition", code: "vm-being-deleted", reason: error.message, legal: [] });
   const code = OWN_CODES[request]?.[operation];
-  return code === undefined ? error : precondition(code, error.message, error.hint);
+  return code === undefined ? error : new RoostError({ kind: "precondition", code, reason: error.message }, error.hint);
 }
 
 function describeRefusal(tx: Transaction, vm: Vm, operation: VmOperation): RoostError {

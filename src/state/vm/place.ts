@@ -27,7 +27,7 @@ import { withoutBooking } from "../../model/placement/holds.ts";
 import { tryBooking } from "./bookings.ts";
 import { fallBack } from "./transitions.ts";
 import { withdrawLocalChanges } from "./local-changes.ts";
-import type { Booking } from "../../model/vm/records.ts";
+import { getNodeLimits, nodeUsage } from "../../model/placement/capacity.ts";
 
 type Placement = Command<"vm.place">["placements"][number];
 type Rejection = Command<"vm.place">["rejections"][number];
@@ -131,16 +131,26 @@ function applyRejection(tx: Transaction, rejection: Rejection, batch: Batch): "i
   const details = pendingReasons.map(({ detail }) => detail);
   // Its booked node has failed, or no longer suits it. Another one may suit the definition that last ran.
   if (vm.fallbackDefinition !== undefined) tx.putVm(fallBack(tx, row, joinMessages(details, "; ")));
-  else tx.putVm({ ...row, pendingReasons, ...(vm.booking && { booking: judgeBooking(tx, vm, vm.booking) }) });
+  else tx.putVm(reviewBooking(tx, { ...row, pendingReasons }));
   tx.emit("vm.pending", vm.id, vm.definition.name, joinMessages(details, "; "));
   return "waiting";
 }
 
-function judgeBooking(tx: Transaction, vm: Vm, { isRefused: _, ...booking }: Booking): Booking {
-  const rejection = checkPlacement(tx.state, vm, tx.requireNode(booking.nodeId), { usage: tx.state.usage });
+/** For a VM that the scheduler has refused. If its node has shrunk, the bookings there would keep each other from starting, so they end. */
+function reviewBooking(tx: Transaction, vm: Vm): Vm {
+  if (vm.booking === undefined) return vm;
+  const { isRefused: _, ...booking } = vm.booking;
+  const node = tx.requireNode(booking.nodeId);
+  const { code = "" } = checkPlacement(tx.state, vm, node, { usage: tx.state.usage }) ?? {};
   // It waits for its replica, or for its turn.
-  const isWaiting = rejection === null || ["home-node", "start-order", "outage"].includes(rejection.code);
-  return isWaiting ? booking : { ...booking, isRefused: true };
+  if (["", "home-node", "start-order", "outage"].includes(code)) return { ...vm, booking };
+  const used = nodeUsage(tx.state.usage, node.id);
+  const limits = getNodeLimits(node, tx.settings, used.exclusiveCpus);
+  const isOverbooked =
+    (code === "memory" && used.memoryMib > limits.memoryMib) ||
+    (code === "cpus" && used.cpus > limits.cpus) ||
+    ["pinning", "host-device-in-use", "huge-pages"].includes(code);
+  return isOverbooked ? withoutBooking(vm) : { ...vm, booking: { ...booking, isRefused: true } };
 }
 
 /** The VM, if it is still waiting for a node as it was when the scheduler saw it. */

@@ -16,9 +16,7 @@ import { onImageObsolete, onSaved } from "./suspend.ts";
 import { onDiskMoveResumed, onDisksSwitched } from "../volume/disk-transfer.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import { pick } from "../../base/pick.ts";
-
-/** How long a guest may take to act on a request to shut down or reboot, for example while it installs updates. */
-export const SLOW_SHUTDOWN_MS = 3_600_000;
+import { SLOW_SHUTDOWN_MS } from "./deferred-power.ts";
 
 const LOCKED_RETRY_MIN_MS = 1_000;
 const LOCKED_RETRY_MAX_MS = 5_000;

@@ -23,7 +23,7 @@ t.test("an unavailable node is a pending reason only if it could otherwise run t
     const { rejections } = planPlacements(view, { vms: ["a"], mode: "batch", kind: "start", scoring: null }, "s");
     return rejections[0]?.reasons.map(({ code, nodes: count }) => `${count} ${code}`);
   };
-  t.same(reasons("n1"), ["2 policy", "1 memory"], "n1 is away, and not in the zone either");
+  t.same(reasons("n1"), ["1 memory", "2 policy"], "n1 is away, and not in the zone either");
   t.same(reasons("n3"), ["1 node-not-ready", "2 policy"], "the only one in the zone is away: that is why it waits");
   t.end();
 });

@@ -118,7 +118,7 @@ function survives(view: View, lost: readonly string[]): boolean {
   const fits = (vm: Vm, node: (typeof living)[number]): boolean => {
     const info = node.info!;
     const all = [vm, ...[...where].filter(([, id]) => id === node.id).map(([id]) => view.vms.get(id)!)];
-    const most = (of: "memoryMib" | "cpus") => (one: Vm) => Math.max(one.definition[of], one.nextDefinition?.[of] ?? 0);
+    const most = (of: "memoryMib" | "cpus") => (one: Vm) => one.definition[of];
     const memory = all.map(most("memoryMib")).reduce((sum, one) => sum + one);
     const cpus = all.map(most("cpus")).reduce((sum, one) => sum + one);
     if (memory > info.memoryMib || (ratio > 0 && cpus > info.cpus * ratio)) return false;

@@ -262,3 +262,17 @@ t.test("a pending local volume keeps a crashed VM on its node, and a failover le
   t.match(log.state.volumes.get("data"), { vmId: null, nodeId: "n1" });
   t.same(log.replayed(3), log.state);
 });
+
+t.test("bookings on a node that has shrunk do not keep each other from starting", async (t) => {
+  const log = setUp(1);
+  for (const id of ["a", "b"]) log.running(id, "n1", { memoryMib: 2_048 });
+  for (const id of ["a", "b"]) log.report(id, CRASH);
+  log.hello("n1", { memoryMib: 3_000 });
+  const reasons = [{ code: "memory", nodes: 1, detail: "n1: full" }];
+  log.ok({
+    type: "vm.place",
+    placements: [],
+    rejections: ["a", "b"].map((vmId) => ({ vmId, generation: log.vm(vmId).generation, reasons })),
+  });
+  t.same(log.place("a", "n1").ids, ["a"]);
+});
