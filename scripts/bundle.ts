@@ -61,7 +61,7 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
   const baked = join(work, "roost");
   createExecutable(baked, { node: baseNode(work), main, config: { ...config.sea, assets } });
   // Copy and rename, so that a running roost keeps its file and a failed build leaves the last good one. The copy also saves memory:
-  // postject writes the file in one huge write, which leaves such large pages in the page cache that every process is charged about
+  // Node writes the file in one huge write, which leaves such large pages in the page cache that every process is charged about
   // 18 MB more resident memory than it touches.
   const fresh = `${options.out}.new`;
   copyFileSync(baked, fresh);
@@ -71,7 +71,7 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
 }
 
 /**
- * Builds a directory that Node 24 runs on any system. Its script loads the dependencies that npm installs, which have each system's native
+ * Builds a directory that Node 26 runs on any system. Its script loads the dependencies that npm installs, which have each system's native
  * addons. It has only the assets and the thread that client commands use.
  */
 async function buildPortable(options: BuildOptions): Promise<void> {
@@ -102,7 +102,7 @@ async function bundle(entry: string, out: string, { version = VERSION }: BuildOp
     metafile: true,
     bundle: true,
     platform: "node",
-    target: "node24",
+    target: "node26",
     format: "cjs",
     // Stack traces still show method names, which make up most frames. keepNames would redefine the other names each time a function is
     // created, costing 6% of an agent's CPU time. Not minifying them would cost every process 2 MB.

@@ -33,7 +33,7 @@ const ARCHITECTURES: Readonly<Record<string, { deb: string; qemu: string }>> = {
 /** What a host needs to run VMs. libvirt-daemon-system brings virtlogd, without which the logs of serial consoles grow without bound. */
 const DEPENDS = ["libvirt-daemon-system", "libvirt-clients", "qemu-utils", "dnsmasq-base", "nftables", "iproute2", "kmod", "curl"];
 /** What Node and the native addons are linked with. */
-const LIBRARIES = ["libc6 (>= 2.36)", "libgcc-s1", "libstdc++6"];
+const LIBRARIES = ["libatomic1", "libc6 (>= 2.36)", "libgcc-s1", "libstdc++6"];
 const RECOMMENDS = [
   "ca-certificates",
   "openssh-client",

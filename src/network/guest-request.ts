@@ -73,7 +73,7 @@ function sendGet(socket: Socket, path: string): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
     const target = { host: socket.remoteAddress, port: socket.remotePort, path, headers: { "user-agent": "roost" } };
     // Node rejects a socket on which data is already waiting, but a minimal server such as `nc -l` responds without reading the request.
-    const createConnection = (): Duplex => Duplex.from({ readable: socket, writable: socket });
+    const createConnection = (): Duplex => Duplex.from({ readable: socket, writable: socket } as unknown as Duplex);
     get({ ...target, createConnection, maxHeaderSize: MAX_HEADER_BYTES }, resolve)
       .on("error", reject)
       // An endless series of 1xx responses would keep the parser busy until the timeout.

@@ -12,7 +12,7 @@ t.test("a SAN under KVM", async (t) => {
   const h1 = await cluster.createHost(1);
   const h2 = await cluster.createHost(2);
   const [san] = await Promise.all([
-    San.boot((await connect(lab, "san", 0)).network, lab.subnet, 2_048),
+    connect(lab, "san", 0).then(({ network }) => San.boot(network, lab.subnet, 2_048)),
     cluster.powerOn(h1),
     cluster.powerOn(h2),
   ]);

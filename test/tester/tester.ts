@@ -42,7 +42,7 @@ export function explore(openTestbed: OpenTestbed, seed: number, steps: number, m
     if (storeSetup.every((line) => run.testbed.canRun(line))) yield* storeSetup;
     const generator = new Generator(run, seed, missing);
     const isCovered = (): boolean => missing !== undefined && [...missing].every((method) => run.accepted.has(method));
-    for (let count = 0; count < steps && !isCovered();) for (const line of generator.next()) yield ((count++, line));
+    for (let count = 0; count < steps && !isCovered();) for (const line of generator.next()) yield (count++, line);
   });
 }
 

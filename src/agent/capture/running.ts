@@ -188,7 +188,7 @@ export class RunningCapture {
       }
     });
     // A guest that is waiting for space must not also wait for the reader.
-    context.signal.addEventListener("abort", () => void finish(), { once: true });
+    context.signal.addEventListener("abort", () => runInBackground("finishing a capture", finish()), { once: true });
     context.request.step("disks captured", "without pausing the guest");
     const { backup, hadIoError } = started;
     if (backup !== null) this.#watch(backup.id, new Set(live.map(getScratchPool)), hadIoError);

@@ -11,7 +11,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { systemClock } from "../../base/clock.ts";
 import { asRoostError, assert } from "../../base/errors.ts";
-import { markHandled } from "../../base/failures.ts";
+import { markHandled, runInBackground } from "../../base/failures.ts";
 import { joinHostPort } from "../../base/host-port.ts";
 import { ConnectionLimits, UNAUTHENTICATED } from "../../base/rpc/connection-limits.ts";
 import { certificateNodeId } from "../../base/rpc/peer-certificate.ts";
@@ -197,7 +197,12 @@ async function spread({ socketPath, targets }: RoleOf<"spread">, scope: Scope): 
       done();
     });
   };
-  await listenLocal(socketPath, scope, (local) => void queue.run(() => new Promise<void>((done) => forward(local, done))));
+  await listenLocal(socketPath, scope, (local) =>
+    runInBackground(
+      "forwarding a connection",
+      queue.run(() => new Promise<void>((done) => forward(local, done))),
+    ),
+  );
 }
 
 function exchangeHeartbeats(socket: Socket, scope: Scope): void {

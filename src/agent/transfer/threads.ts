@@ -3,6 +3,7 @@ import type { Worker } from "node:worker_threads";
 import { unavailable } from "../../base/errors.ts";
 import { startWorker } from "../../base/process/worker.ts";
 import type { FromThread, Role, ThreadData, ToThread } from "./protocol.ts";
+import { runInBackground } from "../../base/failures.ts";
 
 /** Long enough for the next migration of a drain to find the thread running. */
 const IDLE_MS = 10_000;
@@ -82,7 +83,7 @@ export class ThreadPool {
 
   #markIdle(index: number, thread: Thread): void {
     thread.worker.unref();
-    thread.idleTimer = setTimeout(() => void this.#stop(index, thread), IDLE_MS).unref();
+    thread.idleTimer = setTimeout(() => runInBackground("stopping an idle transfer thread", this.#stop(index, thread)), IDLE_MS).unref();
   }
 
   async #stop(index: number, thread: Thread): Promise<void> {

@@ -185,7 +185,7 @@ class End {
   constructor(peerId: string, signal: AbortSignal | undefined) {
     this.peerId = peerId;
     this.#signal = signal;
-    signal?.addEventListener("abort", () => void this.close(signal.reason), { signal: this.closed });
+    signal?.addEventListener("abort", () => runInBackground("closing a transport", this.close(signal.reason)), { signal: this.closed });
   }
 
   get closed(): AbortSignal {

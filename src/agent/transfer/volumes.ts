@@ -5,7 +5,7 @@ import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { groupImageCopies } from "../../model/image/image.ts";
 import type { View } from "../../model/view.ts";
-import { isExpected } from "../../base/failures.ts";
+import { isExpected, runInBackground } from "../../base/failures.ts";
 import { mayReadVolume } from "../../model/volume/access.ts";
 import { type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import type { OpenDisk, ReadableDisk } from "../../storage/copy/disk-reader.ts";
@@ -120,7 +120,7 @@ export class VolumeTransfers {
     const served = await exportVolume(location, { signal: options.signal });
     try {
       const offer = await transport.offer(served.address.socketPath, options);
-      onClosed(offer, () => void served.close());
+      onClosed(offer, () => runInBackground("closing an export", served.close()));
       return { offer, exportName: served.address.exportName, sizeBytes };
     } catch (error) {
       await served.close();

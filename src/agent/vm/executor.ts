@@ -311,7 +311,10 @@ export class Executor {
     let stopped = false;
     let cancel = (): void => {};
     const again = (): void => {
-      if (!stopped) cancel = clock.after(PROGRESS_INTERVAL_MS, () => void this.#reportProgress(plan, job, log).then(again));
+      if (!stopped)
+        cancel = clock.after(PROGRESS_INTERVAL_MS, () =>
+          runInBackground("reporting progress", this.#reportProgress(plan, job, log).then(again)),
+        );
     };
     again();
     return () => {

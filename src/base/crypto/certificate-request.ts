@@ -7,9 +7,6 @@ import * as x509 from "@peculiar/x509";
 /** Every key of a cluster is ECDSA P-256. */
 export const KEY_ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" } as const;
 
-// The library's types use the DOM's names, which Node offers under `webcrypto` only.
-x509.cryptoProvider.set(webcrypto as unknown as Parameters<typeof x509.cryptoProvider.set>[0]);
-
 export type KeyPair = Parameters<typeof x509.Pkcs10CertificateRequestGenerator.create>[0]["keys"];
 
 export async function generateKeys(): Promise<KeyPair> {

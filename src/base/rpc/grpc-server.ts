@@ -22,6 +22,7 @@ import {
 import { type LargeRequest, RequestMemory } from "./request-memory.ts";
 import { CALLER_QUOTA } from "./caller-memory-quota.ts";
 import { formatBytes } from "../units.ts";
+import { runInBackground } from "../failures.ts";
 
 export type Method = { decode(bytes: Buffer): unknown; encode(value: unknown): Buffer } & (
   | { kind: "unary"; call(request: unknown, info: CallInfo): Promise<unknown> }
@@ -151,7 +152,12 @@ export class GrpcServer extends CallListener {
       const request = (large = { caller, bytes: reader.pendingBytes, aheadBytes: STREAM_WINDOW_BYTES, read });
       if (!this.#memory.acquire(request)) return open.fail(TOO_MANY_LARGE);
       // grpc-js keeps the request until the stream closes, and the method keeps it until it returns.
-      stream.once("close", () => void Promise.resolve(open.done).then(() => this.#memory.release(request)));
+      stream.once("close", () =>
+        runInBackground(
+          "releasing a request",
+          Promise.resolve(open.done).then(() => this.#memory.release(request)),
+        ),
+      );
     });
   }
 

@@ -21,6 +21,7 @@ import type { PartContext } from "./context.ts";
 import { checkRaft } from "./health-checks.ts";
 import type { LoadedState } from "./state.ts";
 import { asRoostError } from "../../base/errors.ts";
+import { runInBackground } from "../../base/failures.ts";
 
 /** In Raft ticks. */
 const HEARTBEAT_TICKS = 1;
@@ -62,7 +63,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     log: log.child("store"),
     newId,
     // It becomes a finding, and is retried, like any other unhandled error.
-    onListenerError: (thrown) => void Promise.reject(asRoostError(thrown)),
+    onListenerError: (thrown) => runInBackground("a listener of the state", Promise.reject(asRoostError(thrown))),
     boot: { id: bootId, staysOut: (leftOut) => void updateIdentity(config.data, { leftOut }).catch(fatal) },
     onCommit: (seconds) => commitDuration.observe(seconds),
     fatal,

@@ -31,6 +31,7 @@ import type { Method, PluginDomain, Result } from "./protocol.ts";
 import { DomainRecords } from "./records.ts";
 import { PLUGIN_FEATURES } from "../../model/placement/hypervisor.ts";
 import { connectSocket } from "../../base/files/runtime-dirs.ts";
+import { runInBackground } from "../../base/failures.ts";
 
 const POLL_MS = 1_000;
 const ACTION_TIMEOUT_MS = 120_000;
@@ -338,7 +339,10 @@ class ScriptDriver implements Driver {
 
   #schedulePoll(): void {
     this.#cancelPoll();
-    if (this.#listeners.size > 0) this.#cancelPoll = this.#options.clock.after(this.#options.pollMs ?? POLL_MS, () => void this.check());
+    if (this.#listeners.size > 0)
+      this.#cancelPoll = this.#options.clock.after(this.#options.pollMs ?? POLL_MS, () =>
+        runInBackground("polling the driver plugin", this.check()),
+      );
   }
 }
 

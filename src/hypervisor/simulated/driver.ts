@@ -529,7 +529,12 @@ export class SimulatedDriver implements Driver {
 
   private poll(): void {
     if (this.closed) return;
-    this.cancelPoll = this.clock.after(this.options.pollMs ?? 250, () => void this.sync().then(() => this.poll()));
+    this.cancelPoll = this.clock.after(this.options.pollMs ?? 250, () =>
+      runInBackground(
+        "polling the simulated domains",
+        this.sync().then(() => this.poll()),
+      ),
+    );
   }
 
   /** Compares the store with what was reported. Runs one sync at a time, and another if something changed during it. */

@@ -2,6 +2,7 @@
 import { exhausted } from "../../base/errors.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../model/pool/pool.ts";
 import { type ScratchFile, type StoragePool, unsupportedError } from "../pool.ts";
+import { runInBackground } from "../../base/failures.ts";
 
 const POLL_MS = 500;
 
@@ -22,7 +23,7 @@ export class Workspace {
       const reason = `stopped the conversion, because pool ${this.#pool.pool.name} is ${formatPoolSpace(status)}`;
       this.#stop.abort(exhausted("pool-full", reason, "free up space (see `roost trash list`), or use another pool"));
     };
-    this.#timer = setInterval(() => void checkSpace(), POLL_MS);
+    this.#timer = setInterval(() => runInBackground("checking the free space", checkSpace()), POLL_MS);
   }
 
   /** Creates an empty file that only its owner can read. */

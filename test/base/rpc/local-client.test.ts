@@ -8,6 +8,7 @@ import { asRoostError } from "../../../src/base/errors.ts";
 import { type CallLimits, createClient } from "../../../src/base/rpc/client.ts";
 import { createLocalClient } from "../../../src/base/rpc/local-client.ts";
 import { cliHost } from "../../support/api/cli.ts";
+import type { ServerHttp2Stream } from "node:http2";
 
 const host = await cliHost(1);
 t.teardown(() => host.close());
@@ -68,7 +69,9 @@ t.test("the full client recovers from a response that destroys its session", asy
   const messages = ["x".repeat(200_000), "a short one"];
   const socket = `/tmp/roost-test-${process.pid}.sock`;
   const server = createHttp2Server({ maxSendHeaderBlockLength: 2 ** 20 }).on("stream", (stream) => {
-    stream.on("error", () => {}).respond({ "grpc-status": "5", "grpc-message": messages.shift() }, { endStream: true });
+    (stream as ServerHttp2Stream)
+      .on("error", () => {})
+      .respond({ "grpc-status": "5", "grpc-message": messages.shift() }, { endStream: true });
   });
   await once(server.listen(socket), "listening");
   const client = createClient({ endpoints: [socket] });

@@ -16,18 +16,16 @@ export async function transcript(host: CliHost, lines: (string | string[])[]): P
     const err = ran.err === "" ? "" : ran.err.replace(/^/gm, "! ").replace(/! $/, "");
     text += `$ roost ${line}\n${ran.out}${err}${ran.code === 0 ? "" : `[exit ${ran.code}]\n`}\n`;
   }
-  return (
-    text
-      .replaceAll(host.folder, "<dir>")
-      .replace(/roost1\.[\w-]+/g, "roost1.<token>")
-      // Progress depends on how fast the agents are.
-      .replace(/^! \+\d+\.\d+s .*\n/gm, "")
-      .replace(/\broost_[0-9a-f]{32}_[A-Za-z0-9_-]{43}/g, "<token>")
-      // Volume ids depend on the log index and the time. The replacement has the same width, so that tables stay aligned.
-      .replace(/\b[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-8[0-9a-f]{3}-[0-9a-f]{12}\b/g, "xxxxxxxx-xxxx-8xxx-8xxx-xxxxxxxxxxxx")
-      .replace(/\b[0-9a-f]{64}\b/g, "<sha-256>")
-      .replace(/-----BEGIN [A-Z ]+-----[\s\S]*?-----END [A-Z ]+-----/g, "<pem>")
-  );
+  return text
+    .replaceAll(host.folder, "<dir>")
+    .replace(/roost1\.[\w-]+/g, "roost1.<token>")
+    // Progress depends on how fast the agents are.
+    .replace(/^! \+\d+\.\d+s .*\n/gm, "")
+    .replace(/\broost_[0-9a-f]{32}_[A-Za-z0-9_-]{43}/g, "<token>")
+    // Volume ids depend on the log index and the time. The replacement has the same width, so that tables stay aligned.
+    .replace(/\b[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-8[0-9a-f]{3}-[0-9a-f]{12}\b/g, "xxxxxxxx-xxxx-8xxx-8xxx-xxxxxxxxxxxx")
+    .replace(/\b[0-9a-f]{64}\b/g, "<sha-256>")
+    .replace(/-----BEGIN [A-Z ]+-----[\s\S]*?-----END [A-Z ]+-----/g, "<pem>");
 }
 
 export function golden(test: Pick<Test, "equal">, name: string, text: string): void {

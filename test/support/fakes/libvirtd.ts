@@ -119,7 +119,7 @@ export async function fakeLibvirtd(): Promise<FakeLibvirtd> {
     const reader = new FrameReader();
     fake.connections.add(socket);
     socket.on("data", (chunk) => {
-      for (const frame of reader.push(new Uint8Array(chunk))) received(socket, frame);
+      for (const frame of reader.push(new Uint8Array(chunk as Buffer))) received(socket, frame);
       for (const look of looks) look();
     });
     socket.on("error", () => {}); // the client's end of it is what is tested

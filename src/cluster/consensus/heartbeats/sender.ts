@@ -47,7 +47,8 @@ export class HeartbeatSender {
   setLeader(lead: number): void {
     const isNew = lead !== NONE && lead !== this.#lead;
     this.#lead = lead;
-    if (isNew && this.#keeper !== null) this.#effects.lifetime.after(FIRST_BEAT_MS, () => void this.#beat());
+    if (isNew && this.#keeper !== null)
+      this.#effects.lifetime.after(FIRST_BEAT_MS, () => runInBackground("sending a heartbeat", this.#beat()));
   }
 
   async onAck(ack: Acknowledgement): Promise<void> {

@@ -55,7 +55,7 @@ export class LogWriter {
     if (this.#running) return;
     this.#running = true;
     if (soon === undefined) runInBackground("writing the log", this.#run());
-    else soon(() => void this.#run());
+    else soon(() => runInBackground("writing the log", this.#run()));
   }
 
   get full(): boolean {

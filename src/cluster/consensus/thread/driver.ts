@@ -172,7 +172,7 @@ export class ConsensusDriver {
       peers: () => this.#knownPeers(),
       trust: this.#trust,
       leaderInfo: () => this.#leaderInfo(),
-      onRemoved: (index) => void this.#becomeNonVoter(index),
+      onRemoved: (index) => runInBackground("becoming a non-voter", this.#becomeNonVoter(index)),
       fatal: (error) => this.#effects.fatal(error),
     });
   }

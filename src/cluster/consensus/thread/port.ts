@@ -3,7 +3,6 @@
  * and array costs time. So the frequent messages (proposals one way, committed entries the other) travel as one block of memory that is
  * transferred, not cloned: numbers first, then the byte arrays one after another.
  */
-import type { MessagePort, Worker } from "node:worker_threads";
 import type { Membership } from "../../../model/cluster/membership.ts";
 import type { CommittedEntry, FromConsensus, ToConsensus } from "./protocol.ts";
 
@@ -17,7 +16,11 @@ interface ApplyWithMemberships {
   memberships: { at: number; membership: Membership }[];
 }
 
-type Port = Pick<MessagePort, "postMessage" | "on"> | Pick<Worker, "postMessage" | "on">;
+/** A `MessagePort` or a `Worker`. */
+interface Port {
+  postMessage(message: unknown, transfer?: ArrayBuffer[]): void;
+  on(event: "message", listener: (message: never) => void): unknown;
+}
 
 /** The main thread's end. */
 export interface ConsensusPort {

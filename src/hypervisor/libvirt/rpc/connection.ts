@@ -76,7 +76,7 @@ export class Connection {
     this.options = options;
     this.socket = socket;
     this.maxInFlight = options.maxInFlight ?? MAX_IN_FLIGHT;
-    socket.on("data", (chunk) => this.onData(chunk));
+    socket.on("data", (chunk: Buffer) => this.onData(chunk));
     socket.on("error", (error) => this.end(unavailableError(options.socketPath, error.message, error)));
     socket.on("close", () => this.end(unavailableError(options.socketPath, "the daemon closed the connection")));
   }
