@@ -18,8 +18,8 @@ interface ApplyWithMemberships {
 
 /** A `MessagePort` or a `Worker`. */
 interface Port {
-  postMessage(message: unknown, transfer?: ArrayBuffer[]): void;
-  on(event: "message", listener: (message: never) => void): unknown;
+  postMessage(message: unknown, transfer: ArrayBuffer[]): void;
+  on<Message>(event: "message", listener: (message: Message) => void): unknown;
 }
 
 /** The main thread's end. */
@@ -30,7 +30,7 @@ export interface ConsensusPort {
 
 export function consensusPort(worker: Port): ConsensusPort {
   return {
-    postMessage(message, transfer) {
+    postMessage(message, transfer = []) {
       if (message.kind !== "propose") return worker.postMessage(message, transfer);
       const block = pack(message.data, [message.applied]);
       worker.postMessage(block, [block]);
@@ -48,7 +48,7 @@ export function consensusPort(worker: Port): ConsensusPort {
 export function mainPort(port: Port): { post(message: FromConsensus): void; onMessage(listener: (message: ToConsensus) => void): void } {
   return {
     post(message) {
-      if (message.kind !== "apply") return port.postMessage(message);
+      if (message.kind !== "apply") return port.postMessage(message, []);
       const block = packApply(message.batch, message.entries);
       const memberships = message.entries.flatMap(({ membership }, at) => (membership === null ? [] : [{ at, membership }]));
       if (memberships.length === 0) port.postMessage(block, [block]);
