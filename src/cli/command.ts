@@ -33,6 +33,9 @@ export class RoostCommand extends Command {
       throw invalid(option.long ?? name, "takes one value, but was given more than once");
     };
     this.on(`option:${option.name()}`, rejectSecondValue);
+    // `--no-wait` makes waiting the default, even if the command gets `--wait` later.
+    if (option.negate && !this.options.some((other) => other.attributeName() === name))
+      this.setOptionValueWithSource(name, true, "default");
     return super.addOption(option);
   }
 

@@ -80,7 +80,7 @@ await t.test(
     });
     const named = (nice: number): (string | undefined)[] => nices.filter((thread) => thread.nice === nice).map(({ name }) => name);
     t.same(named(-10), ["consensus"]);
-    t.same(new Set(named(getPriority(agents.pidOf("n1")) + 5)), new Set(["V8Worker"]));
+    t.same(new Set(named(getPriority(agents.pidOf("n1")) + 5)), new Set(["node-V8Worker"]));
     t.end();
   },
 );

@@ -13,7 +13,7 @@ const HELPER_NICE = 5;
 
 const TASKS_DIR = "/proc/self/task";
 /** Node's name for the threads that collect garbage and compile for all others. */
-const HELPER_THREAD_NAME = "V8Worker";
+const HELPER_THREAD_NAME = "node-V8Worker";
 
 /**
  * Gives the calling thread priority over all others.

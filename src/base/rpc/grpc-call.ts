@@ -231,7 +231,8 @@ export function sendError(stream: ServerHttp2Stream, status: Status): void {
   if (stream.isPaused()) stream.resume();
   if (stream.destroyed || stream.closed || stream.headersSent) return;
   stream.respond({ ...HEADERS, ...toTrailers(status) }, { endStream: true });
-  if (!stream.readableEnded) stream.close();
+  // Within the same turn, the reset would overtake the status.
+  if (!stream.readableEnded) setImmediate(() => stream.close());
 }
 
 function toTrailers({ code, details, trailers }: Status): Record<string, string | string[]> {

@@ -7,7 +7,7 @@ import { lowerHelperPriority, setOomScore, withoutOomProtection } from "../../..
 const LOWEST = 19;
 
 function helpers(): number[] {
-  const ids = readdirSync("/proc/self/task").filter((id) => readFileSync(`/proc/self/task/${id}/comm`, "utf8").trim() === "V8Worker");
+  const ids = readdirSync("/proc/self/task").filter((id) => readFileSync(`/proc/self/task/${id}/comm`, "utf8").trim() === "node-V8Worker");
   return ids.map((id) => getPriority(Number(id)));
 }
 
