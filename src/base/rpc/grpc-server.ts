@@ -99,7 +99,9 @@ export class GrpcServer extends CallListener {
     this.#server.register(path, handle as grpc.handleUnaryCall<Buffer, Buffer>, unchanged, unchanged, GRPC_TYPE[method.kind]);
     this.route(path, method.kind === "duplex" ? CALLER_QUOTA.pipe : CALLER_QUOTA.call, (stream, call, headers) => {
       const id = String(++this.#lastCallId);
-      const open: OpenCall = { call, stream, bufferedBytes: 0, fail: (status) => sendError(stream, status) };
+      // At the end of the request, grpc-js would respond a second time.
+      const fail = (status: Status): void => sendError(stream.removeAllListeners("end"), status);
+      const open: OpenCall = { call, stream, bufferedBytes: 0, fail };
       this.#open.set(id, open);
       stream.once("close", () => this.#open.delete(id));
       // grpc-js leaves a finished call open for as long as the client does.
