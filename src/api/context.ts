@@ -22,6 +22,8 @@ import type { NodeDialer } from "../cluster/node-calls.ts";
 import { asState } from "../state/state.ts";
 import { hasDefinitions } from "../state/vm/user-data.ts";
 import { isExpected } from "../base/failures.ts";
+import type { ProtectionLoss } from "../base/rpc/protection-losses.ts";
+import { prepareLossReport } from "./protection/losses.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -64,6 +66,8 @@ export interface CallContext extends ServerContext {
   isDryRun?: true;
   /** The codes of the data losses that the caller accepts. */
   acceptLoss?: readonly string[];
+  /** Receives what each proposal costs the protection of VMs. */
+  protectionLosses?: ProtectionLoss[];
   /** Called with what each proposal would destroy, once that is allowed. */
   onLosses?: (losses: readonly Loss[]) => void;
 }
@@ -155,13 +159,17 @@ export async function propose(context: CallContext, given: Command, requestId: s
   const named = isNamed ? { requestId: scopeRequestId(context, requestId), asked: context.fingerprint() } : null;
   const isRetry = named !== null && findCachedOutcome(asState(view), named) !== undefined;
   const acceptedLosses = isRetry ? [] : await checkDataLoss(context, command);
-  return await proposeAsCaller(context, command, {
-    actor: actorName(context.identity),
+  const actor = actorName(context.identity);
+  const reportLosses = isRetry ? null : prepareLossReport(context, command, { actor, atMs: context.nowMs(), acceptedLosses });
+  const result = await proposeAsCaller(context, command, {
+    actor,
     ...named,
     ...(firstReads.has(context) && { readAt: firstReads.get(context)! }),
     ...(context.from === "" ? {} : { via: context.from }),
     ...(acceptedLosses.length > 0 && { acceptedLosses }),
   });
+  await reportLosses?.();
+  return result;
 }
 
 /** Of the concurrent calls with which a user changes their own row, such as by creating tokens, only one succeeds in each round. */

@@ -10,7 +10,6 @@ import type { RpcClient } from "../base/rpc/client.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Store } from "../cluster/store.ts";
 import type { DryRunResult } from "../base/rpc/dry-run-result.ts";
-import { getVdcName } from "../model/access/vdc.ts";
 import { diffVmEffects } from "../controllers/placement/change-effects.ts";
 import { simulateCommand, type SimulationResult } from "../controllers/placement/what-if.ts";
 import { type State, asState } from "../state/state.ts";
@@ -18,7 +17,7 @@ import { authorize } from "./auth/authorize.ts";
 import { requireRequestReferences } from "./auth/request-references.ts";
 import type { ApiHandlers, CallContext } from "./context.ts";
 import { supportsDryRun } from "./methods.ts";
-import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./auth/vdc-scope.ts";
+import { isEventVisible, scopeStore, unfiltered } from "./auth/vdc-scope.ts";
 import { estimateCost } from "../model/pricing/estimate.ts";
 import { formatText } from "../model/messages/format.ts";
 import type { Values } from "../model/resource-fields.ts";
@@ -30,6 +29,8 @@ import type { Subsystems } from "./subsystems.ts";
 import { authorizeProposal } from "../state/authorization.ts";
 import { nodeRequestId } from "../state/requests/deduplication.ts";
 import { freezeState } from "../state/freeze.ts";
+import { diffProtection } from "../controllers/protection/losses.ts";
+import { addLossWarnings, isVmSeenBy } from "./protection/losses.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;
@@ -87,7 +88,15 @@ export async function dryRun<Request, T>(
   method: (request: Request, context: CallContext) => T,
   request: Request,
 ): Promise<DryRunResult<Awaited<T>>> {
-  const result: DryRunResult<Awaited<T>> = { response: null, summary: "", effects: [], losses: [], events: [], skipped: [] };
+  const result: DryRunResult<Awaited<T>> = {
+    response: null,
+    summary: "",
+    effects: [],
+    losses: [],
+    protectionLosses: [],
+    events: [],
+    skipped: [],
+  };
   /** For each proposal, whether it changed anything. */
   const proposals: boolean[] = [];
   const skip: Skip = (step) => {
@@ -100,6 +109,7 @@ export async function dryRun<Request, T>(
     const response = await method(request, {
       ...context,
       isDryRun: true,
+      protectionLosses: result.protectionLosses,
       onLosses: (losses) =>
         void result.losses.push(...losses.map(({ action, kind }) => ({ action, permanent: kind !== "recoverable" && kind !== "expiry" }))),
       store,
@@ -128,7 +138,7 @@ function scratchStore(context: CallContext, result: DryRunResult, proposals: boo
   const { store, identity, nowMs } = context;
   let copy: State | null = null;
   let first: State | undefined;
-  const vdcs = visibleVdcs(identity);
+  const isSeen = isVmSeenBy(identity);
   const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? asState(unfiltered(await store.read(limits)));
   return {
     view: () => copy ?? asState(unfiltered(store.view())),
@@ -144,7 +154,9 @@ function scratchStore(context: CallContext, result: DryRunResult, proposals: boo
         const before = copy ?? freezeState(present);
         yield;
         const done = yield* simulateCommand(before, command, { actor, atMs: nowMs(), acceptedLosses });
-        result.effects.push(...(yield* diffVmEffects(before, done.state, ({ definition }) => vdcs?.has(getVdcName(definition)) ?? true)));
+        const lost = yield* diffProtection({ before, after: done.state, isPartial: false }, isSeen);
+        result.effects.push(...(yield* diffVmEffects(before, done.state, isSeen)), ...lost.map(({ vms, action }) => ({ vms, action })));
+        result.protectionLosses.push(...lost);
         return { before, done };
       }
       // Each call holds two copies of the state, so a user's calls wait for each other before they make any.
@@ -195,7 +207,10 @@ export function withDryRunField<T extends object>(methods: T): T {
     (name: string, method: Method): Method =>
     (request, context) =>
       (request as { dryRun?: boolean }).dryRun === true
-        ? dryRun(context, name, method, request).then(requireResponse)
+        ? dryRun(context, name, method, request).then((result) => {
+            context.protectionLosses?.push(...result.protectionLosses);
+            return requireResponse(result);
+          })
         : method(request, context);
   return Object.fromEntries(Object.entries(methods as Record<string, Method>).map(([name, method]) => [name, wrap(name, method)])) as T;
 }
@@ -220,7 +235,9 @@ export function createDryRunService(findService: (name: ServiceName) => object):
       requireRequestReferences(context.identity, context.store.view(), path, request);
       const method = (findService(service as ServiceName) as Record<string, Method>)[name]!;
       const { response, ...result } = await dryRun(context, name, method, request);
-      return response === null ? result : { ...result, response: codec.responseSerialize(response) };
+      return response === null
+        ? result
+        : { ...result, response: codec.responseSerialize(addLossWarnings(response, result.protectionLosses)) };
     },
   };
 }

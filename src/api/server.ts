@@ -68,6 +68,7 @@ import { upgradeService } from "./internal/upgrade.ts";
 import { hostService } from "./internal/host.ts";
 import { diskService } from "./internal/disks.ts";
 import { withTakenNames } from "./auth/taken-names.ts";
+import { withLossWarnings } from "./protection/losses.ts";
 
 export interface ApiOptions {
   /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
@@ -214,7 +215,12 @@ function createDispatcher(context: ServerContext, identify: (info: CallInfo) => 
 
 function registerServices(server: Pick<GrpcServer, "add">, adapter: Adapter<CallContext>): void {
   for (const [service, methods] of Object.entries(SERVICES)) {
-    serve(server, serviceDefinition(`roost.v1.${service as ServiceName}`), withTakenNames(withDryRunField(withAudit(methods))), adapter);
+    serve(
+      server,
+      serviceDefinition(`roost.v1.${service as ServiceName}`),
+      withTakenNames(withDryRunField(withLossWarnings(withAudit(methods)))),
+      adapter,
+    );
   }
 }
 
@@ -266,6 +272,7 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
         reauthenticate: () => recheck(identity, info),
         from: info.from,
         acceptLoss: info.acceptLoss ?? [],
+        protectionLosses: info.protectionLosses ?? [],
         deadlineMs: info.deadlineMs,
         // Created lazily, because few calls need it.
         get signal() {

@@ -8,7 +8,8 @@ import { followTask, WAIT } from "./client/follow-task.ts";
 import { callMethod, getObject } from "./client/objects.ts";
 import { findAll, forEachRow, type Session } from "./client/session.ts";
 import type { RoostCommand } from "./command.ts";
-import { confirm, YES } from "./input/confirm.ts";
+import { YES } from "./input/confirm.ts";
+import { confirmCalls, type PlannedCall } from "./client/consent.ts";
 
 /** One command line. */
 export interface ActionCall<Kind extends ActionKind> {
@@ -92,7 +93,9 @@ export async function runOnEach<Kind extends ActionKind>(
   };
   const found = await findAll(io, names, { what: action.kind, find, destroys: getRisk(action, input) === "destroys" });
   const losses = found.flatMap(({ object }) => action.confirm?.(object, input) ?? []);
-  await confirm(io, losses, `${capitalize(action.verb)}?`, yes);
+  const calls = (): PlannedCall[] =>
+    found.map(({ id }) => [`${capitalize(action.kind)}Service`, action.method, { ...input, [action.kind]: id }]);
+  await confirmCalls(session, calls, { lines: losses, question: `${capitalize(action.verb)}?`, yes });
   await forEachRow(io, found, async ({ id, name, object }) => {
     const response = (await callAction(session, call, id)) as { task?: string; taskId?: string; taskIds?: string[] };
     const taskIds = response.taskIds ?? [response.task || response.taskId || []].flat();

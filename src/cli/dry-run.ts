@@ -14,6 +14,7 @@ import type { ActiveDryRun, Io } from "./io.ts";
 import { isHumanFormat, parseFormat, printValue } from "./output/format.ts";
 import type { GlobalOptions } from "./client/session.ts";
 import { formatEstimate } from "../model/pricing/format.ts";
+import { formatProtectionLoss, type ProtectionLoss } from "../base/rpc/protection-losses.ts";
 
 /** Commands that change nothing, by their last word or their full name. */
 const READ_ONLY: ReadonlySet<string> = new Set([
@@ -152,7 +153,7 @@ export class DryRun implements ActiveDryRun {
         const { serviceDefinition } = await import("../base/rpc/rpc.ts");
         const { toJson, getMethodTypes } = await import("../base/rpc/json.ts");
         const codec = serviceDefinition(`roost.v1.${service}`)[method]!;
-        const { response, summary, effects, losses, events, skipped, cost } = await client
+        const { response, summary, effects, losses, protectionLosses, events, skipped, cost } = await client
           .call("DryRunService", "DryRun", { method: path, request: codec.requestSerialize(request) }, limits)
           .catch(explainOldNode);
         const decoded = response === undefined ? null : (codec.responseDeserialize(Buffer.from(response)) as object);
@@ -161,11 +162,14 @@ export class DryRun implements ActiveDryRun {
           summary,
           effects,
           losses,
+          protectionLosses: protectionLosses as ProtectionLoss[],
           events,
           skipped,
           ...(cost && { cost }),
         });
         if (decoded === null) throw new Exit(EXIT.ok);
+        // Otherwise the report has them.
+        if (this.#active?.hasOwnPreview === true) limits.protectionLosses?.push(...(protectionLosses as ProtectionLoss[]));
         return decoded as never;
       },
       watch: refuseStream,
@@ -196,7 +200,11 @@ export class DryRun implements ActiveDryRun {
 
   /** After its first change, a command's progress notes describe what did not happen. */
   #isNarration(text: string): boolean {
-    return this.#active?.hasOwnPreview === false && this.#results.length > 0 && !/^ |(error|hint|warning):/.test(text);
+    if (this.#active?.hasOwnPreview !== false || this.#results.length === 0) return false;
+    const isInReport = this.#results.some(({ protectionLosses }) =>
+      protectionLosses.some((loss) => text.includes(formatProtectionLoss(loss))),
+    );
+    return isInReport || !/^ |(error|hint|warning):/.test(text);
   }
 
   #guardHandlers(handlers: Handlers): Handlers {
@@ -239,7 +247,7 @@ export class DryRun implements ActiveDryRun {
 
   /** Unlike after `skip`, the command continues, because its later steps may be refused or change more. */
   #noteSkipped(step: string): void {
-    this.#results.push({ response: null, summary: step, effects: [], losses: [], events: [], skipped: [step] });
+    this.#results.push({ response: null, summary: step, effects: [], losses: [], protectionLosses: [], events: [], skipped: [step] });
   }
 
   #stop(): never {

@@ -17,13 +17,14 @@ import { listFields, type NamedField, parseField, type Values } from "../model/r
 import type { RoostCommand } from "./command.ts";
 import { describeHits } from "./commands/network/firewall.ts";
 import { FieldOption } from "./flag-names.ts";
-import { confirm, YES } from "./input/confirm.ts";
+import { YES } from "./input/confirm.ts";
 import { type Io, printWarnings } from "./io.ts";
 import { formatTime } from "./output/time.ts";
 import { type Column, formatFields } from "./output/format.ts";
 import { forEachRow, findAll, type Session, showEach, withSession } from "./client/session.ts";
 import { readInput } from "./input/definition-file.ts";
 import type { ObjectRef } from "../model/object-ref.ts";
+import { confirmCalls } from "./client/consent.ts";
 
 export interface WriteResult {
   resource: ResourceMessage;
@@ -252,9 +253,14 @@ export async function deleteResources(
   const find = (name: string): Promise<ResourceMessage> => getResource(session, kind, name);
   const found = await findAll(io, names, { what: kindNoun(kind), find, destroys: true });
   const losses = found.map(({ name }) => `${capitalize(kindNoun(kind))} ${name}: ${kind.deleteWarning}`);
-  await confirm(io, losses, "Delete?", yes);
+  const method = `Delete${apiNames(kind).type}`;
+  await confirmCalls(session, () => found.map(({ id }) => ["ResourceService", method, { name: id }]), {
+    lines: losses,
+    question: "Delete?",
+    yes,
+  });
   await forEachRow(io, found, async ({ id, name }) => {
-    await call(session, `Delete${apiNames(kind).type}`, { name: id });
+    await call(session, method, { name: id });
     io.out(`${name}: deleted\n`);
   });
 }

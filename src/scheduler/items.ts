@@ -41,7 +41,7 @@ export interface Item {
   readonly vm: Vm;
   readonly memory: number;
   readonly cpus: number;
-  /** Hash of seed and VM id; ties between nodes break by its XOR with the node's hash. */
+  /** Hash of seed and VM name; ties between nodes break by its XOR with the node's hash. */
   readonly tie: number;
   readonly class: RequestClass;
   /** A number for each pair of class and size. Nodes treat items with the same number alike. */
@@ -86,9 +86,17 @@ export function createClassifier(context: FilterContext, arena: Arena, known = n
   };
 }
 
-/** The VM's number for breaking ties in one request. */
-export function tieBreaker(seed: string, vmId: string): number {
-  return hash32(`${seed}/${vmId}`);
+/** The seed of every placement and of its forecasts, so that all of them break ties alike. */
+export const TIE_SEED = "roost";
+
+/** The VM's number for breaking ties. It depends on its name, because a new VM has another ID in its dry run. */
+export function tieBreaker(seed: string, { definition }: Vm): number {
+  return hash32(`${seed}/${definition.name}`);
+}
+
+/** The last resort of every order of VMs, for the same reason. */
+export function compareNames(a: Vm, b: Vm): number {
+  return a.definition.name < b.definition.name ? -1 : 1;
 }
 
 /** Priority → rank in HA order. The highest priority has rank 0. */

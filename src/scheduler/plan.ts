@@ -33,6 +33,7 @@ import {
   ranksByPriority,
   type RequestClass,
   selectScorer,
+  compareNames,
   tieBreaker,
 } from "./items.ts";
 import type { PlannerCache } from "./cache.ts";
@@ -45,7 +46,7 @@ import { listSameNodePolicies } from "../model/placement/same-node.ts";
 
 /**
  * Plans the request on the view.
- * @param seed only breaks ties; the request's id works well
+ * @param seed only breaks ties; the cluster uses `TIE_SEED`
  * @param usage this view's totals, if the caller has them, to save a pass over all VMs
  * @param kept a cache for callers that plan repeatedly on successive views
  */
@@ -166,7 +167,7 @@ function buildItems(context: FilterContext, arena: Arena, vms: readonly Vm[], se
       vm,
       memory,
       cpus,
-      tie: tieBreaker(seed, vm.id),
+      tie: tieBreaker(seed, vm),
       class: own,
       size: internKey(sizes, `${own.id} ${memory} ${cpus}`),
       rank: recovery ? (rank.get(vm.definition.ha.priority) ?? 0) : 0,
@@ -281,7 +282,7 @@ function compactOrder(items: readonly Item[]): number[] {
     .sort((a, b) => {
       const left = items[a]!;
       const right = items[b]!;
-      return left.rank - right.rank || right.memory - left.memory || right.cpus - left.cpus || (left.vm.id < right.vm.id ? -1 : 1);
+      return left.rank - right.rank || right.memory - left.memory || right.cpus - left.cpus || compareNames(left.vm, right.vm);
     });
 }
 
@@ -301,7 +302,7 @@ function bySize(arena: Arena, items: readonly Item[], sign: 1 | -1): number[] {
   const part = (item: Item): number => sign * (item.memory / memory + item.cpus / cpus);
   return items
     .map((_, k) => k)
-    .sort((a, b) => items[a]!.rank - items[b]!.rank || part(items[a]!) - part(items[b]!) || (items[a]!.vm.id < items[b]!.vm.id ? -1 : 1));
+    .sort((a, b) => items[a]!.rank - items[b]!.rank || part(items[a]!) - part(items[b]!) || compareNames(items[a]!.vm, items[b]!.vm));
 }
 
 /** Prefers the node with the least free memory. */

@@ -74,6 +74,11 @@ export function previewDestruction(state: State, envelope: Envelope): Destructio
   return found;
 }
 
+/** The rows that the command would write if it were applied now. None if it would be rejected. */
+export function previewChanges(state: State, envelope: Envelope): RowChange[] {
+  return evaluateCommand(new Transaction(state, envelope, { index: state.index + 1, term: state.term }), envelope.command).changes;
+}
+
 /** Whether the command would succeed now. Nothing is changed. */
 export function previewOutcome(state: State, envelope: Envelope): ApplyResult["outcome"] {
   return evaluateCommand(new Transaction(state, envelope, { index: state.index + 1, term: state.term }), envelope.command).outcome;

@@ -114,12 +114,12 @@ function forward(local: Method | undefined, path: string, { datacenter, connect,
   return {
     ...codec,
     kind: "unary",
-    async call(request, { signal, acceptLoss = [] }) {
+    async call(request, { signal, acceptLoss = [], protectionLosses = [] }) {
       using client = connect();
       // The client may repeat the call on another node.
       const once = (request as { requestId?: string }).requestId === "" ? { requestId: newRequestId(Date.now()) } : {};
       return await client
-        .call(service, name, { ...(request as object), ...once } as never, { timeoutMs, signal, acceptLoss })
+        .call(service, name, { ...(request as object), ...once } as never, { timeoutMs, signal, acceptLoss, protectionLosses })
         .catch((thrown: unknown) => explain(client, thrown));
     },
   };

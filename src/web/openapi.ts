@@ -165,7 +165,8 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
     description: [
       comment,
       describePermission(rule),
-      supportsDryRun(`/roost.v1.${service}/${name}`) && "Prefix the path with /dry-run to see what would change.",
+      supportsDryRun(`/roost.v1.${service}/${name}`) &&
+        "Prefix the path with /dry-run to see what would change. If the change leaves VMs less protected, the response also has `protectionLosses`.",
     ]
       .filter(Boolean)
       .join("\n\n"),

@@ -21,6 +21,7 @@ import {
 } from "../base/rpc/json.ts";
 import { findRoute, type RouteMatch, hasBody, API_PREFIX } from "./routes.ts";
 import { type CallInfo, parseAcceptLoss } from "../base/rpc/grpc-call.ts";
+import type { ProtectionLoss } from "../base/rpc/protection-losses.ts";
 
 const CALL_OPTIONS = /^(?:name|request_?id|dry_?run|if_?revision|update_?mask)$/i;
 
@@ -73,7 +74,8 @@ export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Prom
   const { path } = found.route;
   const types = getMethodTypes(path);
   const method = calls.methods.get(path);
-  const info = { ...toCallInfo(exchange, path), acceptLoss: parseAcceptLoss(exchange.request.headers) };
+  const protectionLosses: ProtectionLoss[] = [];
+  const info = { ...toCallInfo(exchange, path), acceptLoss: parseAcceptLoss(exchange.request.headers), protectionLosses };
   try {
     const mask = method?.kind === "unary" && found.route.verb === "GET" ? takeMask(exchange.url.searchParams, types) : null;
     const bytes = await buildRequest(exchange, found, types);
@@ -86,7 +88,8 @@ export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Prom
         : await sendEvents(calls, exchange, { path, answers, type: types.response });
     }
     if (method?.kind !== "unary") throw new Error(`${path} cannot be called over REST`);
-    sendJson(exchange, 200, toJson(types.response, (await method.call(request, info)) as object, mask));
+    const response = toJson(types.response, (await method.call(request, info)) as object, mask);
+    sendJson(exchange, 200, protectionLosses.length === 0 ? response : { ...response, protectionLosses });
   } catch (thrown) {
     throw calls.toCallerError(thrown, info);
   }
@@ -97,7 +100,10 @@ async function callDryRun(calls: ApiDispatcher, info: CallInfo, request: DryRunR
   if (method?.kind !== "unary") throw new Error(`${DRY_RUN_METHOD} is not served`);
   const { response, ...result } = (await method.call(request, { ...info, path: DRY_RUN_METHOD })) as DryRunResponse__Output;
   const type = getMethodTypes(request.method).response;
-  return { response: response === undefined ? null : toJson(type, type.toObject(type.decode(response), { longs: Number })), ...result };
+  return {
+    response: response === undefined ? null : toJson(type, type.toObject(type.decode(response), { longs: Number })),
+    ...result,
+  } as DryRunResult;
 }
 
 function decodeRequest(method: Method | undefined, bytes: Uint8Array): unknown {

@@ -513,6 +513,7 @@ t.test("scheduler explain, replay and what-if", async (t) => {
     "explain db",
     "scheduler replay",
   ]);
+  for (const [key, row] of store.state.nodes) store.state.write({ table: "nodes", key, row: { ...row, role: "voter" } });
   const whatIf = [
     ["what-if", "fail n1; add 2 web; drain n2"],
     ["what-if", "fail zone west"],

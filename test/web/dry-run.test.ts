@@ -58,7 +58,10 @@ t.test("a dry run lists the consequences for each affected VM", async (t) => {
   const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };
   t.equal(await effects("POST", "/firewalls", firewall), "shop1,web1 would accept only tcp/80");
   await call("POST", "/v1/firewalls", { cookie }, firewall);
-  t.equal(await effects("DELETE", "/firewalls/web"), "shop1,web1 would accept all inbound connections");
+  t.equal(
+    await effects("DELETE", "/firewalls/web"),
+    "shop1,web1 would accept all inbound connections\nshop1,web1 would no longer be protected by any firewall",
+  );
   await store.propose({ type: "node.suspect", nodeId: nodeOf("web1").id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.match(await effects("POST", `/nodes/${node}/fence`, { confirmed: true }), /web1 would start on n\d/);
   t.match(await effects("DELETE", `/nodes/${node}?dead=true&confirmed=true`), /web1 would start on n\d/);

@@ -6,7 +6,7 @@ import { findSlowdown, getStorageFailoverMs } from "../../model/ceph/slowdown.ts
 import { failoverBudgetMs, proofMs } from "../../controllers/ha/failover-budget.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import { checkGuarded } from "../../controllers/ha/unguarded-nodes.ts";
-import { checkFreezable, forecastOutage } from "../../model/ha/quorum-loss.ts";
+import { checkFreezable, describePendingHaOff, forecastOutage } from "../../model/ha/quorum-loss.ts";
 import type { Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -71,6 +71,10 @@ export const haService: ApiHandlers<"HaService"> = {
       const haEnabled = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
       const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
       const { status, summary, running, unprotected } = yield* evaluateClusterHa(view, inspection?.problems);
+      const pendingOff = haEnabled.flatMap((vm) => {
+        const reason = describePendingHaOff(vm);
+        return reason === null ? [] : { vm, code: "ha-off" as const, reason };
+      });
       const slow = findSlowdown(now).nodes.map(({ name }) => name);
       const listed = (vms: typeof unprotected): HaVm[] =>
         vms.slice(0, MAX_LISTED).map(({ vm, code, reason }) => ({
@@ -92,7 +96,14 @@ export const haService: ApiHandlers<"HaService"> = {
         provenByPlacement: tolerance.evidence.filter(({ kind }) => kind === "places").length,
         checked: tolerance.verdict === "protected",
         haEnabledVms: haEnabled.length,
-        protection: { status, summary, running, protected: running - unprotected.length, unprotected: listed(unprotected) },
+        protection: {
+          status,
+          summary,
+          running,
+          protected: running - unprotected.length,
+          unprotected: listed(unprotected),
+          pendingOff: listed(pendingOff),
+        },
         unrecoverable: listed(unprotected.filter(({ code }) => code === "local-disk" || code === "image")),
         withoutExpiry: nodes
           .filter((node) => node.witness !== true && node.state !== "joining")

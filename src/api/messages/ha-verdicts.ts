@@ -1,12 +1,10 @@
 /** Puts the HA verdict into responses about VMs. */
-import { formatList } from "../../base/text/words.ts";
 import type { Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { createHaEvaluator, findHaRegressions, type VmVerdict } from "../../controllers/ha/verdict.ts";
+import { createHaEvaluator, type VmVerdict } from "../../controllers/ha/verdict.ts";
 import type { CallContext } from "../context.ts";
-import { runSlicedIfSlow, runPaced } from "../../base/async/time-slicing.ts";
-import { unfiltered, visibleVdcs, withFrozenView } from "../auth/vdc-scope.ts";
+import { runPaced } from "../../base/async/time-slicing.ts";
+import { unfiltered, withFrozenView } from "../auth/vdc-scope.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import { mapSteps } from "../../base/async/steps.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -72,15 +70,4 @@ export function addHaVerdicts(context: CallContext, view: View, messages: readon
     };
     return runPaced(context, mapSteps(messages, addVerdict));
   });
-}
-
-/** Returns a warning for each reason why a change would cost VMs their HA protection. It names only VMs that the caller may see. */
-export async function describeHaRegressions(context: CallContext, before: View, after: View): Promise<string[]> {
-  const vdcs = visibleVdcs(context.identity);
-  const regressions = await withFrozenView(context, before, (frozen) => runSlicedIfSlow(context, findHaRegressions(frozen, after)));
-  const losses = regressions.filter(({ vm }) => vdcs?.has(getVdcName(vm.definition)) ?? true);
-  return [...Map.groupBy(losses, ({ reason }) => reason)].map(
-    ([reason, group]) =>
-      `${formatList(group.map(({ vm }) => vm.definition.name))} will no longer be HA-protected after this change: ${reason}`,
-  );
 }

@@ -2,7 +2,7 @@
 import type { View } from "../../model/view.ts";
 import type { VmExplanation } from "../../controllers/placement/explain.ts";
 import type { ReplayResult } from "../../controllers/placement/replay.ts";
-import type { Balance, WhatIf } from "../../controllers/placement/what-if.ts";
+import type { WhatIf } from "../../controllers/placement/what-if.ts";
 import type { SuggestedChange, WhyNot } from "../../controllers/placement/why-not.ts";
 import type { Verdict } from "../../scheduler/explain/explain.ts";
 import type {
@@ -16,6 +16,7 @@ import type {
 } from "../../gen/roost/v1/scheduler.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { nodeName } from "../../model/node/name.ts";
+import type { Balance } from "../../controllers/placement/what-if-report.ts";
 
 export function toDecision(view: View, { decision, planRecord }: VmExplanation): PlacementDecision | null {
   if (decision === null) return null;
@@ -84,7 +85,7 @@ export function toReplayedPlan(view: View, { index, viewIndex, atMs, planRecord,
   };
 }
 
-export function toWhatIf(view: View, { steps, stranded, ha, nodes, balance }: WhatIf): WhatIfResponse {
+export function toWhatIf(view: View, { steps, losesQuorum, stranded, ha, nodes, balance }: WhatIf): WhatIfResponse {
   const name = (id: string | null): string => nodeName(view, id);
   const shares = ({ mean, spread, max }: Balance): MemoryBalance => ({ mean, spread, max });
   return {
@@ -101,6 +102,7 @@ export function toWhatIf(view: View, { steps, stranded, ha, nodes, balance }: Wh
       reasons,
       memoryMib,
     })),
+    losesQuorum,
     haFailed: ha.failed,
     haRecovered: ha.recovered,
     nodes: nodes.map(({ before, after }) => ({

@@ -19,19 +19,16 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
-import { definitionObstacle } from "../../controllers/ha/forecast.ts";
 import type { Command } from "../../state/commands.ts";
 import { checkMacs, warnUnknownBridges, warnUnpausableDisks } from "./admission.ts";
 import { validateCloudConfig } from "./cloud-config.ts";
 import { findCachedResult, type CallContext, propose, readState } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
 import { precheckDisks } from "./create-dry-run.ts";
-import { describeHaRegressions } from "../messages/ha-verdicts.ts";
 import { findVm, getVolumeFinder } from "../lookup.ts";
 import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { pauseIfSlow } from "../../base/async/time-slicing.ts";
-import { asState } from "../../state/state.ts";
 
 const UNCHANGED_HINT = "nothing was changed";
 
@@ -56,17 +53,12 @@ export async function changeVm(request: SetVmRequest__Output, context: CallConte
   // Callers who may not use a file must not learn whether it exists.
   if (violations.length > 0) requireInVdcs(context.identity, view, { command, what: "SetVm" });
   throwIfInvalid(violations, UNCHANGED_HINT);
-  const obstacleBefore = definitionObstacle(view, vm);
   // The change may delete them at once.
   const routes = { portForwards: new Map(view.portForwards), floatingIps: new Map(view.floatingIps) };
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
   for (const { action } of listAddressLosses(routes, vm, after.vms.get(vm.id) ?? vm))
     warnings.push(`${vm.definition.name} gives up an address, which will also ${action}`);
-  // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
-  if (context.isDryRun) warnings.push(...(await describeHaRegressions(context, view, asState(after))));
-  const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
-  if (obstacle !== null) warnings.push(`${candidate.definition.name} will no longer be HA-protected after this change: ${obstacle.why}`);
   const message = toVm(after, after.vms.get(vm.id) ?? vm, context.identity);
   // The user data has the form in which the client sent it, so that the client can compare the two.
   const isExpanded = candidate.definition.context?.userDataId === undefined && after.vms.has(vm.id);

@@ -33,7 +33,7 @@ import { findLocalPool } from "../../model/placement/constraints.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
 import { createHaEvaluator } from "../../controllers/ha/verdict.ts";
 import type { Command } from "../../state/commands.ts";
-import { addHaVerdicts, describeHaRegressions } from "../messages/ha-verdicts.ts";
+import { addHaVerdicts } from "../messages/ha-verdicts.ts";
 import { waitForNodes } from "../wait-for-nodes.ts";
 import { validateAll } from "./candidates.ts";
 import { resolveOrigin } from "./origin.ts";
@@ -267,7 +267,7 @@ async function dryRunCreate(
     warnings: vm.warnings.map(formatText),
     ha: judge(vm),
   }));
-  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: await describeHaRegressions(context, view, state) };
+  return { vms: planned, revision: view.index, skippedChecks: unknown };
 }
 
 export const vmService: ApiHandlers<"VmService"> = {
@@ -314,8 +314,7 @@ export const vmService: ApiHandlers<"VmService"> = {
     if (context.isDryRun) {
       // This commits nothing, but throws if the state machine would refuse the command.
       await propose(context, command, "");
-      const planned = await dryRunCreate(context, view, command, request);
-      return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
+      return { ...(await dryRunCreate(context, view, command, request)), warnings };
     }
     // If the VMs are not started yet, their disk sources can still be added later.
     if (power === "on" && !request.hold) {

@@ -13,6 +13,8 @@ import { KEEPALIVE, SERVER_NAME, serviceDefinition, VOTER_NAME } from "./rpc.ts"
 import type { DuplexMethod, MethodName, Request, ResponseOut, ServiceName, StreamMethod, UnaryMethod } from "./rpc.ts";
 import { waitForDrain } from "../async/drain.ts";
 import { asksForOnePage, completeList } from "../pagination.ts";
+import { readLossTrailers } from "./loss-trailer.ts";
+import type { ProtectionLoss } from "./protection-losses.ts";
 
 export interface ClientOptions {
   /** `host:port`, or for a unix socket a path that begins with `/` or `.`. They are tried in order. */
@@ -37,6 +39,8 @@ export interface CallLimits {
   signal?: AbortSignal;
   /** The codes of the data losses that the user accepts. */
   acceptLoss?: readonly string[];
+  /** Receives what the call has cost the protection of VMs. */
+  protectionLosses?: ProtectionLoss[];
 }
 
 export interface RpcClient extends Disposable {
@@ -358,6 +362,8 @@ function unary<S extends ServiceName, M extends UnaryMethod<S>>(
         else reject(fromServiceError(error, { endpoint, timeoutMs: limits.timeoutMs }));
       },
     );
+    // grpc-js emits it right after the callback, so before the promise's reactions run.
+    call.on("status", ({ metadata }) => limits.protectionLosses?.push(...readLossTrailers(metadata)));
     const cancel = (): void => call.cancel();
     limits.signal?.addEventListener("abort", cancel, { once: true });
     if (limits.signal?.aborted === true) cancel();

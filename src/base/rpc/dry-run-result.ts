@@ -1,5 +1,6 @@
 /** The result of a dry run (docs/reference/rest.md#dry-runs). */
 import type { CostEstimate__Output } from "../../gen/roost/v1/pricing.ts";
+import type { ProtectionLoss } from "./protection-losses.ts";
 
 export interface DryRunResult<Response = unknown> {
   /** What the call would return; null if it stopped at a step in `skipped`. */
@@ -9,6 +10,8 @@ export interface DryRunResult<Response = unknown> {
   effects: DryRunEffect[];
   /** The data that it would delete or replace. `action` is worded to follow "would". */
   losses: { action: string; permanent: boolean }[];
+  /** Each is also one of the `effects`. */
+  protectionLosses: ProtectionLoss[];
   /** The events that the change itself would emit. */
   events: { kind: string; subjectName: string; message: string }[];
   /** Steps outside the cluster state that the call would take next, worded to follow "would": `send a notification`. */

@@ -4,6 +4,7 @@ import type { Writable } from "node:stream";
 import { UNAUTHENTICATED } from "./connection-limits.ts";
 import { CALLER_QUOTA, type CallerQuota, QUOTA_EXCEEDED_MESSAGE, CallerQuotas, quotaExceededError } from "./caller-memory-quota.ts";
 import { formatBytes } from "../units.ts";
+import type { ProtectionLoss } from "./protection-losses.ts";
 
 /** The contents of a client certificate that TLS has verified. */
 export interface ClientCertificate {
@@ -30,6 +31,8 @@ export interface CallInfo {
   deadlineMs: number;
   /** The codes of the data losses that the caller accepts. */
   acceptLoss?: readonly string[];
+  /** The method adds to it, and the listener sends it with the response. Absent if the listener cannot. */
+  protectionLosses?: ProtectionLoss[];
   /** Aborted when the caller disconnects or the deadline passes. */
   readonly signal: AbortSignal;
 }
@@ -83,6 +86,7 @@ export class Call implements CallInfo {
   readonly from: string;
   readonly deadlineMs: number;
   readonly acceptLoss: readonly string[];
+  readonly protectionLosses: ProtectionLoss[] = [];
   #abort: AbortController | null = null;
   #done = false;
   /** Charged for the memory that this call holds. */

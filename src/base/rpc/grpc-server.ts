@@ -23,6 +23,7 @@ import { type LargeRequest, RequestMemory } from "./request-memory.ts";
 import { CALLER_QUOTA } from "./caller-memory-quota.ts";
 import { formatBytes } from "../units.ts";
 import { runInBackground } from "../failures.ts";
+import { toLossTrailers } from "./loss-trailer.ts";
 
 export type Method = { decode(bytes: Buffer): unknown; encode(value: unknown): Buffer } & (
   | { kind: "unary"; call(request: unknown, info: CallInfo): Promise<unknown> }
@@ -174,7 +175,7 @@ export class GrpcServer extends CallListener {
       if (stream.destroyed || stream.closed) return;
       const message = encode(method, value);
       if (message.length > CALLER_QUOTA.call && !call.quota.hold(stream, message.length)) return respond(toGrpcStatus(QUOTA_EXCEEDED));
-      respond(null, message);
+      respond(null, message, toLossTrailers(call.protectionLosses));
     } catch (thrown) {
       respond(toGrpcStatus(this.options.toStatus(asRoostError(thrown), call)));
     }

@@ -2,11 +2,14 @@
 import { asRoostError } from "../../base/errors.ts";
 import type { CallLimits, RpcClient } from "../../base/rpc/client.ts";
 import type { Request, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
-import { SerialQueue } from "../../base/async/concurrency.ts";
+import { forEachConcurrently, SerialQueue } from "../../base/async/concurrency.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { confirm } from "../input/confirm.ts";
-import { type Io, isDryRun } from "../io.ts";
+import { type Io, isDryRun, printWarnings } from "../io.ts";
 import type { Session } from "./session.ts";
+import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
+import { formatProtectionLoss, mergeByAction, type ProtectionLoss } from "../../base/rpc/protection-losses.ts";
+import type { DryRunResponse__Output } from "../../gen/roost/v1/dry_run.ts";
 
 /**
  * Sends the codes of `--accept-loss` with each call. In a terminal, a call that is refused for lack of consent names its losses, asks, and is repeated.
@@ -60,7 +63,50 @@ export async function confirmCall<S extends ServiceName, M extends UnaryMethod<S
   await confirm(io, [...(intro ?? []), ...losses], question, false);
 }
 
-/** One sentence for each thing that the call would destroy. It throws what the call would. */
+/** A call as `[service, method, request]`. */
+export type PlannedCall = readonly [service: string, method: string, request: object];
+
+/** Like `confirm`, and also names the protection that the calls would cost. Each of them reports its own refusal later. */
+export async function confirmCalls(
+  { io, client, limits }: Pick<Session, "io" | "client" | "limits">,
+  calls: () => readonly PlannedCall[],
+  { lines, question, yes }: { lines: readonly string[]; question: string; yes: boolean },
+): Promise<void> {
+  if (yes || isDryRun(io) || lines.length === 0) return;
+  const lost: DryRunResponse__Output["protectionLosses"] = [];
+  await forEachConcurrently(calls(), PREVIEW_CONCURRENCY, async ([service, method, request]) => {
+    const result = await preview(client, service as never, method as never, request as never, limits).catch(ignore(ANY_OPERATIONAL, null));
+    lost.push(...(result?.protectionLosses ?? []));
+  });
+  await confirm(io, [...lines, ...describeProtectionLosses(lost)], question, false);
+}
+
+const PREVIEW_CONCURRENCY = 4;
+
+export function describeProtectionLosses(losses: readonly Pick<ProtectionLoss, "vms" | "action">[]): string[] {
+  return mergeByAction(losses).map((loss) => `${sanitize(formatProtectionLoss(loss))}.`);
+}
+
+/** Warns of the protection that each call costs, unless the `warnings` of its response do, which the command prints. */
+export function warningClient(io: Io, client: RpcClient): RpcClient {
+  // A command may try a call as a dry run first.
+  const printed = new Set<string>();
+  return {
+    ...client,
+    async call(service, method, request, limits) {
+      const protectionLosses = limits.protectionLosses ?? [];
+      const response = await client.call(service, method, request, { ...limits, protectionLosses });
+      const { warnings = [] } = response as { warnings?: string[] };
+      for (const text of protectionLosses.map((loss) => formatProtectionLoss(loss))) {
+        if (!warnings.includes(text) && !printed.has(text)) printWarnings(io, [sanitize(text)]);
+        printed.add(text);
+      }
+      return response;
+    },
+  };
+}
+
+/** One sentence for each thing that the call would destroy, and for the protection that it would cost. It throws what the call would. */
 async function previewLosses<S extends ServiceName, M extends UnaryMethod<S>>(
   client: RpcClient,
   service: S,
@@ -69,11 +115,21 @@ async function previewLosses<S extends ServiceName, M extends UnaryMethod<S>>(
   limits: CallLimits,
   withSummary = false,
 ): Promise<string[]> {
+  const { summary, losses, protectionLosses } = await preview(client, service, method, request, limits);
+  const actions = [...(withSummary ? [summary] : []), ...losses.map(({ action }) => action)];
+  return [...actions.map((action) => `This will ${sanitize(action)}.`), ...describeProtectionLosses(protectionLosses)];
+}
+
+async function preview<S extends ServiceName, M extends UnaryMethod<S>>(
+  client: RpcClient,
+  service: S,
+  method: M,
+  request: Request<S, M>,
+  limits: CallLimits,
+): Promise<DryRunResponse__Output> {
   const { serviceDefinition } = await import("../../base/rpc/rpc.ts");
   const { path, requestSerialize } = serviceDefinition(`roost.v1.${service}`)[method]!;
-  const bytes = requestSerialize(withRequestId(request, ""));
-  const { summary, losses } = await client.call("DryRunService", "DryRun", { method: path, request: bytes }, limits);
-  return [...(withSummary ? [{ action: summary }] : []), ...losses].map(({ action }) => `This will ${sanitize(action)}.`);
+  return await client.call("DryRunService", "DryRun", { method: path, request: requestSerialize(withRequestId(request, "")) }, limits);
 }
 
 function withRequestId<T>(request: T, requestId: string): T {

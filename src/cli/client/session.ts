@@ -13,7 +13,7 @@ import { EXIT, Exit, printError } from "../exit.ts";
 import { guardDryRun, type Io, isDryRun } from "../io.ts";
 import { type Column, type Format, isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
 import { sanitizingClient } from "./sanitizing-client.ts";
-import { consentingClient } from "./consent.ts";
+import { consentingClient, warningClient } from "./consent.ts";
 import { parseDurationOption } from "../../base/text/option-values.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
 
@@ -110,7 +110,7 @@ async function runSession<T>(
   const voters = votersOnly ? target.file?.context.voters : undefined;
   using client = await connect(voters === undefined ? target : { ...target, nodes: voters });
   const codes = Array.isArray(options.acceptLoss) ? options.acceptLoss : [];
-  const guarded = sanitizingClient(format, consentingClient(io, guardDryRun(io, client), codes));
+  const guarded = sanitizingClient(format, warningClient(io, consentingClient(io, guardDryRun(io, client), codes)));
   const limits = { timeoutMs: timeoutMs ?? CALL_TIMEOUT_MS, signal: io.signal };
   const json = (await import("../../base/rpc/json.ts")).jsonEncoder;
   const result = await run({

@@ -8,19 +8,20 @@ import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { readServiceFile } from "../../model/service/service-file.ts";
 import { listObjects } from "../client/objects.ts";
 import type { RoostCommand } from "../command.ts";
-import { confirm, YES } from "../input/confirm.ts";
+import { YES } from "../input/confirm.ts";
 import { type DefinitionFile, isTemplateText, parseFile, parseTemplateFile, readInput, splitField } from "../input/definition-file.ts";
 import { type Io, isDryRun, printWarnings } from "../io.ts";
 import { isHumanFormat, printValue, toYaml } from "../output/format.ts";
 import { listResources, writeResource } from "../resource.ts";
 import { followTask, WAIT } from "../client/follow-task.ts";
 import { type Session, withSession } from "../client/session.ts";
-import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm/update.ts";
+import { collectLosses, confirmManifest, planVmChanges } from "./vm/update.ts";
 import { locateViolations, getViolations } from "./vm/create.ts";
 import { exportService } from "./service/service.ts";
 import { fetchUserData, listAllVms } from "./vm/select.ts";
 import { findOnlyVdc } from "../../model/access/caller-vdc.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { ProtectionLoss } from "../../base/rpc/protection-losses.ts";
 
 const VM = "vm";
 const SERVICE = "service";
@@ -40,6 +41,8 @@ interface Outcome {
   name: string;
   /** `unchecked`: in a dry run, the document depends on another that has not been applied. */
   result: "created" | "updated" | "unchanged" | "unchecked";
+  /** For a VM, one line for each value that changes. */
+  changes?: string[];
   warnings: string[];
 }
 
@@ -117,7 +120,9 @@ async function apply(session: Session, { file: path, yes = false, wait = false }
   check(findDuplicates(documents));
 
   const stages = splitIntoStages(documents);
-  const plans = await planAhead(session, stages, wait);
+  const protectionLosses: ProtectionLoss[] = [];
+  const planning = collectLosses(session, protectionLosses);
+  const plans = await planAhead(planning, stages, wait);
   check(plans.flatMap(({ violations }) => violations));
   const losses = plans.flatMap((plan) => plan.losses);
   try {
@@ -132,11 +137,11 @@ async function apply(session: Session, { file: path, yes = false, wait = false }
       );
       return;
     }
-    await confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
+    await confirmManifest(io, { losses, protectionLosses: protectionLosses.splice(0) }, yes);
     for (const [i, stage] of stages.entries()) {
-      const plan = plans[i] ?? (await planStage(session, stage, wait));
+      const plan = plans[i] ?? (await planStage(planning, stage, wait));
       check(plan.violations);
-      if (i >= plans.length) await confirm(io, plan.losses, REMOVE_DISKS_QUESTION, yes);
+      if (i >= plans.length) await confirmManifest(io, { losses: plan.losses, protectionLosses: protectionLosses.splice(0) }, yes);
       await plan.run((outcome) => outcomes.push(outcome));
     }
   } finally {
@@ -315,9 +320,10 @@ function toOutcome(document: Document, result: Outcome["result"], warnings: stri
 
 async function printOutcomes({ io, format }: Session, outcomes: readonly Outcome[]): Promise<void> {
   if (!isHumanFormat(format)) return await printValue(io, format, outcomes);
-  for (const { kind, name, result, warnings } of outcomes) {
+  for (const { kind, name, result, changes = [], warnings } of outcomes) {
     const text = result === "unchecked" ? "not checked, because it may depend on the changes above" : result;
     io.out(`${kind} ${name}: ${isDryRun(io) && (result === "created" || result === "updated") ? "would be " : ""}${text}\n`);
+    for (const change of changes) io.out(`  ${change}\n`);
     printWarnings(io, warnings);
   }
 }

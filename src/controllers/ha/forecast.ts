@@ -27,6 +27,9 @@ import {
   withReplicaHome,
 } from "../../model/replica/replica.ts";
 import { describeLocalStorage } from "../../model/volume/host-disk.ts";
+import { TIE_SEED } from "../../scheduler/items.ts";
+import { toBatches } from "../placement/batches.ts";
+import { nodesToAvoid } from "../placement/request.ts";
 
 export interface VmOutcome {
   vmId: string;
@@ -55,9 +58,6 @@ export interface Forecast {
   bootMs: number | null;
   measured: number;
 }
-
-/** The same as in the placing loop. */
-const MAX_BATCH = 500;
 
 export function forecastFailure(
   view: View,
@@ -108,7 +108,7 @@ export function forecastFailure(
 }
 
 /** Returns whether the cluster keeps its quorum without some nodes. */
-function createQuorumCheck(view: View): (gone: ReadonlySet<string>) => boolean {
+export function createQuorumCheck(view: View): (gone: ReadonlySet<string>) => boolean {
   const voters = [...view.nodes.values()].filter(({ role, state }) => role === "voter" && state !== "removed");
   const online = new Set(voters.filter(({ state }) => state !== "unreachable" && state !== "fenced").map(({ id }) => id));
   return (gone) => online.size - [...gone].filter((id) => online.has(id)).length > voters.length / 2;
@@ -220,12 +220,13 @@ interface PlannedRecovery {
 function planRecovery(view: View, lost: readonly string[], vms: readonly Vm[]): Map<string, PlannedRecovery> {
   const found = new Map<string, PlannedRecovery>();
   let rest = viewAfterFailure(view, lost, vms);
-  for (let i = 0; i < vms.length; i += MAX_BATCH) {
-    const ids = vms.slice(i, i + MAX_BATCH).map(({ id }) => id);
-    const made = planPlacements(rest, { vms: ids, mode: "batch", kind: "recover", scoring: null, manual: true }, "forecast");
+  for (const batch of toBatches(vms)) {
+    const ids = batch.map(({ id }) => id);
+    const request = { vms: ids, mode: "batch", kind: "recover", scoring: null, manual: true, avoid: nodesToAvoid(rest, ids) } as const;
+    const made = planPlacements(rest, request, TIE_SEED);
     for (const { vmId, nodeId } of made.placements) found.set(vmId, { nodeId, reasons: [] });
     for (const { vmId, reasons } of made.rejections) found.set(vmId, { reasons });
-    if (i + MAX_BATCH < vms.length) rest = new PlacementOverlay(rest, made.placements).view;
+    if (found.size < vms.length) rest = new PlacementOverlay(rest, made.placements).view;
   }
   return found;
 }

@@ -13,7 +13,6 @@ import { listSingleNodePools } from "../../model/pool/backing.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { FindingCode } from "../../model/health/titles.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
-import { computeUsage } from "../../model/placement/capacity.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -134,37 +133,6 @@ export function* evaluateClusterHa(view: View, problems?: readonly Problem[]): S
   if (safe === 0) return verdict("unprotected", "No running VM is HA-protected");
   if (safe === running) return verdict("protected", "All running VMs are HA-protected");
   return verdict("partial", `${safe} of ${running} running VMs ${safe === 1 ? "is" : "are"} HA-protected`);
-}
-
-/**
- * Lists the VMs that a change would cost their HA protection. Stopped VMs count if their definition no longer allows a failover.
- * @param before must not change during the pauses
- * @param changed a copy of `before` with the change applied
- */
-export function* findHaRegressions(before: View, changed: View): Steps<{ vm: Vm; reason: string }[]> {
-  const after = withChangesApplied(before, changed);
-  const judgeBefore = createHaEvaluator(before);
-  const judgeAfter = createHaEvaluator(after);
-  const regressions: { vm: Vm; reason: string }[] = [];
-  for (const old of before.vms.values()) {
-    const vm = after.vms.get(old.id);
-    if (vm === undefined || vm.desired.deleted) continue;
-    const { code, reason } = judgeAfter(vm);
-    yield;
-    if (code === "protected" || code === "not-running" || code === "unproven") continue;
-    const losesForGood = definitionObstacle(before, old) === null && definitionObstacle(after, vm) !== null;
-    if (losesForGood || judgeBefore(old).code === "protected") regressions.push({ vm, reason });
-  }
-  return regressions;
-}
-
-/** A change that is pending costs the protection only after a restart, but nobody is warned then. */
-function withChangesApplied(before: View, after: View): View {
-  const pending = [...after.vms.values()].filter(({ id, nextDefinition }) => nextDefinition !== before.vms.get(id)?.nextDefinition);
-  if (pending.length === 0) return after;
-  const applied = pending.map((vm) => [vm.id, { ...vm, definition: vm.nextDefinition ?? vm.definition }] as const);
-  const vms = new Map([...after.vms, ...applied]);
-  return { ...after, vms, usage: computeUsage({ vms }) };
 }
 
 /** Starting, paused and migrating VMs count: they hold a claim, and are meant to stay on. */

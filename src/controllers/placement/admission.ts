@@ -34,6 +34,8 @@ export interface AdmissionOptions {
   cache?: PlannerCache | undefined;
   /** Placements that were proposed and are not applied yet. */
   promised?: readonly PlannedPlacement[];
+  /** Decides which of many rejected VMs are tried again. */
+  rotation?: string;
 }
 
 /**
@@ -79,7 +81,9 @@ export function planWithReserve(view: View, wanted: PlanRequest, seed: string, o
       const more =
         reserve.length === 0
           ? null
-          : retryRejected(supposed, made.plan, reserve, seed, (after, blame) => (work.left > 0 ? look(after, blame) : null));
+          : retryRejected(supposed, made.plan, reserve, options.rotation ?? seed, (after, blame) =>
+              work.left > 0 ? look(after, blame) : null,
+            );
       if (more === null) return { ...made, tolerance };
       const again = make(more);
       const all = new PlacementOverlay(view, [...(options.promised ?? []), ...again.plan.placements]);
@@ -111,8 +115,9 @@ function retryRejected(
   const refused = new Set(reserve.flatMap(({ vms }) => vms));
   const waiting = rejections.map(({ vmId }) => vmId).filter((id) => refused.has(id));
   const fitted = new Map<string, string>();
+  const rotate = (vmId: string): number => hash32(`${seed}/${view.vms.get(vmId)?.definition.name}`);
   let tries = MAX_RETRIED;
-  for (const vmId of waiting.toSorted((a, b) => hash32(`${seed}/${a}`) - hash32(`${seed}/${b}`))) {
+  for (const vmId of waiting.toSorted((a, b) => rotate(a) - rotate(b))) {
     for (const node of view.nodes.values()) {
       const vm = view.vms.get(vmId);
       if (vm === undefined || checkPlacement(view, vm, node, { usage: view.usage }) !== null) continue;

@@ -12,21 +12,19 @@ import { assessDisruption } from "../../model/disruption/assess.ts";
 import { formatPort } from "../../model/network/port-forward.ts";
 import { listResources } from "../../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
-import { computeHaStatus } from "../../model/vm/new-vm.ts";
 import { checkPlacement, findLocalPool } from "../../model/placement/constraints.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { DryRunEffect } from "../../base/rpc/dry-run-result.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import type { DiskMove } from "../../model/vm/records.ts";
 import type { State } from "../../state/state.ts";
 import { definitionObstacle } from "../ha/forecast.ts";
-import { findHaRegressions } from "../ha/verdict.ts";
-import { resolveTransfers, sumLocalDiskBytes, withMovedDisks } from "../../model/volume/disk-transfer.ts";
+import { resolveTransfers, sumLocalDiskBytes } from "../../model/volume/disk-transfer.ts";
 import { formatCopyEstimate } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { mapSelectors } from "../../model/vm/selector.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { withTasksDone } from "../protection/outlook.ts";
 
 const DIRECTIONS: readonly Direction[] = ["inbound", "outbound"];
 
@@ -40,7 +38,6 @@ export function* diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => 
   const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || diffVm(before.policies, after.policies);
   const oldForwards = new Map(listResources(PORT_FORWARD, before).map((forward) => [forward.name, forward]));
   const forwardsByVm = Map.groupBy(listResources(PORT_FORWARD, after), ({ vmId }) => vmId);
-  const haLosses = new Map((yield* findHaRegressions(before, after)).map(({ vm, reason }) => [vm.id, reason]));
   const describeFirewalls = createFirewallDiff(before, after);
   const describe = (vm: Vm): { name: string; would: string }[] => {
     const { name } = vm.definition;
@@ -51,13 +48,9 @@ export function* diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => 
     const is = { state: after, vm: row };
     const nodeId = row.claim?.nodeId ?? row.homeNodeId ?? "";
     const isTouched = row !== vm || before.nodes.get(nodeId) !== after.nodes.get(nodeId);
-    const moved = isTouched ? withDisksMoved(was, is) : null;
-    const haLoss = haLosses.get(vm.id);
     const all = [
-      ...(moved === null ? [] : [moved.would, describeProtection(was, moved.after)]),
-      ...(isTouched ? [describeRunState(was, is), haLoss === undefined ? describeProtection(was, is) : null, describeDisks(was, is)] : []),
+      ...(isTouched ? [describeDiskMove(was, is), describeRunState(was, is), describeHaGain(was, is), describeDisks(was, is)] : []),
       ...describeMigrationCosts(was, is),
-      haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
       ...describeFirewalls(vm, row),
       ...(forwardsByVm.get(vm.id) ?? []).map((forward) => describeBlockedForward(was, is, oldForwards.get(forward.name), forward)),
@@ -97,25 +90,17 @@ function describeMigrationCosts({ state, vm }: VmInState, is: VmInState): string
   return costs.map((cost) => (cost.subject === vm.definition.name ? cost.effect : `interrupt ${cost.subject}`));
 }
 
-function describeProtection(was: VmInState, is: VmInState): string | null {
-  const before = definitionObstacle(was.state, was.vm);
-  const after = definitionObstacle(is.state, is.vm);
-  if ((before === null) === (after === null)) return null;
-  return after === null ? "become eligible for HA" : `no longer be HA-protected: ${after.why}`;
+/** What a VM loses is in protection/losses.ts. */
+function describeHaGain(was: VmInState, { state, vm }: VmInState): string | null {
+  const isEligible = definitionObstacle(state, withTasksDone(state, was.vm, vm)) === null;
+  return isEligible && definitionObstacle(was.state, was.vm) !== null ? "become eligible for HA" : null;
 }
 
-/** The command only starts a disk move, so this predicts the VM as it will be when the task finishes. */
-function withDisksMoved(was: VmInState, is: VmInState): { would: string; after: VmInState } | null {
-  const started = was.vm.diskMove === undefined ? is.vm.diskMove : undefined;
-  return started === undefined ? null : withTransferDone(is, started);
-}
-
-function withTransferDone({ state, vm }: VmInState, { taskId, generation, copies }: DiskMove): { would: string; after: VmInState } {
+function describeDiskMove(was: VmInState, { state, vm }: VmInState): string | null {
+  if (vm.diskMove === undefined || was.vm.diskMove !== undefined) return null;
+  const { taskId, generation, copies } = vm.diskMove;
   const { targetPool, targetNodeId = null } = state.tasks.get(taskId) ?? {};
   const pools = new Map(resolveTransfers(state, vm, copies).map(({ disk, copy }) => [disk.target, copy.pool]));
-  const definition = withMovedDisks(vm.definition, pools);
-  const local = findLocalPool(state, definition);
-  const { underHa } = computeHaStatus(definition, local === null ? [] : [local]);
   const node = state.nodes.get(targetNodeId ?? "")?.name ?? "";
   const disks = generation === null ? "the disks" : [...pools.keys()].join(", ");
   const what = targetPool === undefined ? formatCopyEstimate(sumLocalDiskBytes(state, vm)) : `${disks} to pool ${targetPool}`;
@@ -125,7 +110,7 @@ function withTransferDone({ state, vm }: VmInState, { taskId, generation, copies
     ...kept.map((file) => `${file} would be kept, but no longer used`),
     ...(kept.length < pools.size ? [`the ${kept.length > 0 ? "other " : ""}old files would then be moved to the trash`] : []),
   ];
-  return { would: [copying, ...fates].join("; "), after: { state, vm: { ...vm, definition, underHa } } };
+  return [copying, ...fates].join("; ");
 }
 
 function describeDisks(was: VmInState, { state, vm }: VmInState): string | null {

@@ -22,9 +22,9 @@ import { CloudPlacer, mergeReasons } from "../../model/cloud/bursting.ts";
 import type { Text } from "../../model/messages/message.ts";
 import { Reservations } from "../../model/placement/reservations.ts";
 import { toBookingRequests } from "./replica-failovers.ts";
+import { TIE_SEED } from "../../scheduler/items.ts";
+import { mayBePlaced, toBatches } from "./batches.ts";
 
-/** Most VMs in one plan. Limits the time for planning and the size of the command. */
-const MAX_BATCH = 500;
 /** Maximum plans in flight. The next one is computed while the previous one is being committed. */
 const MAX_IN_FLIGHT = 3;
 /** Maximum changed rows to track between runs. Beyond it, the next run rescans everything. */
@@ -72,9 +72,12 @@ export function createPlacementController(store: Store, effects: PlacementEffect
       avoid: nodesToAvoid(view, vmIds),
       inFlight: sumReservations(inFlight).byNode,
     };
-    const seed = effects.newId();
+    // A first attempt is planned exactly as its dry run was.
+    const rotation = effects.newId();
+    const isRetry = vms.every(({ pendingReasons }) => pendingReasons.length > 0);
     const promised = [...inFlight].flatMap(({ placements }) => placements);
-    const { plan, request, bookings } = planWithReserve(view, wanted, seed, {
+    const { plan, request, bookings } = planWithReserve(view, wanted, TIE_SEED, {
+      ...(isRetry && { rotation }),
       cache: plannerCache,
       promised,
     });
@@ -127,15 +130,9 @@ export function createPlacementController(store: Store, effects: PlacementEffect
       // Plan all VMs that are due, in batches, so that VMs that fit nowhere do not hold up others. Recovery comes first.
       for (const kind of ["recover", "start"] as const) {
         const state = kind === "recover" ? "recovering" : "pending";
-        // Even with the scheduler disabled, VMs are placed on the nodes that an external scheduler requests.
-        const mayChooseNodes = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
         const due = waiting
           .due(store.view(), state, effects.clock.monotonicMs())
-          .filter(
-            (vm) =>
-              (mayChooseNodes || vm.desired.nodeId !== null || (vm.instance ?? vm.definition.target) !== undefined) &&
-              ![...inFlight].some(({ vms }) => vms.has(vm.id)),
-          );
+          .filter((vm) => mayBePlaced(store.view(), vm) && ![...inFlight].some(({ vms }) => vms.has(vm.id)));
         for (const batch of toBatches(due)) {
           while (inFlight.size >= MAX_IN_FLIGHT) await Promise.race([...inFlight].map(({ applied }) => applied));
           signal.throwIfAborted();
@@ -145,13 +142,6 @@ export function createPlacementController(store: Store, effects: PlacementEffect
       if (thrown !== null) throw thrown;
     },
   };
-}
-
-/** Booked VMs come first, because the search for a better packing cannot use what a VM in the same plan holds. */
-function* toBatches(vms: readonly Vm[]): Generator<readonly Vm[]> {
-  const isRestarting = (vm: Vm): boolean => vm.state === "pending" && vm.booking !== undefined;
-  for (const group of [vms.filter(isRestarting), vms.filter((vm) => !isRestarting(vm))])
-    for (let i = 0; i < group.length; i += MAX_BATCH) yield group.slice(i, i + MAX_BATCH);
 }
 
 /** The VMs' current rows, without those that were placed or stopped while an earlier plan was in flight. */

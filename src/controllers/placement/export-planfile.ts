@@ -117,6 +117,7 @@ function nodeEntry(state: State, node: Node): Fields {
       numa: topology?.numa.length,
       threadsPerCore: topology?.threadsPerCore,
       values: info.values,
+      voter: node.role === "voter" ? true : undefined,
       guardian: info.guardian === null || node.guardianLateMs !== undefined ? false : undefined,
     }),
     bridges: info.bridges,

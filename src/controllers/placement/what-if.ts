@@ -2,14 +2,13 @@
 import { formatNoun, invalid, RoostError } from "../../base/errors.ts";
 import { finishSteps, type Steps } from "../../base/async/steps.ts";
 import { suggest } from "../../base/text/suggest.ts";
-import { formatCount } from "../../base/text/words.ts";
-import { getNodeLimits, nodeUsage } from "../../model/placement/capacity.ts";
+import { formatCount, formatList } from "../../base/text/words.ts";
 import { withoutAddresses } from "../../model/network/network.ts";
 import type { Node } from "../../model/node/node.ts";
-import { chooseNode, listNodes } from "../../model/node/choose.ts";
+import { chooseNode } from "../../model/node/choose.ts";
 import { checkPlacement, getSettings } from "../../model/placement/constraints.ts";
 import { parseSetting } from "../../model/parse-settings.ts";
-import { type Claim, type PendingReason, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type Claim, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { PlanKind } from "../../scheduler/types.ts";
 import { apply } from "../../state/apply.ts";
 import { markVmRunning } from "../../state/vm/reports.ts";
@@ -38,17 +37,30 @@ import { checkAutomaticFailover, describeReplicaFailover } from "../../model/rep
 import { switchToReplica } from "../../state/replica/failover.ts";
 import { withCpus } from "../../model/vm/cpu-share.ts";
 import { msg } from "../../model/messages/message.ts";
-import { formatPendingReasons } from "../../model/messages/format.ts";
 import { toBookingRequests } from "./replica-failovers.ts";
-
-export interface WhatIfMigration {
-  vmId: string;
-  vmName: string;
-  /** Node ids; null: nowhere. */
-  from: string | null;
-  to: string | null;
-  memoryMib: number;
-}
+import { listExcludedNodes } from "../../model/node/node.ts";
+import { checkExpirable } from "../../model/ha/proof.ts";
+import { shouldHaveDeadline } from "../../model/ha/claim.ts";
+import { checkFreezable } from "../../model/ha/quorum-loss.ts";
+import { hasWorkingLevel } from "../../model/ha/fencing.ts";
+import { listVmsAwaitingFence } from "../ha/fence-plan.ts";
+import { formatDuration } from "../../base/units.ts";
+import { TIE_SEED } from "../../scheduler/items.ts";
+import { createQuorumCheck, failoverObstacles } from "../ha/forecast.ts";
+import { mayBePlaced, toBatches } from "./batches.ts";
+import {
+  type Balance,
+  computeBalance,
+  currentNodeId,
+  diffLocations,
+  listStranded,
+  type NodeLoad,
+  nodeLoads,
+  sortedVms,
+  type StrandedVm,
+  vmLocations,
+  type WhatIfMigration,
+} from "./what-if-report.ts";
 
 /** The effects of one statement. */
 export interface WhatIfStep {
@@ -59,38 +71,9 @@ export interface WhatIfStep {
   notes: string[];
 }
 
-/** A VM that should be running but ends up without a node. */
-export interface StrandedVm {
-  vmId: string;
-  vmName: string;
-  state: string;
-  underHa: boolean;
-  /** Where it was before the first statement; null for one that waited already or is new. */
-  from: string | null;
-  reasons: PendingReason[];
-  memoryMib: number;
-}
-
-export interface NodeLoad {
-  nodeId: string;
-  nodeName: string;
-  state: string;
-  vms: number;
-  memoryMib: number;
-  memoryLimitMib: number;
-  cpus: number;
-}
-
-/** Shares of the ready nodes' memory limits that claims hold. */
-export interface Balance {
-  mean: number;
-  /** Standard deviation: 0 is even. */
-  spread: number;
-  max: number;
-}
-
 export interface WhatIf {
   steps: WhatIfStep[];
+  losesQuorum: boolean;
   stranded: StrandedVm[];
   /** HA VMs that lost their node in a failure, and how many of them have another at the end. */
   ha: { failed: number; recovered: number };
@@ -98,21 +81,34 @@ export interface WhatIf {
   balance: { before: Balance; after: Balance };
 }
 
-/** The same as in the placing loop. */
-const MAX_BATCH = 500;
+interface WhatIfOptions {
+  /** For a plan file that does not say which nodes are voters. */
+  assumesQuorum?: boolean;
+}
+
 const CREATED_PER_STEP = 100;
 
 /**
  * @param definitions additional templates for `add`, by name.
  * @throws RoostError `invalid` with the statement's column for unknown names, or the error of a rejected command.
  */
-export function whatIf(present: State, statements: readonly Statement[], definitions: readonly VmDefinition[]): WhatIf {
-  return finishSteps(whatIfInSteps(present, statements, definitions));
+export function whatIf(
+  present: State,
+  statements: readonly Statement[],
+  definitions: readonly VmDefinition[],
+  options?: WhatIfOptions,
+): WhatIf {
+  return finishSteps(whatIfInSteps(present, statements, definitions, options));
 }
 
 /** The same as `whatIf`. Only the first step reads `present`, so it may change during the pauses. */
-export function* whatIfInSteps(present: State, statements: readonly Statement[], definitions: readonly VmDefinition[]): Steps<WhatIf> {
-  const world = new Simulation(present, definitions);
+export function* whatIfInSteps(
+  present: State,
+  statements: readonly Statement[],
+  definitions: readonly VmDefinition[],
+  options?: WhatIfOptions,
+): Steps<WhatIf> {
+  const world = new Simulation(present, definitions, options);
   yield;
   const balance = computeBalance(world.state);
   const before = nodeLoads(world.state);
@@ -123,6 +119,7 @@ export function* whatIfInSteps(present: State, statements: readonly Statement[],
   const ha = [...world.failedHa];
   return {
     steps,
+    losesQuorum: !world.hasQuorum,
     stranded: listStranded(world.state, places),
     ha: { failed: ha.length, recovered: ha.filter((id) => isRecovered(world.state.vms.get(id))).length },
     nodes: before.map((load) => ({ before: load, after: after.get(load.nodeId) ?? load })),
@@ -175,12 +172,16 @@ function isRecovered(vm: Vm | undefined): boolean {
 }
 
 /** Creating and changing VMs reads these tables, although the scheduler does not: quotas with what counts for them, and addresses that are taken. Failures read those of the cluster storage and the disk replicas. */
-const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases", "ceph", "cephDisks", "diskReplicas"] as const;
+const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases", "ceph", "cephDisks", "diskReplicas", "fencing"] as const;
 
 class Simulation {
   readonly state: State;
+  hasQuorum = true;
   readonly failedHa = new Set<string>();
   readonly #failedNodeIds = new Set<string>();
+  /** The VMs of failed nodes that no other node could start, whatever its capacity, and why. */
+  readonly #blocked = new Map<string, string>();
+  readonly #assumesQuorum: boolean;
   readonly #definitions: ReadonlyMap<string, VmDefinition>;
   readonly #voterId: string;
   readonly #requester: Requester;
@@ -191,10 +192,15 @@ class Simulation {
   constructor(
     present: State,
     definitions: readonly VmDefinition[],
-    { tables = EXTRA_TABLES, asker = { actor: "user:what-if", atMs: 0 } }: { tables?: readonly TableName[]; asker?: Requester } = {},
+    {
+      tables = EXTRA_TABLES,
+      asker = { actor: "user:what-if", atMs: 0 },
+      assumesQuorum = false,
+    }: WhatIfOptions & { tables?: readonly TableName[]; asker?: Requester } = {},
   ) {
     this.state = cloneSchedulerState(present, tables);
     this.#requester = asker;
+    this.#assumesQuorum = assumesQuorum;
     this.#voterId = chooseNode(present.nodes.values(), { state: "member", role: "voter" })?.id ?? "";
     this.#definitions = new Map(definitions.map((one) => [one.name, one]));
   }
@@ -202,7 +208,8 @@ class Simulation {
   *play(statement: Statement): Steps<WhatIfStep> {
     const places = vmLocations(this.state);
     this.#notes = [];
-    yield* this.#runStatement(statement);
+    if (this.hasQuorum || statement.verb === "fail") yield* this.#runStatement(statement);
+    else this.#notes.push("this would be refused, because the cluster has no quorum");
     yield;
     yield* this.#settle();
     return { text: statement.text, moves: diffLocations(places, this.state), notes: this.#notes };
@@ -211,12 +218,8 @@ class Simulation {
   *execute(command: Command): Steps<SimulationResult> {
     const applied = this.#apply(command);
     yield;
-    // Assume that its fence device works.
-    if (command.type === "fence.begin")
-      this.#tryApply({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
-    // VMs that name their node are placed even while the scheduler is off.
-    const isPinned = command.type === "vm.create" && command.vms.every(({ nodeId }) => nodeId !== null);
-    if (getSettings(this.state)["scheduler.enabled"] === "on" || isPinned) yield* this.#settle();
+    if (command.type === "fence.begin") this.#fence(command.nodeId);
+    yield* this.#settle();
     return { state: this.state, ...applied };
   }
 
@@ -224,10 +227,7 @@ class Simulation {
     switch (statement.verb) {
       case "fail": {
         const nodes = statement.zone ? this.#zone(statement) : [this.#node(statement, statement.name)];
-        for (const node of nodes) {
-          this.#fail(node);
-          yield;
-        }
+        yield* this.#failTogether(nodes);
         const impact = assessStorageFailure(this.state, [...this.#failedNodeIds])();
         if (impact !== null) this.#notes.push(impact.why);
         return;
@@ -271,19 +271,67 @@ class Simulation {
     }
   }
 
-  /** Simulates failure detection: unreachable first, then expiry if the node has a guardian. */
-  #fail(node: Node): void {
+  /** The obstacles are those of `roost ha forecast` and of the HA verdict. */
+  *#failTogether(nodes: readonly Node[]): Steps<void> {
     const { state } = this;
-    this.#failedNodeIds.add(node.id);
-    for (const id of state.claimsByNode.get(node.id) ?? []) if (state.vms.get(id)?.underHa === true) this.failedHa.add(id);
-    const silentMs = getSettings(state)["ha.suspectMs"];
-    this.#apply({ type: "node.suspect", nodeId: node.id, silentMs });
-    const { ["ha.claimMs"]: grantedMs, ["ha.marginMs"]: marginMs } = getSettings(state);
+    const lost = nodes.map(({ id }) => id);
+    const hadQuorum = this.hasQuorum;
+    this.hasQuorum &&= this.#assumesQuorum || createQuorumCheck(state)(new Set(lost));
+    const findObstacle = failoverObstacles(state, checkExpirable)(lost);
+    const held = sortedVms(state).filter((vm) => vm.underHa && lost.includes(vm.claim?.nodeId ?? ""));
+    for (const vm of held) {
+      this.failedHa.add(vm.id);
+      const obstacle = findObstacle(vm);
+      if (obstacle?.code === "image" || obstacle?.code === "locked") this.#blocked.set(vm.id, obstacle.why);
+    }
+    for (const { id: nodeId } of nodes) {
+      this.#failedNodeIds.add(nodeId);
+      this.#apply({ type: "node.suspect", nodeId, silentMs: getSettings(state)["ha.suspectMs"] });
+    }
+    if (!this.hasQuorum) return hadQuorum ? this.#loseQuorum() : undefined;
+    for (const node of nodes) {
+      this.#endClaims(node);
+      yield;
+    }
+    for (const { id, definition } of held) if (this.#blocked.has(id)) this.#notes.push(`${definition.name}: ${this.#blocked.get(id)}`);
+  }
+
+  /** No claim is renewed any more, so the keepers of the nodes that are left stop their HA VMs too. */
+  #loseQuorum(): void {
+    const { state } = this;
+    this.#notes.push(
+      "the cluster would lose quorum: no VM would fail over, and nothing could be changed until a majority of the voters is back",
+    );
+    const survivors = sortedVms(state).filter((vm) => currentNodeId(vm) !== null && shouldHaveDeadline(state, vm, vm.claim!.nodeId));
+    const byFate = Map.groupBy(survivors, (vm) => (checkFreezable(state, vm, vm.claim!.nodeId) === null ? "frozen" : "killed"));
+    for (const [fate, vms] of byFate) {
+      const later = fate === "frozen" ? `, and killed after ${formatDuration(getSettings(state)["ha.freezeMs"])} (ha.freezeMs)` : "";
+      this.#notes.push(`without quorum, ${formatList(vms.map(({ definition }) => definition.name))} would be ${fate}${later}`);
+    }
+    for (const vm of survivors) {
+      this.failedHa.add(vm.id);
+      state.write({ table: "vms", key: vm.id, row: { ...vm, state: "unknown" } });
+    }
+  }
+
+  /** Simulates expiry if the node has a guardian, and then its fence device if VMs still wait for that. */
+  #endClaims(node: Node): void {
+    const { state } = this;
+    const settings = getSettings(state);
+    const { ["ha.claimMs"]: grantedMs, ["ha.marginMs"]: marginMs } = settings;
     const proof = { kind: "expiry", nodeId: node.id, term: state.term, sinceAckMs: grantedMs + marginMs, grantedMs, marginMs } as const;
     const expire = { type: "node.expire", nodeId: node.id, proof, lastHeartbeatMs: 0, leaderChanged: false, suspectMs: 0 } as const;
     const refused = this.#tryApply(expire);
-    if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs would wait for \`roost node fence\``);
+    const canFence = settings["ha.fence"] !== "never" && node.leftOut === undefined && hasWorkingLevel(state.fencing.get(node.id));
+    const isAwaited = listVmsAwaitingFence(state.nodes.get(node.id)!, { view: state, settings }).length > 0;
+    if (canFence && isAwaited) this.#fence(node.id);
+    else if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs would wait for \`roost node fence\``);
     for (const vm of sortedVms(state)) if (vm.homeNodeId === node.id && vm.state === "recovering") this.#failOverToReplica(vm);
+  }
+
+  /** Assumes that its fence device works. */
+  #fence(nodeId: string): void {
+    this.#tryApply({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user: "" } });
   }
 
   /** Simulates that the node stays away for `ha.replicaAfterMs`. */
@@ -392,14 +440,19 @@ class Simulation {
 
   /** As the loop does: recovery first, each batch planned on what those before it left. */
   *#settle(): Steps<void> {
+    if (!this.hasQuorum || listExcludedNodes(this.state).length > 0) return;
     for (const [kind, waits] of [
       ["recover", "recovering"],
       ["start", "pending"],
     ] as const) {
       const waiting = new PendingQueue();
       waiting.reset(this.state);
-      const due = waiting.due(this.state, waits, Infinity).map((vm) => vm.id);
-      for (let i = 0; i < due.length; i += MAX_BATCH) yield* this.#place(kind, due.slice(i, i + MAX_BATCH));
+      const due = waiting.due(this.state, waits, Infinity).filter((vm) => mayBePlaced(this.state, vm) && !this.#blocked.has(vm.id));
+      for (const batch of toBatches(due))
+        yield* this.#place(
+          kind,
+          batch.map(({ id }) => id),
+        );
     }
   }
 
@@ -409,7 +462,7 @@ class Simulation {
     const vms = due.filter((id) => this.#failedNodeIds.size === 0 || assess(listVmDataPools(state, state.vms.get(id)!)) === null);
     if (vms.length === 0) return;
     const request = { vms, mode: "batch", kind, scoring: null, avoid: nodesToAvoid(state, vms) } as const;
-    const { plan: made, bookings } = planWithReserve(state, request, "what-if");
+    const { plan: made, bookings } = planWithReserve(state, request, TIE_SEED);
     yield;
     const generationOf = (vmId: string): number => state.vms.get(vmId)?.generation ?? 0;
     this.#apply({
@@ -492,67 +545,4 @@ function unknownNameError({ column, text }: Statement, what: string, name: strin
     `${JSON.stringify(text)}: ${formatNoun(what)} ${JSON.stringify(name)} not found`,
     near === null ? undefined : `did you mean ${near}?`,
   );
-}
-
-function vmLocations(state: State): Map<string, string | null> {
-  return new Map([...state.vms.values()].map((vm) => [vm.id, currentNodeId(vm)]));
-}
-
-/** A VM on an unreachable node counts as having no node. */
-function currentNodeId(vm: Vm): string | null {
-  return vm.state === "unknown" ? null : (vm.claim?.nodeId ?? null);
-}
-
-function sortedVms(state: State): Vm[] {
-  return [...state.vms.values()].sort((a, b) => a.number - b.number);
-}
-
-function diffLocations(before: ReadonlyMap<string, string | null>, state: State): WhatIfMigration[] {
-  const moves: WhatIfMigration[] = [];
-  for (const vm of sortedVms(state)) {
-    const from = before.get(vm.id) ?? null;
-    const to = currentNodeId(vm);
-    if (from !== to) moves.push({ vmId: vm.id, vmName: vm.definition.name, from, to, memoryMib: vm.definition.memoryMib });
-  }
-  return moves;
-}
-
-function listStranded(state: State, before: ReadonlyMap<string, string | null>): StrandedVm[] {
-  return sortedVms(state)
-    .filter((vm) => vm.desired.power === "on" && !vm.desired.deleted && currentNodeId(vm) === null)
-    .map((vm) => ({
-      vmId: vm.id,
-      vmName: vm.definition.name,
-      state: vm.state,
-      underHa: vm.underHa,
-      from: before.get(vm.id) ?? null,
-      reasons: formatPendingReasons(vm.pendingReasons),
-      memoryMib: vm.definition.memoryMib,
-    }));
-}
-
-function nodeLoads(state: State): NodeLoad[] {
-  const settings = getSettings(state);
-  return listNodes(state.nodes.values(), { state: "member" }).map((node) => {
-    const { vms, memoryMib, cpus } = nodeUsage(state.usage, node.id);
-    return {
-      nodeId: node.id,
-      nodeName: node.name,
-      state: node.state,
-      vms,
-      memoryMib,
-      memoryLimitMib: getNodeLimits(node, settings).memoryMib,
-      cpus,
-    };
-  });
-}
-
-function computeBalance(state: State): Balance {
-  const shares = nodeLoads(state)
-    .filter((load) => load.state === "ready" && load.memoryLimitMib > 0)
-    .map((load) => load.memoryMib / load.memoryLimitMib);
-  if (shares.length === 0) return { mean: 0, spread: 0, max: 0 };
-  const mean = shares.reduce((sum, share) => sum + share, 0) / shares.length;
-  const variance = shares.reduce((sum, share) => sum + (share - mean) ** 2, 0) / shares.length;
-  return { mean, spread: Math.sqrt(variance), max: Math.max(...shares) };
 }

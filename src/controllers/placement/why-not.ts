@@ -36,6 +36,7 @@ import type { RowChange, State } from "../../state/state.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { countCpus, roundCpus, withCpus } from "../../model/vm/cpu-share.ts";
 import { describeLocalStorage } from "../../model/volume/host-disk.ts";
+import { TIE_SEED } from "../../scheduler/items.ts";
 
 /** From gentle to harsh. Between sets of equally many changes, the gentler one is preferred. */
 const KINDS = ["state", "label", "request", "move", "policy", "network", "storage", "stop", "shrink", "definition", "setting"] as const;
@@ -207,7 +208,7 @@ class Search {
     const pinChange: RowChange = { table: "vms", key: vm.id, row: { ...vm, desired: { ...vm.desired, nodeId: this.#nodeId } } };
     return this.#withEdit(
       pinChange,
-      () => planPlacements(this.#state, singleVmRequest(vm), "why-not", this.#state.usage).placements[0]?.nodeId === this.#nodeId,
+      () => planPlacements(this.#state, singleVmRequest(vm), TIE_SEED, this.#state.usage).placements[0]?.nodeId === this.#nodeId,
     );
   }
 

@@ -175,8 +175,9 @@ function parsePlanOutput(text: string): PlanOutput {
 
 /** `roost scheduler what-if 'fail n1; …' --cluster FILE`. */
 export function runWhatIf(clusterText: string, script: string): CommandOutput<WhatIf> {
-  const { state } = buildPlanState(readCluster(clusterText), null);
-  const json = whatIf(state, parseWhatIf(script), []);
+  const cluster = readCluster(clusterText);
+  const { state } = buildPlanState(cluster, null);
+  const json = whatIf(state, parseWhatIf(script), [], { assumesQuorum: !cluster.nodes.some(({ voter }) => voter === true) });
   const rows = [
     ...json.steps.flatMap(({ text, moves, notes }) => [
       ...moves.map((move) => [text, move.vmName, move.from ?? "-", move.to ?? "-", ""]),

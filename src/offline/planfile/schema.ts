@@ -72,6 +72,8 @@ const NODE = {
   values: { is: "labels" },
   /** Whether the node has a guardian; true by default. Only what-if reads it. */
   guardian: { is: "boolean" },
+  /** Whether the node is a voter. Only what-if reads it, and assumes quorum if no node is one. */
+  voter: { is: "boolean" },
   bridges: { is: "names" },
   /** Names of the shared pools that the node reaches; absent: all that are named anywhere. */
   pools: { is: "names" },

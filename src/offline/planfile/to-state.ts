@@ -118,7 +118,7 @@ function nodeRow(node: PlanNode, peerId: number, cluster: PlanCluster, poolNames
     state: node.state ?? "ready",
     stateSinceMs: 0,
     stateWhy: quote(""),
-    role: "voter",
+    role: node.voter === true || !cluster.nodes.some(({ voter }) => voter === true) ? "voter" : "learner",
     zone: node.zone ?? "",
     labels: node.labels ?? {},
     partition: node.partition ?? "",

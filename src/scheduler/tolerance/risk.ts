@@ -15,6 +15,7 @@ import { type Arena, buildArena } from "../arena.ts";
 import { explainShortfall, type FreeCapacity, type SizedItem } from "../batch/infeasibility.ts";
 import { createClassifier, type RequestClass } from "../items.ts";
 import type { PlanRequest } from "../types.ts";
+import { compareNames } from "../items.ts";
 
 /** A machine-independent budget, in evaluations of one node for one VM. Each takes a few nanoseconds. */
 export interface WorkBudget {
@@ -314,9 +315,7 @@ export class Headroom {
 
 /** The order of the planner's compact pass. */
 function byPriorityAndSize(a: SizedItem, b: SizedItem): number {
-  return (
-    b.vm.definition.ha.priority - a.vm.definition.ha.priority || b.memory - a.memory || b.cpus - a.cpus || (a.vm.id < b.vm.id ? -1 : 1)
-  );
+  return b.vm.definition.ha.priority - a.vm.definition.ha.priority || b.memory - a.memory || b.cpus - a.cpus || compareNames(a.vm, b.vm);
 }
 
 function widen(kinds: Map<RequestClass, Demand>, own: RequestClass, { memory, cpus }: Demand): void {

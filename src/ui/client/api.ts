@@ -4,6 +4,7 @@ import { settled } from "../../base/failures.ts";
 import { inDatacenter } from "./datacenter.ts";
 import { noteStartedRun, noteStartedTasks } from "./started-tasks.ts";
 import { asksForOnePage, completeList } from "../../base/pagination.ts";
+import { noteLostProtection } from "./lost-protection.ts";
 
 const BASE = "/v1";
 
@@ -103,6 +104,7 @@ export async function send<T>(method: string, path: string, body?: object, signa
   if (method === "GET" || isDryRun(path, body)) return response;
   noteStartedTasks(response);
   noteStartedRun(path, response);
+  noteLostProtection(response);
   return response;
 }
 

@@ -13,6 +13,7 @@ import { listVmLabels } from "../view-models/labels.ts";
 import { createBackup } from "./backup.ts";
 import { choices, type Form, listHostNames, post } from "./form.ts";
 import { listPairs, parsePairs } from "./pairs.ts";
+import { formatProtectionLoss, mergeByAction } from "../../base/rpc/protection-losses.ts";
 
 const MAX_NAMES = 30;
 
@@ -92,14 +93,15 @@ export type BulkVerb = keyof typeof FORMS;
 /** Refusals are only warnings while some VM would be accepted. */
 function mergeDryRuns(verb: BulkVerb, { accepted, failed }: BatchResult<DryRunResult<{ warnings?: string[] }>>): DryRunResult {
   const changed = accepted.map(({ response }) => response).filter(({ summary }) => summary !== "");
-  const allEffects = changed.flatMap(({ effects }) => effects);
-  const byAction = Map.groupBy(allEffects, ({ action }) => action);
+  const lost = changed.flatMap(({ protectionLosses }) => protectionLosses);
+  const repeated = new Set(lost.map((loss) => formatProtectionLoss(loss)));
   const refusals = failed.map(({ vm, error }) => `the dry run failed for ${vm.name}: ${error.message}`);
   const warnings = new Set([...refusals, ...changed.flatMap(({ response }) => response?.warnings ?? [])]);
   return {
     summary: changed.length === 0 ? "" : `${verb.toLowerCase()} ${formatCount(changed.length, "VM")}`,
-    response: accepted.length === 0 ? { blockers: refusals } : { warnings: [...warnings] },
-    effects: [...byAction].map(([action, all]) => ({ action, vms: [...new Set(all.flatMap(({ vms }) => vms))] })),
+    response: accepted.length === 0 ? { blockers: refusals } : { warnings: [...warnings].filter((warning) => !repeated.has(warning)) },
+    effects: mergeByAction(changed.flatMap(({ effects }) => effects)),
+    protectionLosses: mergeByAction(lost),
     losses: changed.flatMap(({ losses }) => losses),
     events: [],
     skipped: [],

@@ -11,6 +11,8 @@ import { renderResult } from "../components/schedule-runs.tsx";
 import { describeTask, TaskLine } from "../components/tasks.tsx";
 import { objectPath, path } from "../router.ts";
 import { useAlertsInDialog } from "./dialog-alerts.ts";
+import { formatProtectionLoss } from "../../base/rpc/protection-losses.ts";
+import { lostProtection } from "../client/lost-protection.ts";
 
 /** The others are only counted. More failures appear as these are dismissed. */
 const MAX_LINES = { failed: 20, open: 3, done: 3 };
@@ -34,11 +36,14 @@ export function TaskPanel(): JSX.Element {
     "in progress": open.length - queued,
     queued,
     done: done.length,
+    "with a warning": lostProtection.value.length,
   });
-  const total = shown.length + refusals.length;
+  const losses = lostProtection.value;
+  const total = shown.length + refusals.length + losses.length;
   const dismissAll = (): void => {
     dismissTasks(shown);
     lateRefusals.value = [];
+    lostProtection.value = [];
   };
   return (
     <aside ref={panel} class={total === 0 ? "task-panel empty" : "task-panel"} aria-label="Your tasks">
@@ -50,6 +55,13 @@ export function TaskPanel(): JSX.Element {
       {refusals.map((refusal, i) => (
         <Row key={i} button="Dismiss" about={refusal.what} onClick={() => (lateRefusals.value = refusals.toSpliced(i, 1))}>
           <ErrorMessage {...refusal} />
+        </Row>
+      ))}
+      {losses.map((loss, i) => (
+        <Row key={loss.action} button="Dismiss" about="the warning" onClick={() => (lostProtection.value = losses.toSpliced(i, 1))}>
+          <p class="note" role="status">
+            <b class="st wait">Warning:</b> <Prose text={formatProtectionLoss(loss)} />
+          </p>
         </Row>
       ))}
       {failed.slice(0, MAX_LINES.failed).map(renderEntry)}

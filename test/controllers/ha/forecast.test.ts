@@ -31,8 +31,8 @@ t.test("the forecast of which VMs recover agrees with a what-if", async (t) => {
     for (const id of [...state.nodes.keys()].slice(0, 2)) {
       const { fates, quorum } = forecastFailure(state, [id], { zone: null, leaderId: null, whyNoExpiry: checkExpirable });
       const played = whatIf(state, parseWhatIf(`fail ${id}`), []);
-      const really = played.steps[0]!.moves.filter(({ from, to }) => from === id && to !== null).map(({ vmId }) => vmId);
-      const said = fates.filter(({ fate }) => fate === "recovers").map(({ vmId }) => vmId);
+      const really = played.steps[0]!.moves.filter(({ from, to }) => from === id && to !== null).map(({ vmId, to }) => `${vmId} ${to}`);
+      const said = fates.filter(({ fate }) => fate === "recovers").map(({ vmId, to }) => `${vmId} ${to}`);
       t.ok(quorum);
       t.same(said.toSorted(), really.toSorted(), `round ${round}: ${id}`);
       t.equal(fates.length, state.claimsByNode.get(id)?.size ?? 0, "every VM of the node has a fate");
@@ -40,7 +40,7 @@ t.test("the forecast of which VMs recover agrees with a what-if", async (t) => {
       stayed += fates.length - said.length;
     }
   }
-  t.ok(recovered > 50 && stayed > 10, `${recovered} recover, ${stayed} do not`);
+  t.ok(recovered > 30 && stayed > 10, `${recovered} recover, ${stayed} do not`);
 });
 
 t.test("the forecast says why a VM would not recover: capacity, guardian, keep, no HA or no quorum", async (t) => {

@@ -5,10 +5,11 @@ import { listVmsAwaitingFence } from "../../../src/controllers/ha/fence-plan.ts"
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
-import { createHaEvaluator, findHaRegressions } from "../../../src/controllers/ha/verdict.ts";
+import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import { simulateCommand } from "../../../src/controllers/placement/what-if.ts";
 import { CommandLog, diskIn, expiry, fencing, pool } from "../../state/log.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diffProtection } from "../../../src/controllers/protection/losses.ts";
 
 const SHARED = diskIn("shared");
 const LOCAL = { ...diskIn("local"), target: "vdb" };
@@ -68,7 +69,9 @@ t.test("a dry run names the VMs that would lose HA", async (t) => {
   const listLosses = (changes: Partial<VmDefinition>): string[] => {
     const command = { type: "vm.set", vmId: "v", definition: { ...definition, ...changes } } as const;
     const after = finishSteps(simulateCommand(log.state, command, { actor: "test", atMs: 0 })).state;
-    return finishSteps(findHaRegressions(log.state, after)).map(({ vm, reason }) => `${vm.id}: ${reason}`);
+    return finishSteps(diffProtection({ before: log.state, after, isPartial: false }, () => true)).map(
+      ({ vms, action }) => `${vms.join()}: ${action.replace(/^.*?: /, "")}`,
+    );
   };
   t.same(listLosses({ cpus: 2 }), []);
   t.same(listLosses({ disks: [...definition.disks, LOCAL] }), ["v: it uses pool local, which is local to its node"]);

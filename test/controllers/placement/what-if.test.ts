@@ -180,3 +180,15 @@ t.test("errors give their position", async (t) => {
     [/^column 1: "fail zone x": zone "x" not found/],
   );
 });
+
+t.test("without quorum, nothing fails over, and the HA VMs of the remaining nodes stop", async (t) => {
+  const cluster = `${CLUSTER.replaceAll(/zone=\w/g, "$& voter=true")}vm last cpus=1 memory=64 node=n3\n`;
+  t.match(runWhatIf(cluster, "fail n1").json, { losesQuorum: false, ha: { failed: 2, recovered: 2 } });
+  for (const script of ["fail zone a; add 1 web", "fail n1; fail n2; add 1 web"]) {
+    const { json } = runWhatIf(cluster, script);
+    t.match(json, { losesQuorum: true, ha: { failed: 4, recovered: 0 } }, script);
+    t.match(json.steps.at(-2)!.notes, [/would lose quorum/, /last would be killed/]);
+    t.match(json.steps.at(-1), { notes: [/would be refused/] });
+    t.equal(json.stranded.length, 5);
+  }
+});

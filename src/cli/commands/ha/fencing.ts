@@ -10,7 +10,8 @@ import { formatTime } from "../../output/time.ts";
 import { type Column, formatColumns, printList } from "../../output/format.ts";
 import { type Session, showEach } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/follow-task.ts";
-import { confirm, YES } from "../../input/confirm.ts";
+import { YES } from "../../input/confirm.ts";
+import { confirmCalls } from "../../client/consent.ts";
 
 interface SetOptions {
   agent: string;
@@ -214,8 +215,10 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     .option(...YES)
     .sessionAction(async (session, name: string, device: string | undefined, { yes = false }: { yes?: boolean }) => {
       const devices = device === undefined ? "All fence devices" : `Fence device ${device}`;
-      await confirm(io, [`${devices} of node ${name} will be deleted, including the stored credentials.`], "Delete?", yes);
-      await session.call("NodeService", "DeleteFencing", { node: name, device: device ?? "" });
+      const lines = [`${devices} of node ${name} will be deleted, including the stored credentials.`];
+      const request = { node: name, device: device ?? "" };
+      await confirmCalls(session, () => [["NodeService", "DeleteFencing", request]], { lines, question: "Delete?", yes });
+      await session.call("NodeService", "DeleteFencing", request);
       io.out(`${name}: ${device === undefined ? "fence devices" : device} deleted\n`);
     });
   fencing

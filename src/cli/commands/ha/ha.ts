@@ -135,6 +135,11 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
       ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
     list(
+      "Restart pending:",
+      [...Map.groupBy(protection?.pendingOff ?? [], ({ reason }) => reason)],
+      ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
+    ) +
+    list(
       "HA-protected, but slow to fail over (see `roost doctor`):",
       answer.lockedPools,
       ({ pool, vms, lockedMs }) =>

@@ -6,7 +6,7 @@ import type { Node__Output, PoolStatus__Output, SetNodeRequest } from "../../../
 import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import { getObject } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
-import { confirm, YES } from "../../input/confirm.ts";
+import { YES } from "../../input/confirm.ts";
 import type { Handlers } from "../../handlers.ts";
 import { type Color, colorize, type Io, printNote, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
@@ -26,6 +26,7 @@ import { formatDeviceGroup } from "../../../model/resources/host-device.ts";
 import type { HostResource__Output } from "../../../gen/roost/v1/discovery.ts";
 import { HOST_RESOURCE_HEADINGS } from "../../../model/node/discovery.ts";
 import { addActionCommands } from "../../actions.ts";
+import { confirmCalls } from "../../client/consent.ts";
 
 function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
@@ -286,7 +287,11 @@ function addDelete(node: RoostCommand, io: Io): void {
         const { dead = false, confirmed = false, keepDisks = false, yes = false, wait = false } = options;
         const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can rejoin only as a new node, with a join token (see \`roost docs reinstall\`).`;
         // --confirmed is already a confirmation, so do not ask again.
-        await confirm(io, [loss], "Remove the node?", yes || confirmed);
+        await confirmCalls(session, () => [["NodeService", "DeleteNode", { node: found.id, dead }]], {
+          lines: [loss],
+          question: "Remove the node?",
+          yes: yes || confirmed,
+        });
         await changeNodes(session, [found], async (id) => {
           const answer = await session.call("NodeService", "DeleteNode", { node: id, dead, confirmed, keepDisks });
           if (dead)

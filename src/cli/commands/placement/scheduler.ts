@@ -341,6 +341,7 @@ function formatWhatIf(io: Io, answer: WhatIfResponse__Output): string {
   const percent = (share: number): string => `${(share * 100).toFixed(1)}%`;
   const { balanceBefore: before, balanceAfter: after } = answer;
   text += `\n${formatFields([
+    ["Quorum", answer.losesQuorum ? colorize(io, "red", "lost") : ""],
     ["HA", answer.haFailed === 0 ? "" : formatHa(io, answer)],
     ["Memory in use", before === null || after === null ? "" : `mean ${percent(before.mean)} → ${percent(after.mean)}`],
     [

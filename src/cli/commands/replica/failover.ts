@@ -1,7 +1,7 @@
 /** `roost vm failover`. */
 import { formatReplicaAge } from "../../../model/replica/status.ts";
 import type { RoostCommand } from "../../command.ts";
-import { confirm, YES } from "../../input/confirm.ts";
+import { YES } from "../../input/confirm.ts";
 import { getVm } from "../vm/select.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Session } from "../../client/session.ts";
@@ -11,6 +11,7 @@ import { sleep } from "../../../base/async/timeout.ts";
 import { ignore } from "../../../base/failures.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { Exit, EXIT } from "../../exit.ts";
+import { confirmCalls } from "../../client/consent.ts";
 
 interface FailoverOptions {
   acceptLoss?: boolean;
@@ -35,7 +36,11 @@ export function addFailoverCommand(vm: RoostCommand): void {
       if (replica !== null && replica.syncedAtMs !== 0 && node === "") {
         const problem = replica.problem === "" ? [] : [`Warning: ${replica.problem}.`];
         const loss = `VM ${name} will lose the last ${formatReplicaAge(replica, io.nowMs())} of writes. Its old disks will be kept in the trash.`;
-        await confirm(io, [loss, ...problem], "Fail over?", yes);
+        await confirmCalls(session, () => [["VmService", "FailOverVm", { vm: id, acceptLoss }]], {
+          lines: [loss, ...problem],
+          question: "Fail over?",
+          yes,
+        });
       }
       const { vm: requested } = await session.call("VmService", "FailOverVm", { vm: id, acceptLoss });
       const row = wait ? await waitForFailover(session, id, replica?.node ?? "") : requested;

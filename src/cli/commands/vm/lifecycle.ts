@@ -15,6 +15,7 @@ import type { Io } from "../../io.ts";
 import { forEachRow, type Session, withDefaultWait } from "../../client/session.ts";
 import { formatVmStatus } from "../../output/vm-status.ts";
 import { addBatchCommand, describeVm, findVm, getVm, isBySelector, type Selection, selectVms } from "./select.ts";
+import type { PlannedCall } from "../../client/consent.ts";
 
 interface VerbOptions extends Selection {
   wait?: boolean;
@@ -138,7 +139,8 @@ function addMigrate(vm: RoostCommand): void {
       if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
         throw notFound("VM", names[1] ?? "", `if you meant the target node, run \`roost vm migrate ${names.join(" --node ")}\``);
       const state = cold ? "stopped" : live || node === "" ? "running" : undefined;
-      const vms = await selectVms(session, names, options, abort ? { state: "migrating" } : { state, confirmVerb: "Migrate" });
+      const toCall = ({ id }: Vm__Output): PlannedCall => ["VmService", "MigrateVm", { vm: id, node, force, mode }];
+      const vms = await selectVms(session, names, options, abort ? { state: "migrating" } : { state, confirmVerb: "Migrate", toCall });
       const call = async (id: string): Promise<VmResponse> => {
         if (abort) return await session.call("VmService", "AbortMigration", { vm: id });
         return await session.call("VmService", "MigrateVm", { vm: id, node, force, mode });
@@ -164,7 +166,10 @@ function addMoveDisks(vm: RoostCommand): void {
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string; disk?: string[] }) => {
       const { pool, disk: disks = [] } = options;
-      const vms = await selectVms(session, names, options, { confirmVerb: "Move the disks of" });
+      const vms = await selectVms(session, names, options, {
+        confirmVerb: "Move the disks of",
+        toCall: ({ id }) => ["VmService", "MoveDisks", { vm: id, pool, disks }],
+      });
       const move = (id: string) => session.call("VmService", "MoveDisks", { vm: id, pool, disks });
       await forEachVm(session, vms, options, move, (moved) => formatDiskMove(moved, pool, disks));
     });

@@ -10,11 +10,11 @@ import { DEFAULT_VDC, type VmState } from "../../../model/vm/vm.ts";
 import { findAll, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit, printError } from "../../exit.ts";
-import { confirm } from "../../input/confirm.ts";
 import { formatVmStatus } from "../../output/vm-status.ts";
 import { reachesVdc, type SelectorUser } from "../../../model/vm/selector-reach.ts";
 import { GRANT_ALL } from "../../../model/access/grant-list.ts";
 import { printWarnings } from "../../io.ts";
+import { confirmCalls, type PlannedCall } from "../../client/consent.ts";
 
 /** A VM as returned by a read, which may be stale. */
 export interface FetchedVm extends Vm__Output {
@@ -124,6 +124,8 @@ export interface SelectionRules {
   state?: VmState | readonly VmState[] | undefined;
   /** With `-l` or `--all`, lists the VMs and asks "VERB 3 VMs?". */
   confirmVerb?: string | undefined;
+  /** What the command will do to each VM, so that the confirmation can name the protection that is lost. */
+  toCall?: (vm: Vm__Output) => PlannedCall;
 }
 
 /** Resolves the whole selection before anything is changed, so that a typo has no effect. */
@@ -134,7 +136,7 @@ export async function selectVms(
   rules: SelectionRules = {},
 ): Promise<Vm__Output[]> {
   const { selector: labels = [], all = false, yes = false } = selection;
-  const { destroys = false, state, confirmVerb, user = "vm batch" } = rules;
+  const { destroys = false, state, confirmVerb, toCall, user = "vm batch" } = rules;
   const ways = [names.length > 0, labels.length > 0, all].filter(Boolean).length;
   if (ways === 0) throw invalid("", "no VMs were specified", "name the VMs, or select them with `-l KEY=VALUE` or `--all`");
   if (ways > 1) throw invalid("", "VM names, `-l` and `--all` cannot be combined");
@@ -152,7 +154,9 @@ export async function selectVms(
     printError(session.io, invalid("", all ? `no ${what} found` : `no ${what} match ${labels.join(" ")}`));
     throw new Exit(EXIT.notFound);
   }
-  if (confirmVerb !== undefined) await confirm(session.io, vms.map(describeVm), `${confirmVerb} ${formatCount(vms.length, "VM")}?`, yes);
+  if (confirmVerb === undefined) return vms;
+  const question = `${confirmVerb} ${formatCount(vms.length, "VM")}?`;
+  await confirmCalls(session, () => (toCall === undefined ? [] : vms.map(toCall)), { lines: vms.map(describeVm), question, yes });
   return vms;
 }
 

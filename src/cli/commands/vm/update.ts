@@ -20,12 +20,14 @@ import { addBatchCommand, getVm, listAllVms, type Selection, selectVms } from ".
 import { listPlannedWarnings } from "../../output/vm-status.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
 import { listVmFields, toVmFieldOption } from "../../../model/vm/fields.ts";
+import { type ProtectionLoss } from "../../../base/rpc/protection-losses.ts";
+import { confirmCalls, describeProtectionLosses, type PlannedCall } from "../../client/consent.ts";
 
 /** How often `vm set` tries when it loses a race with another update. */
 const MAX_ATTEMPTS = 50;
 const UNCHANGED_HINT = "nothing was changed; see `roost help vm-file` for a complete example";
 
-export const REMOVE_DISKS_QUESTION = "Continue? Removed disks stay in the trash for one day by default (see `roost volume list`).";
+const REMOVE_DISKS_QUESTION = "Continue? Removed disks stay in the trash for one day by default (see `roost volume list`).";
 
 interface ConfirmFlags extends Selection {
   wait?: boolean;
@@ -71,14 +73,16 @@ async function setVms(session: Session, names: string[], options: SetOptions & C
   const { dryRun = false, yes = false } = options;
   if (Object.keys(options).every((key) => CONTROL_OPTIONS.has(key)))
     throw invalid("", "nothing to change", "see `roost vm set --help` for the options");
-  const vms = await selectVms(session, names, options, { confirmVerb: dryRun ? undefined : "Update" });
+  const toCall = (vm: Vm__Output): PlannedCall => {
+    const definition = applySetOptions(desiredDefinition(vm), options, vm.definition?.disks);
+    return ["VmService", "SetVm", { vm: vm.id, definition }];
+  };
+  const vms = await selectVms(session, names, options, { confirmVerb: dryRun ? undefined : "Update", toCall });
   if (options.name !== undefined && vms.length > 1) throw invalid("--name", "only one VM can be renamed at a time");
-  if (options.removeDisk !== undefined)
-    await confirmDataLoss(
-      session.io,
-      vms.flatMap((vm) => describeRemovedDisks(vm, applySetOptions(desiredDefinition(vm), options))),
-      yes,
-    );
+  if (options.removeDisk !== undefined) {
+    const lines = vms.flatMap((vm) => describeRemovedDisks(vm, applySetOptions(desiredDefinition(vm), options)));
+    await confirmCalls(session, () => vms.map(toCall), { lines, question: REMOVE_DISKS_QUESTION, yes });
+  }
   const results = new Results(session, dryRun);
   try {
     await forEachRow(session.io, vms, async ({ id }) => {
@@ -108,8 +112,29 @@ function describeRemovedDisks(before: Vm__Output, { disks }: DefinitionInput): s
   );
 }
 
-function confirmDataLoss(io: Io, losses: readonly string[], yes: boolean): Promise<void> {
-  return confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
+/** A manifest removes what it leaves out, which is easily overlooked. So a person is also asked before VMs lose protection. A script is only warned. */
+export function confirmManifest(io: Io, { losses, protectionLosses }: ManifestLosses, yes: boolean): Promise<void> {
+  const lost = losses.length > 0 || io.ask !== null ? describeProtectionLosses(protectionLosses) : [];
+  return confirm(io, [...losses, ...lost], losses.length > 0 ? REMOVE_DISKS_QUESTION : "Continue?", yes);
+}
+
+export interface ManifestLosses {
+  /** Data that would be lost. */
+  losses: string[];
+  protectionLosses: ProtectionLoss[];
+}
+
+/** Returns a session whose calls add the protection that they cost to `protectionLosses`. */
+export function collectLosses(session: Session, protectionLosses: ProtectionLoss[]): Session {
+  const call: Session["call"] = async (service, method, request) => {
+    // Only dry runs are collected. They need no request ID.
+    if ((request as { dryRun?: boolean }).dryRun !== true) return await session.call(service, method, request);
+    const own: ProtectionLoss[] = [];
+    const response = await session.client.call(service, method, request, { ...session.limits, protectionLosses: own });
+    protectionLosses.push(...own);
+    return response;
+  };
+  return { ...session, call };
 }
 
 /** Fails with a conflict if the definition has changed since `before`. */
@@ -134,7 +159,7 @@ interface UpdateResult {
 class Results {
   readonly #session: Session;
   readonly #dryRun: boolean;
-  readonly #rows = new Map<string, { vm: Vm__Output; result: "created" | "updated" | "unchanged"; text: string }>();
+  readonly #rows = new Map<string, { vm: Vm__Output; result: "created" | "updated" | "unchanged"; changes: string[]; text: string }>();
   readonly #warnings: string[] = [];
   #newCost: CreateResult["cost"] = null;
 
@@ -168,6 +193,7 @@ class Results {
     this.#rows.set(before.name, {
       vm: after,
       result: changes.length === 0 ? "unchanged" : "updated",
+      changes,
       text: changes.length === 0 ? "unchanged" : [done, ...changes, ...(cost ? [formatEstimate(cost)] : [])].join("\n  "),
     });
   }
@@ -175,12 +201,18 @@ class Results {
   addCreated({ vms, warnings, cost }: CreateResult): void {
     this.#newCost = cost;
     this.#warnings.push(...warnings, ...vms.flatMap(listPlannedWarnings));
-    for (const vm of vms) this.#rows.set(vm.name, { vm, result: "created", text: this.#dryRun ? "would be created" : "created" });
+    for (const vm of vms)
+      this.#rows.set(vm.name, { vm, result: "created", changes: [], text: this.#dryRun ? "would be created" : "created" });
   }
 
   /** For `roost apply`, which reports VMs like any other resource. The warnings of all VMs come with the last one. */
-  summarize(): { name: string; result: "created" | "updated" | "unchanged"; warnings: string[] }[] {
-    return [...this.#rows].map(([name, { result }], i) => ({ name, result, warnings: i === this.#rows.size - 1 ? this.#warnings : [] }));
+  summarize(): { name: string; result: "created" | "updated" | "unchanged"; changes: string[]; warnings: string[] }[] {
+    return [...this.#rows].map(([name, { result, changes }], i) => ({
+      name,
+      result,
+      changes,
+      warnings: i === this.#rows.size - 1 ? this.#warnings : [],
+    }));
   }
 
   async print(names: readonly string[]): Promise<void> {
@@ -276,14 +308,15 @@ function withLineNumbers(file: DefinitionFile<DefinitionInput>, name: string, er
 async function applyFile(session: Session, { file: path, dryRun = false, yes = false, wait = false }: ApplyOptions): Promise<void> {
   const { name, text } = await readInput(session, path);
   const file = await parseVmFile(session, name, text);
-  const plan = await planVmChanges(session, file.definitions, { wait });
+  const protectionLosses: ProtectionLoss[] = [];
+  const plan = await planVmChanges(collectLosses(session, protectionLosses), file.definitions, { wait });
   if (plan.violations.length > 0 || file.faults.length > 0) throw locateViolations(file, name, plan.violations, UNCHANGED_HINT);
   const names = file.definitions.map((definition) => definition.name ?? "");
   if (dryRun) {
     printWarnings(session.io, plan.losses);
     return await plan.results.print(names);
   }
-  await confirmDataLoss(session.io, plan.losses, yes);
+  await confirmManifest(session.io, { losses: plan.losses, protectionLosses }, yes);
   await plan.run((results) => results.print(names));
 }
 

@@ -42,6 +42,7 @@ import { formatCount } from "../../../base/text/words.ts";
 import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { listVmFields } from "../../../model/vm/fields.ts";
 import { addRecoveryPointsCommand } from "../protection.ts";
+import { isHaOffPending } from "../../../model/vm/definition-diff.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
@@ -68,7 +69,10 @@ function columns(io: Io, hasBackups: boolean, hasReplicas: boolean): Column<VmWi
     { header: "MEMORY", cell: (vm) => formatMib(vm.definition?.memoryMib ?? 0), right: true },
     { header: "CPU USED", cell: ({ usage }) => formatPercent(usage), right: true, wide: true },
     { header: "MEMORY USED", cell: ({ usage }) => (usage ? formatBytes(usage.memoryBytes) : "-"), right: true, wide: true },
-    { header: "HA", cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
+    {
+      header: "HA",
+      cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no"),
+    },
     ...(hasReplicas ? [{ header: "REPLICA", cell: (vm: Vm__Output) => formatReplicaCell(io, vm) }] : []),
     { header: "BACKUP", cell: (vm) => formatAge(io, vm.lastBackupAtMs) || "none", right: true, wide: !hasBackups },
     { header: "TESTED", cell: (vm) => formatAge(io, vm.lastRestoreTestAtMs) || "none", right: true, wide: !hasBackups },
@@ -153,6 +157,7 @@ function isHaProtected({ ha, haEnabled }: Vm__Output): boolean {
 
 function formatHa(vm: Vm__Output): string {
   const priority = `restart priority ${vm.definition?.ha?.priority ?? 0}`;
+  if (isHaOffPending(vm)) return "on until its next restart, so an outage of the cluster network still freezes or kills it";
   if (isHaProtected(vm)) return `protected, ${priority}${vm.ha?.reason ? `; ${vm.ha.reason}` : ""}`;
   if (vm.ha?.code === "not-running") return `enabled, ${priority}`;
   return vm.ha === null ? "no" : `not protected: ${vm.ha.reason}`;

@@ -31,8 +31,29 @@ export interface DryRunResponse__Output {
   losses: DryRunLoss__Output[];
   /** What the method would do, such as "back up VM web1". Empty if it would change nothing. */
   summary: string;
+  /** What the method would cost the protection of VMs. Each is also one of the `effects`. */
+  protectionLosses: ProtectionLoss__Output[];
 }
 export type DryRunResponse = Sent<DryRunResponse__Output>;
+
+/** A way in which a change leaves VMs less protected. */
+export interface ProtectionLoss__Output {
+  /** VM names. */
+  vms: string[];
+  /** One of failover, replica, backups, deletion-protection and firewall. */
+  aspect: string;
+  /** What these VMs will do, such as "lose deletion protection". */
+  action: string;
+  /** True if it takes effect at their next restart. */
+  pending: boolean;
+}
+export type ProtectionLoss = Sent<ProtectionLoss__Output>;
+
+/** The value of the trailer roost-protection-losses-bin, which every successful call has if it has left VMs less protected. */
+export interface ProtectionLosses__Output {
+  losses: ProtectionLoss__Output[];
+}
+export type ProtectionLosses = Sent<ProtectionLosses__Output>;
 
 export interface DryRunLoss__Output {
   /** What the method would do, such as "move disk vdb of VM web1 to the trash". */

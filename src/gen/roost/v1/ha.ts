@@ -91,6 +91,8 @@ export interface HaProtection__Output {
   protected: number;
   /** The first 1,000 running VMs that are not HA-protected. */
   unprotected: HaVm__Output[];
+  /** The first 1,000 running VMs for which HA was turned off, but stays in effect until they restart. */
+  pendingOff: HaVm__Output[];
 }
 export type HaProtection = Sent<HaProtection__Output>;
 

@@ -206,6 +206,8 @@ export interface WhatIfResponse__Output {
   balanceBefore: MemoryBalance__Output | null;
   balanceAfter: MemoryBalance__Output | null;
   read: ReadInfo__Output | null;
+  /** True if too few voters would be left. No VM fails over then, and the HA VMs of the remaining nodes are frozen or killed. */
+  losesQuorum: boolean;
 }
 export type WhatIfResponse = Sent<WhatIfResponse__Output>;
 

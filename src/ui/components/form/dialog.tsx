@@ -19,6 +19,7 @@ import { useLateRefusals } from "../late-refusals.ts";
 import { holdOpen } from "./hold-open.ts";
 import { useDryRun } from "./use-dry-run.ts";
 import { reportValidity } from "./validity.ts";
+import { formatProtectionLoss } from "../../../base/rpc/protection-losses.ts";
 
 /** Longer lists of effects or events are truncated. */
 const MAX_LINES = 8;
@@ -100,13 +101,16 @@ interface DryRunReport {
   pinned: object | undefined;
 }
 
-function describeDryRun(form: Form, { response, summary, effects, losses, cost }: DryRunResult): DryRunReport {
+function describeDryRun(form: Form, { response, summary, effects, losses, protectionLosses, cost }: DryRunResult): DryRunReport {
+  const others = effects.filter(({ action }) => !protectionLosses.some((loss) => loss.action === action));
+  const repeated = protectionLosses.map((loss) => formatProtectionLoss(loss));
+  const warnings = form.warnings?.(response as never) ?? (response as { warnings?: string[] } | null)?.warnings ?? [];
   const truncate = (lines: string[]): string[] =>
     lines.length > MAX_LINES ? [...lines.slice(0, MAX_LINES - 1), `And ${lines.length - MAX_LINES + 1} more.`] : lines;
   const lines = [
     summary === "" ? "Nothing would change." : `This would ${summary}.`,
     ...(form.plan?.(response as never) ?? []),
-    ...truncate(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
+    ...truncate(others.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
     ...truncate(losses.flatMap(({ action, permanent }) => (permanent ? [] : `This would ${action}.`))),
     ...(cost ? [`${formatEstimate(cost)}.`] : []),
   ];
@@ -114,7 +118,8 @@ function describeDryRun(form: Form, { response, summary, effects, losses, cost }
     lines: [...new Set(lines)],
     warnings: [
       ...losses.flatMap(({ action, permanent }) => (permanent ? `This would ${action}.` : [])),
-      ...(form.warnings?.(response as never) ?? (response as { warnings?: string[] } | null)?.warnings ?? []),
+      ...truncate(protectionLosses.map((loss) => formatProtectionLoss(loss, "would"))),
+      ...warnings.filter((warning) => !repeated.includes(warning)),
     ],
     blockers: form.blockers?.(response as never) ?? [],
     pinned: form.pin?.(response as never),

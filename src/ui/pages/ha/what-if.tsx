@@ -66,7 +66,8 @@ export function WhatIf(): JSX.Element {
   );
 }
 
-function summarize({ stranded, steps, nodes: after }: WhatIfResponse__Output): string {
+function summarize({ losesQuorum, stranded, steps, nodes: after }: WhatIfResponse__Output): string {
+  if (losesQuorum) return "The cluster would lose quorum, so no VM would fail over.";
   const full = after.filter((node) => node.stateAfter === "draining" && node.vmsAfter > 0).map(({ node }) => node);
   if (full.length > 0) return `${formatNames(full)} would not drain completely.`;
   const before = new Set([...vms.value.values()].filter(isPending).map((vm) => vm.name));

@@ -44,6 +44,7 @@ import { formatStartOrder } from "../../../model/vm/start-order.ts";
 import { CLOUD_TRAITS } from "../../../model/cloud/cloud.ts";
 import { formatInstance } from "../../../model/cloud/format.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
+import { isHaOffPending } from "../../../model/vm/definition-diff.ts";
 
 const TABS = {
   summary: "Summary",
@@ -177,7 +178,16 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
             <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
             {vm.instance !== null && <DetailRow name="Instance" value={formatInstance(vm.instance)} />}
-            <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />
+            <DetailRow
+              name="HA"
+              value={
+                isHaOffPending(vm)
+                  ? "Enabled until its next restart"
+                  : vm.haEnabled
+                    ? `Enabled, restart priority ${ha?.priority ?? 0}`
+                    : "Off"
+              }
+            />
             {vm.replica !== null && <ReplicaRow vm={vm} />}
             <DetailRow name="Last backup" value={vm.lastBackupAtMs === 0 ? "None" : formatTime(vm.lastBackupAtMs)} />
             <DetailRow name="Automatic restart" value={RESTART_POLICIES[restart || "on-failure"]} />

@@ -9,6 +9,9 @@ import { Connection, findListener, requireListener } from "../connection.ts";
 import { currentProcess } from "../kernel.ts";
 import type { GrpcServer } from "../roost/rpc.ts";
 import { takeCallFailure } from "../call-faults.ts";
+import { EventEmitter } from "node:events";
+import { toLossTrailers } from "../../../../src/base/rpc/loss-trailer.ts";
+import type { ProtectionLoss } from "../../../../src/base/rpc/protection-losses.ts";
 
 type CallArguments = [path: string, encode: (request: object) => Buffer, decode: (bytes: Buffer) => object, request: object];
 type Limits = [metadata: real.Metadata, options: { deadline: number }];
@@ -55,10 +58,14 @@ class Client {
   makeUnaryRequest(...args: [...CallArguments, ...Limits, (error: Error | null, response?: object) => void]): object {
     const [path, encode, decode, request, metadata, options, done] = args;
     let response: object;
-    return this.#call(
-      [path, encode, decode, request, metadata, options],
-      (message) => (response = message),
-      (error) => done(error, response),
+    const call = new EventEmitter();
+    const end = (error: Error | null, trailers: real.Metadata): void => {
+      done(error, response);
+      call.emit("status", { metadata: trailers });
+    };
+    return Object.assign(
+      call,
+      this.#call([path, encode, decode, request, metadata, options], (message) => (response = message), end),
     );
   }
 
@@ -83,11 +90,12 @@ class Client {
   #call(
     [path, encode, decode, request, metadata, { deadline }]: [...CallArguments, ...Limits],
     onMessage: (message: object) => void,
-    onEnd: (error: Error | null) => void,
+    onEnd: (error: Error | null, trailers: real.Metadata) => void,
   ): { cancel(): void } {
     const client = currentProcess();
     const { owner: server, service } = requireListener(this.#address);
     const cancelled = new AbortController();
+    const protectionLosses: ProtectionLoss[] = [];
     let isOver = false;
     const end = (status: Status | null): void => {
       if (isOver) return;
@@ -98,7 +106,10 @@ class Client {
         cancelled.abort();
       });
       const metadata = real.Metadata.fromHttp2Headers(status?.trailers ?? {});
-      onEnd(status && Object.assign(new Error(status.details), status, { metadata }));
+      onEnd(
+        status && Object.assign(new Error(status.details), status, { metadata }),
+        toLossTrailers(status === null ? protectionLosses : []),
+      );
     };
     const connection = new Connection(client, server, (side) =>
       side === client ? end({ code: STATUS.UNAVAILABLE, details: "Connection dropped" }) : cancelled.abort(),
@@ -116,6 +127,7 @@ class Client {
         from: isLocal ? "" : client.machine.ip,
         deadlineMs: Date.now() + timeoutMs,
         acceptLoss: metadata.get(ACCEPT_LOSS_HEADER)[0]?.toString().split(",") ?? [],
+        protectionLosses,
         signal: cancelled.signal,
       };
       try {

@@ -1,0 +1,70 @@
+/** Every dry run, confirmation and response says what protection a change costs. ROOST_GOLDEN=write rewrites test/golden/cli/lost-protection.txt. */
+import t from "tap";
+import { cliHost } from "../support/api/cli.ts";
+import { golden, transcript } from "../support/api/golden.ts";
+import { startBackups } from "../support/cluster/backups.ts";
+import { testVm } from "../support/cluster/builders.ts";
+
+t.test("the dry run, the confirmation and the command name the same losses", async (t) => {
+  const host = await cliHost(3);
+  t.teardown(() => host.close());
+  const { store, nodeIds } = host.cluster;
+  for (const id of nodeIds) store.state.write({ table: "nodes", key: id, row: { ...store.state.nodes.get(id)!, role: "voter" } });
+  const { createVm, createStore, lead } = await startBackups(t, host.cluster);
+  await createVm("db", { labels: { tier: "gold" } });
+  await createVm("web", { disks: [] });
+  await createStore();
+  for (const line of [
+    "vm protect web",
+    "firewall create gold --selector tier=gold --allow tcp/22@10.0.0.0/8",
+    "backup schedule create nightly --cron @daily --selector tier=gold",
+    "vm set db --max-loss 5m",
+  ]) {
+    t.match(await host.run(line.split(" ")), { code: 0, err: /^(?![^]*db will)/ }, line);
+    await lead();
+  }
+  host.files.set("web.yaml", "kind: vm\nname: web\ncpus: 1\nmemory: 16MiB\nnics: []\n");
+  const text = await transcript(host, [
+    "apply -f web.yaml --dry-run",
+    "apply -f web.yaml",
+    "vm protect web",
+    "vm unprotect web --dry-run",
+    "vm unprotect web",
+    "firewall set gold --allow tcp/22@10.1.0.0/16",
+    "firewall set gold --allow tcp/22 --dry-run",
+    "firewall delete gold",
+    "backup schedule delete nightly",
+    "backup store delete nas --dry-run",
+    "vm set db --max-loss 1h",
+    "vm set --all --label tier=none",
+    "vm set db --label tier=none",
+    "node disable n1 --dry-run",
+    "vm set web --ha off",
+    "vm list",
+  ]);
+  golden(t, "lost-protection", text);
+  t.match((await host.run(["ha", "show"])).out, /Restart pending:\n {2}web: HA is turned off at its next restart/);
+
+  await host.run(["vm", "protect", "web"]);
+  t.match(await host.run(["apply", "-f", "web.yaml"], { ask: async () => "n" }), {
+    code: 1,
+    err: /^web will lose deletion protection\.$/m,
+  });
+});
+
+t.test("a cluster that is too large to simulate for each VM still reports the VM's own losses", async (t) => {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  const { state } = host.cluster.store;
+  const { createVm } = await startBackups(t, host.cluster);
+  await createVm("db", { labels: { tier: "gold" }, protected: true });
+  await host.run("firewall create gold --selector tier=gold --allow tcp/22".split(" "));
+  await host.run("firewall create own --vms db --default-inbound allow --deny tcp/23".split(" "));
+  for (let i = 0; i < 300; i++) state.write({ table: "vms", key: `v${i}`, row: testVm(`v${i}`, {}) });
+  t.match((await host.run("vm unprotect db".split(" "))).err, "warning: db will lose deletion protection");
+  t.notMatch((await host.run("vm rename db data".split(" "))).err, "warning");
+  t.match(
+    (await host.run("vm set data --label tier=none".split(" "))).err,
+    "data will no longer have a firewall that blocks inbound traffic by default",
+  );
+});
