@@ -25,6 +25,8 @@ import { listResourceHealth } from "../controllers/health/resources.ts";
 import { isIntact } from "../model/backup/backup.ts";
 import { withoutCanaries } from "../model/self-test/canaries.ts";
 import { finishSteps } from "../base/async/steps.ts";
+import type { HealthReport } from "../controllers/health/runner.ts";
+import { pick } from "../base/pick.ts";
 
 interface Sample {
   labels?: Record<string, string>;
@@ -45,6 +47,7 @@ export interface MetricsInput {
   nodeId: string;
   leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
   usage: Pick<UsageSource, "node" | "vms">;
+  health?: Pick<HealthReport, "problems" | "listGaps">;
   controllers?: readonly ControllerStatus[];
   findLoad?: (serviceId: string, role: string) => RoleLoad | undefined;
   /** Wall clock. */
@@ -118,6 +121,7 @@ function collectMetrics(measured: MetricsInput): Metric[] {
       ? [
           ...clusterMetrics(view, measured.nowMs),
           ...resourceMetrics(measured.view, measured.nowMs),
+          ...checkMetrics(measured.health),
           ...haMetrics(measured.view),
           ...storageMetrics(view, measured.nowMs),
           ...backupMetrics(view),
@@ -283,6 +287,22 @@ function resourceMetrics(view: View, nowMs: number): Metric[] {
       "roost_resource_health{kind,name,vdc,health}",
       "Always 1, for each load balancer, pool, service or other resource that can stop serving. Its health is ok, warning, error, unknown or unchecked.",
       finishSteps(listResourceHealth(view, nowMs)).map(({ findings: _, ...labels }) => ({ labels, value: 1 })),
+    ),
+  ];
+}
+
+function checkMetrics(report: MetricsInput["health"]): Metric[] {
+  const byKind = Map.groupBy(report?.problems ?? [], ({ code, severity }) => `${code} ${severity}`);
+  return [
+    gauge(
+      "roost_checks_failed{code,severity}",
+      "Number of findings, by kind, including those that are too recent to be alerts.",
+      [...byKind.values()].map((found) => ({ labels: pick(found[0]!, ["code", "severity"]), value: found.length })),
+    ),
+    gauge(
+      "roost_checks_unknown{location}",
+      "Number of checks that could not run, because a node or the cluster storage does not respond.",
+      (report?.listGaps() ?? []).map(({ location, checks }) => ({ labels: { location }, value: checks })),
     ),
   ];
 }

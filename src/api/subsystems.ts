@@ -36,6 +36,7 @@ import type { Consent } from "../model/disruption/cost.ts";
 import type { Position } from "../state/state.ts";
 import type { Upgrade__Output } from "../gen/roost/v1/node.ts";
 import type { Volume } from "../model/volume/volume.ts";
+import type { InspectionScope } from "../cluster/node-calls.ts";
 
 export interface Subsystems {
   consensus: LocalConsensus;
@@ -99,7 +100,7 @@ interface Host {
 
 interface LocalVms {
   /** Lists the domains, keeper registrations and volumes. */
-  inspect: (onlyVmId?: string) => Promise<Inspection>;
+  inspect: (scope?: InspectionScope) => Promise<Inspection>;
   /** Cleans up something that `inspect` has found. */
   removeLeftover: (leftover: { kind: string; id: string }) => Promise<void>;
   /** Returns, for each VM, the errors that preparing its disks here would hit. Creates nothing. */

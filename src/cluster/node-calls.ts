@@ -14,7 +14,7 @@ export interface NodeDialer {
   /** The caller must close the client. */
   connect: (nodeId: string, apiAddress: string) => RpcClient;
   /** Lists the node's domains, keeper registrations and volumes. */
-  inspect: (node: NodeAddress, limits: CallLimits, onlyVmId?: string) => Promise<Inspection>;
+  inspect: (node: NodeAddress, limits: CallLimits, scope?: InspectionScope) => Promise<Inspection>;
   /** The node's wall clock, ms, accurate to half a second. It works even if the clocks differ too much for TLS. */
   readClock: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
 }
@@ -67,4 +67,11 @@ export async function queryNodes<T>(
       return { node, answer: null, why: asRoostError(thrown).message };
     }
   });
+}
+
+export interface InspectionScope {
+  /** Check only this VM's disk files. */
+  onlyVmId?: string;
+  /** Also check the host, and which revisions are in force. */
+  withHost?: boolean;
 }

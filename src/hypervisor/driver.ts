@@ -550,6 +550,8 @@ export type DriverAction =
   | "stats";
 
 export interface Capabilities extends Pick<NodeInfo, "computePlugin" | "cpuVendor" | "notReady" | "problems"> {
+  /** libvirt migrates only between hosts on which this differs. */
+  hostUuid?: string;
   hypervisor: string;
   version: string;
   arch: string;

@@ -5,7 +5,7 @@
 // @slow
 import { Socket } from "node:net";
 import t from "tap";
-import { listProblems } from "../../src/controllers/alert/sources.ts";
+import { listProblems } from "../../src/controllers/health/runner.ts";
 import { clusterService } from "../../src/api/cluster/cluster.ts";
 import { haService } from "../../src/api/ha/ha.ts";
 import { nodeService } from "../../src/api/node/node.ts";

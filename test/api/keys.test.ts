@@ -1,6 +1,6 @@
 /** A generated key counts as lost until someone presents it. These tests follow the commands that the findings suggest. */
 import t from "tap";
-import { listProblems } from "../../src/controllers/alert/sources.ts";
+import { listProblems } from "../../src/controllers/health/runner.ts";
 import { buildResealCommand } from "../../src/cluster/secrets/vault.ts";
 import { openRecovery } from "../../src/cluster/secrets/recovery-key.ts";
 import { isStateBackupDue, stateBackupProblems } from "../../src/model/cluster/state-backup.ts";

@@ -56,7 +56,7 @@ t.test("an edge that no node can run says why", async (t) => {
     log.hello("n1", { ...EDGE_NODE, ...info });
     log.ok(createBalancer("web"));
     t.strictSame(lead(log), []);
-    t.match(edgeFindings(log.state), [{ subject: "load balancer web", what: `no node can run it: n1 ${why}` }]);
+    t.match(edgeFindings(log.state, 0), [{ subject: "load balancer web", what: `no node can run it: n1 ${why}` }]);
     log.refused({ type: "edge.place", ...getClaim(log), nodeId: "n1" });
   }
 });
@@ -71,7 +71,7 @@ t.test("an edge leaves a node whose LAN link is down, unless no node has a link"
   for (const nodeId of ["n1", "n2", "n3"]) setLink(nodeId, false);
   t.strictSame(lead(log), []);
   t.match(describeEdge(log.state, "web"), { state: "failed", problem: "node n1 has no link to network net" });
-  t.match(edgeFindings(log.state), [{ do: /^check the cable/ }]);
+  t.match(edgeFindings(log.state, 0), [{ do: /^check the cable/ }]);
   setLink("n3", true);
   t.strictSame(lead(log), ["n1 has no link to network net"]);
   release(log);
@@ -163,7 +163,7 @@ t.test("a failing edge is tried on each node, and then waits", async (t) => {
   log.nowMs += 15_000;
   t.strictSame(lead(log), ["n1"]);
   log.ok({ type: "edge.report", ...getClaim(log), status: { problem: "", members: {} } }, { origin: "n1" });
-  t.strictSame(edgeFindings(log.state), []);
+  t.strictSame(edgeFindings(log.state, 0), []);
 });
 
 t.test("an edge follows its VM, but not at once and not to a node where it has failed", async (t) => {

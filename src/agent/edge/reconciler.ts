@@ -46,6 +46,8 @@ interface Instance extends LocalEdge, ClaimFile, ReturnType<EdgeReconcilerDeps["
   isAdopted: boolean;
   /** The ports as they were created, as text. Null until all of them are complete. */
   layout: string | null;
+  /** The revision of the state that its service has last accepted. */
+  configuredRevision?: number;
   /** Monotonic times: of the last `start`, and since when its status cannot be read. */
   startedMs: number;
   failingSinceMs?: number;
@@ -237,6 +239,10 @@ export class EdgeReconciler {
     local.announceUntilMs ??= local.startedMs + ANNOUNCE_MS;
   }
 
+  listConfigured(): { id: string; revision: number }[] {
+    return [...this.#locals].flatMap(([id, { configuredRevision: revision }]) => (revision === undefined ? [] : { id, revision }));
+  }
+
   async #serve(edge: Edge): Promise<void> {
     const { store, clock, log } = this.#deps;
     const local = this.#locals.get(edge.id)!;
@@ -248,7 +254,9 @@ export class EdgeReconciler {
     if (clock.monotonicMs() < (local.announceUntilMs ?? 0))
       await local.namespace.announce(ports).catch(logFailure(log, "failed to announce an edge", { level: "debug" }));
     const describe = (thrown: unknown): string => asRoostError(thrown).message;
+    const { index } = store.view();
     const rejected = await service.configure(store.view(), edge).then(() => "", describe);
+    if (rejected === "") local.configuredRevision = index;
     let read: EdgeStatus;
     try {
       read = await service.readStatus();

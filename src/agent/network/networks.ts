@@ -82,6 +82,8 @@ export class NetworkReconciler {
   readonly #unresolved = new Set<string>();
   /** The last configuration that was applied without errors, or null. */
   #applied: string | null = null;
+  /** The revision of the state whose rules were last found to be in force. */
+  #rulesRevision = 0;
   #loop: ControllerHandle | undefined;
   /** What each node last reported that affects this node's networks, by node id. */
   readonly #reports = new Map<string, string>();
@@ -166,6 +168,18 @@ export class NetworkReconciler {
     return this.#deps.fabric.mode === "bridged";
   }
 
+  /** The revision of the state whose rules are in force, after a try to load those of the latest change to a firewall. */
+  async confirmRules(): Promise<number> {
+    if (
+      this.#deps.store
+        .view()
+        .firewalls.values()
+        .some(({ revision }) => revision > this.#rulesRevision)
+    )
+      await this.applied();
+    return this.#rulesRevision;
+  }
+
   /** In the order of the networks' numbers. */
   statuses(): readonly NetworkStatus[] {
     return this.#statuses.map((status) => {
@@ -245,9 +259,11 @@ export class NetworkReconciler {
   }
 
   async #reconcile(): Promise<Requeue> {
-    const { clock } = this.#deps;
+    const { clock, store, fabric } = this.#deps;
     this.#fullResync ||= clock.monotonicMs() >= this.#resyncAtMs;
+    const { index } = store.view();
     await this.#apply();
+    if ((fabric.rulesProblem ?? "") === "") this.#rulesRevision = index;
     return { afterMs: Math.max(0, this.#resyncAtMs - clock.monotonicMs()) };
   }
 

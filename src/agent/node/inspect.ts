@@ -21,6 +21,8 @@ export interface InspectDeps {
   keeper: Pick<Keeper, "list">;
   pools: () => Promise<readonly StoragePool[]>;
   leftovers?: Pick<Leftovers, "list">;
+  /** Absent if they are not wanted. */
+  host?: { [Part in "hostFindings" | "applied"]: () => Promise<NonNullable<Inspection[Part]>> };
 }
 
 /** For each part. */
@@ -38,7 +40,7 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
   };
   const unlessOneVm = <T>(otherwise: T, work: () => Promise<T>) => (onlyVmId === "" ? work : () => Promise.resolve(otherwise));
   const noVolumes = { listedPoolIds: [], volumes: [], missingPools: [] };
-  const [domains, kept, stored, detachedDisks, leftovers] = await Promise.all([
+  const [domains, kept, stored, detachedDisks, leftovers, hostFindings, applied] = await Promise.all([
     silence === null
       ? tryInspect(
           [],
@@ -62,6 +64,8 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
       "the leftovers of captures",
       unlessOneVm([], async () => (await deps.leftovers?.list(unchecked)) ?? []),
     ),
+    check([], "the host", async () => (await deps.host?.hostFindings()) ?? []),
+    check([], "the firewalls and edges", async () => (await deps.host?.applied()) ?? []),
   ]);
   return {
     nodeId,
@@ -72,6 +76,8 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
     ...stored,
     detachedDisks,
     leftovers,
+    hostFindings,
+    applied,
     unchecked: [...unchecked],
     sessions,
   };

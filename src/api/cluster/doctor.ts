@@ -13,15 +13,16 @@ import { type ApiHandlers, type CallContext, propose, timeLeftMs, readState } fr
 import { findNode } from "../lookup.ts";
 import { quotaHints } from "../../model/health/quotas.ts";
 import { keyHints } from "../../model/health/keys.ts";
-import { type Finding, findingKey } from "../../model/health/finding.ts";
+import { findingKey } from "../../model/health/finding.ts";
 import { performanceHints } from "../../model/health/guest-performance.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import { oldKeeperHints } from "../../controllers/health/state-findings.ts";
 import { inspectCluster, diagnoseCluster, type Inspector } from "../../controllers/health/inspection.ts";
-import { listCheckedAlerts } from "../../controllers/alert/changes.ts";
-import { listClusterProblems } from "../../controllers/alert/sources.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
+import { runChecks } from "../../controllers/health/runner.ts";
+import { rememberInspection } from "./health.ts";
 
 export function toFinding(view: View, problem: Problem): FindingMessage & Pick<Problem, "severity"> {
   const { code, severity, where, subject, what, do: hint, about } = problem;
@@ -35,18 +36,20 @@ export function toInspector(context: CallContext, consistency: Consistency = "CO
     ...pick(context, ["nodeId", "dialer", "identity", "signal", "nowMs"]),
     store: { view: () => unfiltered(store.view()), eventsSince: (revision) => store.eventsSince(revision) },
     catchUp: () => readState(context, consistency),
-    inspectOwn: () => context.subsystems.vms.inspect(),
+    inspectOwn: (scope) => context.subsystems.vms.inspect(scope),
   };
 }
 
 export const doctorService: ApiHandlers<"DoctorService"> = {
   async Diagnose(_request, context) {
-    const { look, findings, unreachableNodes } = await diagnoseCluster(toInspector(context));
-    const confirmed = new Set(findings.map(findingKey));
-    const checkedNodes = look.inspections.map(({ nodeId }) => nodeName(look.view, nodeId));
-    const problems: Problem[] = [...findings, ...listClusterProblems(look.view, context.nowMs(), null)];
+    const { look, result: inspection, confirmed } = await diagnoseCluster(toInspector(context));
+    rememberInspection(context, inspection);
+    const leftOut = context.subsystems.consensus.excludedInGeneration();
+    const report = await runSlicedIfSlow(context, runChecks({ view: look.view, nowMs: inspection.atMs, leftOut, inspection }));
+    const findings = report.problems.filter((problem) => !report.unsteady.has(problem) || confirmed.has(problemKey(problem)));
     return {
-      findings: problems.map((finding) => toFinding(look.view, finding)),
+      findings: findings.map((finding) => toFinding(look.view, finding)),
+      gaps: report.listGaps(),
       hints: [
         ...backupHints(look.view, findings),
         ...reflinkHints(look.view),
@@ -58,10 +61,9 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
         ...toFinding(look.view, hint),
         severity: "info",
       })),
-      checkedNodes,
-      unreachableNodes,
-      // A node that could not be inspected may still have the problem.
-      resolvedAlerts: unreachableNodes.length > 0 ? [] : findResolvedAlerts(look.view, findings, checkedNodes),
+      checkedNodes: look.inspections.map(({ nodeId }) => nodeName(look.view, nodeId)),
+      unreachableNodes: look.unasked.map(({ node, why }) => ({ node, reason: why })),
+      resolvedAlerts: listOpenAlerts(look.view).flatMap((alert) => (report.judge(alert).is === "pass" ? alert.id : [])),
       revision: look.view.index,
       repairs: listRepairs(look.view, look.inspections)
         .map(({ finding, description }) => ({ id: findingKey(finding), description }))
@@ -98,15 +100,4 @@ async function removeLeftover(context: CallContext, nodeId: string, { kind, id }
   if (nodeId === context.nodeId) return await context.subsystems.vms.removeLeftover({ kind, id });
   using client = context.dialer.connect(nodeId, findNode(context.store.view(), nodeId).apiAddress);
   await client.call("InternalHostService", "RemoveLeftover", { kind, id }, { timeoutMs: timeLeftMs(context), signal: context.signal });
-}
-
-/** Alerts with these codes come from src/controllers/alert/sources.ts, and only the leader decides whether they last. */
-const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup", "inspection-failed"]);
-
-function findResolvedAlerts(view: View, findings: readonly Finding[], checkedNodes: readonly string[]): string[] {
-  const present = new Set(findings.map(findingKey));
-  return listCheckedAlerts(listOpenAlerts(view), findings)
-    .filter((alert) => !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
-    .filter(({ where }) => !view.nodeIdByName.has(where) || checkedNodes.includes(where))
-    .map(({ id }) => id);
 }

@@ -3,7 +3,7 @@ import { asRoostError, invalid, notFound } from "../../base/errors.ts";
 import { formatCount, spellKind } from "../../base/text/words.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import type { Component__Output, PoolUsage__Output, StateCount__Output } from "../../gen/roost/v1/status.ts";
-import { type Alert, listOpenAlerts } from "../../model/health/alert.ts";
+import { type Alert, listOpenAlerts, type Problem, problemKey } from "../../model/health/alert.ts";
 import { isStranded } from "../../model/vm/lifecycle.ts";
 import { assessStorage, type StorageHealth } from "../../model/health/ceph.ts";
 import type { Node } from "../../model/node/node.ts";
@@ -19,7 +19,7 @@ import { pauseIfSlow, runSlicedIfSlow, runPacedOnce, runPaced } from "../../base
 import { toAlert } from "./alert.ts";
 import { toShutdown } from "./shutdown.ts";
 import { QUORUM_TIMEOUT_MS } from "./state.ts";
-import { listResourceHealth, type ResourceHealth } from "../../controllers/health/resources.ts";
+import { dedupeFindings, listResourceHealth, type ResourceHealth } from "../../controllers/health/resources.ts";
 import { listRelations } from "../../model/relations.ts";
 import { getResourceVdc, qualifiedName, sortedRows } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
@@ -30,6 +30,7 @@ import { listClusterNodes, queryNodes } from "../../cluster/node-calls.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { getQuorumStatus } from "../../model/cluster/membership.ts";
 import { formatRef, type ObjectRef } from "../../model/object-ref.ts";
+import { checkHealth } from "./health.ts";
 
 const MAX_ROWS = 5;
 const MAX_NAMES = 3;
@@ -78,6 +79,7 @@ export const statusService: ApiHandlers<"StatusService"> = {
     return await withFrozenView(context, live, async (view) => {
       const ha = await runPaced(context, evaluateClusterHa(view, listOpenAlerts(unfiltered(view))));
       const judged = await runSlicedIfSlow(context, listResourceHealth(view, context.nowMs()));
+      const report = visibleVdcs(context.identity) === null ? await runSlicedIfSlow(context, checkHealth(context, view)) : null;
       return await runPacedOnce(context, () => {
         const vdcs = visibleVdcs(context.identity);
         const members = [...view.nodes.values()].filter(({ state }) => state !== "removed");
@@ -94,10 +96,16 @@ export const statusService: ApiHandlers<"StatusService"> = {
         const storage = vdcs === null && hasQuorum ? assessStorage(view, context.nowMs()) : null;
         // Pools and networks are counted by node. A tenant sees too little of the rest to judge it.
         const resources = judged.filter(({ kind, vdc }) => kind !== "pool" && kind !== "network" && (vdcs?.has(vdc) ?? true));
+        const alerted = new Set(alerts.map(problemKey));
+        const found = dedupeFindings(report?.problems.filter((one) => !report.unsteady.has(one) && !alerted.has(problemKey(one))) ?? []);
+        const gaps = report?.listGaps() ?? [];
         return {
           cluster: view.cluster?.name ?? "",
           node: nodeName(view, context.nodeId),
-          ...judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources }),
+          ...judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources, found }),
+          findings: found.slice(0, MAX_ROWS).map((finding) => toFinding(view, finding)),
+          findingCount: found.length,
+          gaps,
           hasQuorum,
           quorum: vdcs === null ? { leader, voters, votersUnreachable: silent, votersMayFail: mayFail } : null,
           nodes: countByState(nodes),
@@ -187,10 +195,12 @@ interface HealthInput {
   alerts: readonly Alert[];
   storage: StorageHealth | null;
   resources: readonly ResourceHealth[];
+  /** The failed checks that are not alerts yet. */
+  found: readonly Problem[];
 }
 
 /** Reads the state as well as the alerts, because alerts are debounced and are not raised at all without quorum. */
-function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources }: HealthInput): {
+function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources, found }: HealthInput): {
   health: "ok" | "warning" | "error";
   problems: string[];
 } {
@@ -225,6 +235,9 @@ function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources 
     ...count(findings, "storage warning", "", ({ severity }) => severity === "warning"),
     ...count(alerts, "warning alert", "", ({ severity }) => severity === "warning"),
   ];
+  // These lines name the common causes. Whatever they miss must still count.
+  if (errors.length === 0) errors.push(...count(found, "failed check", "", ({ severity }) => severity === "error"));
+  if (errors.length + warnings.length === 0) warnings.push(...count(found, "failed check", "", () => true));
   return { health: errors.length > 0 ? "error" : warnings.length > 0 ? "warning" : "ok", problems: [...errors, ...warnings] };
 }
 

@@ -13,6 +13,9 @@ import { renderMetrics } from "../metrics.ts";
 import { findNode, findVm } from "../lookup.ts";
 import { visibleVdcs } from "../auth/vdc-scope.ts";
 import { nodeCaller, listClusterNodes, queryNodes } from "../../cluster/node-calls.ts";
+import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
+import { withFrozenView } from "../auth/vdc-scope.ts";
+import { checkHealth } from "./health.ts";
 
 export const usageService: ApiHandlers<"UsageService"> = {
   async ListUsage(request, context) {
@@ -62,8 +65,10 @@ export const usageService: ApiHandlers<"UsageService"> = {
       memoryBytes: process.memoryUsage.rss(),
       startedSeconds: Math.round((performance.timeOrigin / 1_000) * 100) / 100,
     };
+    const health = await withFrozenView(context, store.view(), (view) => runSlicedIfSlow(context, checkHealth(context, view)));
     return {
       text: await renderMetrics({
+        health,
         view: store.view(),
         nodeId,
         leadership: store.leadership(),

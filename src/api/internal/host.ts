@@ -9,8 +9,8 @@ import { readLocalHits } from "../network/network.ts";
 import { explainRoles } from "../service/autoscale.ts";
 
 export const hostService: ApiHandlers<"InternalHostService"> = {
-  async InspectNode({ onlyVmId }, context) {
-    const found = await context.subsystems.vms.inspect(onlyVmId);
+  async InspectNode(scope, context) {
+    const found = await context.subsystems.vms.inspect(scope);
     // Sent as IDs; the calling node resolves the names.
     const missingPools = found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool }));
     return { ...found, missingPools, revision: context.store.view().index };

@@ -24,7 +24,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { findDiskVolume } from "../../model/volume/expected-file.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { findAttachedVolume, isGivenUp } from "../../model/volume/volume.ts";
-import { listProblems } from "../../controllers/alert/sources.ts";
+import { listProblems } from "../../controllers/health/runner.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { createScopedHaEvaluator } from "../messages/ha-verdicts.ts";
 import { dedupeFindings } from "../../controllers/health/resources.ts";

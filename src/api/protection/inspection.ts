@@ -1,6 +1,5 @@
 /** What only the nodes know about the VMs' data, such as a file that is gone. It is the inspection of `roost doctor`. */
 import { SerialQueue } from "../../base/async/concurrency.ts";
-import { findingSubject } from "../../model/health/finding.ts";
 import type { Inspection } from "../../model/health/doctor.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { findImpact, type ScopedProblem } from "../../model/protection/impact.ts";
@@ -9,11 +8,13 @@ import { volumeNodeId, type Volume } from "../../model/volume/volume.ts";
 import type { CallContext } from "../context.ts";
 import { isLostDisk } from "../../controllers/ha/verdict.ts";
 import { listOpenAlerts } from "../../model/health/alert.ts";
-import { confirmFindings } from "../../controllers/health/inspection.ts";
+import { diagnoseCluster } from "../../controllers/health/inspection.ts";
 import { toInspector } from "../cluster/doctor.ts";
 import { runSliced } from "../../base/async/time-slicing.ts";
 import type { Steps } from "../../base/async/steps.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
+import { findGap } from "../../controllers/health/runner.ts";
+import { listNeeds } from "../../model/health/needs.ts";
 
 export interface DataInspection {
   /** When it began. */
@@ -55,18 +56,14 @@ async function inspect(context: CallContext): Promise<DataInspection> {
   const revision = context.store.view().index;
   // A node that is known to be down has a finding already, and would only make the caller wait.
   const inspector = { ...toInspector(context, "CONSISTENCY_STALE"), isAsked: isResponsive, identity: SHARED_INSPECTION };
-  const { look, findings } = await confirmFindings(inspector, (finding) => findImpact(finding) !== null);
+  const { look, result } = await diagnoseCluster(inspector, (problem) => findImpact(problem) !== null);
   // Nodes that were cut short must not look unreachable to the next caller.
   context.signal.throwIfAborted();
-  const unasked = look.unasked.map(({ node, why }): ScopedProblem => {
-    const what = `inspecting it failed: ${why}`;
-    return { code: "unasked", severity: "warning", where: node, ...findingSubject("node", node), what, do: "run `roost doctor`" };
-  });
+  const seen = { view: look.view, nowMs: result.atMs, leftOut: null, inspection: result };
   // What the inspection could not check has not healed.
-  const isComplete = unasked.length === 0 && findings.every(({ code }) => code !== "unchecked");
-  const lostDisks = isComplete ? [] : listOpenAlerts(look.view).filter(isLostDisk);
+  const unchecked = listOpenAlerts(look.view).filter((alert) => isLostDisk(alert) && findGap(seen, listNeeds(alert.code), alert) !== null);
   const seenBy = await runSliced(inspector, indexSeenVolumes(look.view, look.reports));
-  return { atMs, revision, problems: [...findings, ...unasked, ...lostDisks], seenBy };
+  return { atMs, revision, problems: [...result.problems, ...unchecked], seenBy };
 }
 
 /** A VM's own node has the last word, because what the others see is of no use to a guest that has opened something else. */

@@ -13,7 +13,7 @@ import { listRecoveryPoints } from "./recovery-points.ts";
 import { createScheduleRemedies } from "./schedule-remedies.ts";
 import { unfiltered, visibleVdcs, withFrozenView } from "../auth/vdc-scope.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
-import { listProblemsInSteps } from "../../controllers/alert/sources.ts";
+import { runChecks } from "../../controllers/health/runner.ts";
 import { buildPage } from "../pages.ts";
 
 interface Row {
@@ -54,7 +54,8 @@ export const protectionService: ApiHandlers<"ProtectionService"> = {
     const { info } = await readState(context, request.consistency);
     const inspection = await inspectData(context, Math.max(request.maxInspectionAgeMs, leastAgeMs));
     return await withFrozenView(context, context.store.view(), async (view) => {
-      const known = await runSlicedIfSlow(context, listProblemsInSteps(unfiltered(view), context.nowMs(), null));
+      const seen = { view: unfiltered(view), nowMs: context.nowMs(), leftOut: null, inspection: null };
+      const { problems: known } = await runSlicedIfSlow(context, runChecks(seen));
       const suggest = createScheduleRemedies(view);
       const check = await runPacedOnce(context, () => createProtectionChecker(view, context.nowMs(), inspection, suggest, known));
       const subjects = [...withoutCanaries(view).vms.values()].filter(

@@ -19,10 +19,13 @@ import { buildNotification, type AlertNotification } from "./message.ts";
 import type { SendNotification } from "./send.ts";
 import { buildSummary, findDueSummary } from "./summary.ts";
 import { AlertTracker } from "./changes.ts";
+import { needsInspection } from "../../model/health/needs.ts";
+import { type InspectionResult, MAX_INSPECTION_AGE_MS } from "../../model/health/observations.ts";
+import type { HealthReport } from "../health/runner.ts";
 
 const CHECK_INTERVAL_MS = 15_000;
 /** How often all nodes are inspected, as by `roost doctor`. */
-const INSPECT_MS = 300_000;
+const INSPECT_MS = MAX_INSPECTION_AGE_MS / 2;
 const REINSPECT_MS = 30_000;
 /** Upper limit of the exponential backoff after a failed delivery. */
 const RETRY_MAX_MS = 600_000;
@@ -30,10 +33,9 @@ const RETRY_MAX_MS = 600_000;
 export interface AlertDeps {
   store: Store;
   vault: Vault;
-  /** Problems that are visible in the replicated state. */
-  listProblems: (view: View) => Problem[] | Promise<Problem[]>;
-  /** Problems that only an inspection of the nodes reveals. Takes seconds. */
-  inspect: () => Promise<Problem[]>;
+  runChecks: (view: View, inspection: InspectionResult | null) => Promise<Pick<HealthReport, "problems" | "judge">>;
+  /** Takes seconds. */
+  inspect: () => Promise<InspectionResult>;
   send: SendNotification;
   newId: () => string;
   clock: Clock;
@@ -52,11 +54,11 @@ function describeFailedInspection(reason: string): Problem {
 }
 
 export function createAlertController(deps: AlertDeps): Controller {
-  const { store, vault, listProblems, inspect, send, newId, clock, log } = deps;
+  const { store, vault, runChecks, inspect, send, newId, clock, log } = deps;
   let ownTerm = -1;
   let tracker = new AlertTracker();
-  /** Null until this leader's first inspection. No alert can be resolved before that. */
-  let inspected: Problem[] | null = null;
+  /** Null until this leader's first inspection. */
+  let inspected: InspectionResult | null = null;
   let inspectAtMs = 0;
   /** The inspections that have failed since the last one that succeeded. */
   let failures: { count: number; reason: string } | null = null;
@@ -81,15 +83,12 @@ export function createAlertController(deps: AlertDeps): Controller {
   };
 
   const change = async (view: View, term: number): Promise<void> => {
-    // An inspection that ends meanwhile belongs to the next check.
-    const lastInspection = inspected;
     const failing = failures !== null && failures.count > 1 ? [describeFailedInspection(failures.reason)] : [];
-    const current = await listProblems(view);
-    // The state is newer than the last inspection, so it wins.
-    const changes = tracker.check([...(lastInspection ?? []), ...failing, ...current], listOpenAlerts(view));
+    const { problems, judge } = await runChecks(view, inspected);
+    const { update, ended: end, ...changes } = tracker.check({ problems: [...failing, ...problems], judge }, listOpenAlerts(view));
     const begin = changes.begin.map(({ id = newId(), problem }) => ({ id, problem }));
-    const end = lastInspection === null ? [] : changes.ended;
-    if (begin.length + end.length > 0) await store.propose({ type: "alert.change", begin, end }, { actor: "leader", term });
+    if (begin.length + update.length + end.length === 0) return;
+    await store.propose({ type: "alert.change", begin, ...(update.length > 0 && { update }), end }, { actor: "leader", term });
   };
 
   /** Returns what went wrong, or null. */
@@ -152,7 +151,7 @@ export function createAlertController(deps: AlertDeps): Controller {
         inspectAtMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
       }
       // Inspect more often while an alert is open, so that it resolves soon after the fix.
-      const isOpen = inspected !== null && inspected.length > 0 && listOpenAlerts(view).length > 0;
+      const isOpen = inspected !== null && listOpenAlerts(view).some(needsInspection);
       if (clock.monotonicMs() >= inspectAtMs - (isOpen ? INSPECT_MS - REINSPECT_MS : 0)) startInspection(term);
       try {
         await change(view, term);

@@ -13,6 +13,7 @@ import { listSingleNodePools } from "../../model/pool/backing.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { FindingCode } from "../../model/health/titles.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
+import type { RejectionCode } from "../../model/placement/constraints.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -35,6 +36,8 @@ export interface VmVerdict {
   code: (typeof VERDICT_CODES)[number];
   /** Why the VM is not HA-protected. If it is: what a failover would lose, if anything. */
   reason: string;
+  /** With `placement`: a node could run it, if that had more free memory or CPUs. */
+  lacksCapacity?: true;
 }
 
 export interface ClusterVerdict {
@@ -49,6 +52,8 @@ export interface ClusterVerdict {
 /** Limits one call to tens of milliseconds in a large cluster. A plan costs its nodes and VMs; see `Work` for the unit of `CAPACITY_BUDGET`. */
 const PLAN_BUDGET = 30_000;
 const CAPACITY_BUDGET = 20_000_000;
+
+const CAPACITY_CODES: ReadonlySet<string> = new Set<RejectionCode>(["memory", "cpus", "pinning", "huge-pages", "host-device-in-use"]);
 
 const PROTECTED: VmVerdict = { code: "protected", reason: "" };
 const NOT_RUNNING: VmVerdict = { code: "not-running", reason: "it is not running" };
@@ -98,7 +103,9 @@ export function createHaEvaluator(view: View, problems: readonly Problem[] = lis
       const fate = fates.get(id);
       if (fate?.fate === "recovers") return view.diskReplicas.has(id) ? { code: "protected", reason: fate.why } : PROTECTED;
       const details = fate?.reasons.map(({ detail }) => detail).join("; ") ?? "";
-      return { code: "placement", reason: `no other node can run it${details === "" ? "" : ` (${details})`}` };
+      const lacksCapacity = fate?.reasons.some(({ code }) => CAPACITY_CODES.has(code)) === true;
+      const reason = `no other node can run it${details === "" ? "" : ` (${details})`}`;
+      return { code: "placement", reason, ...(lacksCapacity && { lacksCapacity }) };
     };
   };
 

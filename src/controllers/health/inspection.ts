@@ -1,39 +1,24 @@
 /** Inspects every node, and compares the result with the replicated state. `roost doctor`, `roost protection` and the alerts use it. */
 import { asRoostError } from "../../base/errors.ts";
-import { sleep } from "../../base/async/timeout.ts";
-import { certificateFindings } from "../../cluster/certificates/renewal.ts";
-import { secretsFindings } from "../cluster/secrets.ts";
-import { clockFindings, medianOffsetMs, type NodeClock } from "../../model/health/clock-skew.ts";
-import { diagnose, type Inspection } from "../../model/health/doctor.ts";
-import type { Node } from "../../model/node/node.ts";
-import { leftoverFindings } from "../../model/health/repairs.ts";
-import type { View } from "../../model/view.ts";
-import { storageFindings } from "../../model/health/ceph.ts";
-import { type Finding, findingKey } from "../../model/health/finding.ts";
-import { fanOut, type Dialing, listClusterNodes } from "../../cluster/node-calls.ts";
-import {
-  commandFindings,
-  downFindings,
-  fenceDeviceFindings,
-  guardianFindings,
-  cpuShareFindings,
-  oldKeeperFindings,
-  failedFindings,
-  strandedFindings,
-  unprotectedFindings,
-} from "./state-findings.ts";
-import { ignoredLimitFindings } from "../../model/task/ignored-limits.ts";
-import { replicaFindings } from "../../model/health/replicas.ts";
-import { rebootFindings } from "../../model/cluster/reboot.ts";
-import { recoveryKeyFindings } from "../../model/health/keys.ts";
-import { agentFindings } from "../../model/health/component.ts";
+import { type Steps, mapSteps } from "../../base/async/steps.ts";
 import { type Caller, runSlicedIfSlow } from "../../base/async/time-slicing.ts";
+import { sleep } from "../../base/async/timeout.ts";
+import { pick } from "../../base/pick.ts";
+import { fanOut, type Dialing, type InspectionScope, listClusterNodes } from "../../cluster/node-calls.ts";
 import type { Store } from "../../cluster/store.ts";
-import { listResourceFindings } from "./resources.ts";
+import { type Problem, problemKey } from "../../model/health/alert.ts";
+import { medianOffsetMs, type NodeClock } from "../../model/health/clock-skew.ts";
+import type { Inspection } from "../../model/health/doctor.ts";
+import { findingSubject } from "../../model/health/finding.ts";
+import type { InspectionResult, NodeCoverage } from "../../model/health/observations.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import type { ScopedProblem } from "../../model/protection/impact.ts";
+import type { View } from "../../model/view.ts";
 import { freezeState } from "../../state/freeze.ts";
 import { asState } from "../../state/state.ts";
-import { type Steps, mapSteps } from "../../base/async/steps.ts";
+import { type Look, STEADY_INSPECTION_CHECKS, UNSTEADY_INSPECTION_CHECKS, UNSTEADY_STATE_CHECKS } from "./checks.ts";
+import { runEach } from "./runner.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -41,8 +26,6 @@ const MAX_ROUNDS = 3;
 
 export const NODE_TIMEOUT_MS = 7_000;
 const CLOCK_TIMEOUT_MS = 5_000;
-/** Findings about resources that the rounds of inspections cover. */
-const CONFIRMED_CODES = /^(?:pool|pool-room|disk-trouble|network|storage-.*)$/;
 
 /** The node that inspects the others. */
 export interface Inspector extends Dialing, Caller {
@@ -50,98 +33,85 @@ export interface Inspector extends Dialing, Caller {
   store: Pick<Store, "view" | "eventsSince">;
   /** Runs before each round, to bring `store` up to date. */
   catchUp: () => Promise<unknown>;
-  inspectOwn: () => Promise<Inspection>;
+  inspectOwn: (scope: InspectionScope) => Promise<Inspection>;
   /** Wall clock. */
   nowMs: () => number;
   /** Default: every member. */
   isAsked?: (node: Node) => boolean;
 }
 
-interface ClusterInspection {
-  view: View;
-  /** A file of a shared pool is only in that of the first node which has listed it. */
-  inspections: Inspection[];
+interface ClusterInspection extends Look {
   /** As the nodes have sent them. */
   reports: Inspection[];
   unasked: { node: string; why: string }[];
-  /** Includes this node's clock. */
-  clocks: NodeClock[];
 }
 
 interface Diagnosis {
+  /** The last round. */
   look: ClusterInspection;
-  /** In the order in which to address them. */
-  findings: Finding[];
-  unreachableNodes: { node: string; reason: string }[];
+  result: InspectionResult;
+  /** The keys of the unsteady problems that every round has found. */
+  confirmed: ReadonlySet<string>;
 }
 
-/** Everything that `roost doctor` reports as wrong. */
-export async function diagnoseCluster(inspector: Inspector): Promise<Diagnosis> {
-  const { look, findings } = await confirmFindings(inspector);
-  const { view } = look;
-  // These come from the state alone and need no confirmation.
-  const ofResources = await runSlicedIfSlow(inspector, listResourceFindings(view, inspector.nowMs()));
-  findings.push(
-    ...unprotectedFindings(view),
-    ...replicaFindings(view),
-    ...ignoredLimitFindings(view),
-    ...ofResources.filter(({ code }) => !CONFIRMED_CODES.test(code)),
-    ...recoveryKeyFindings(view),
-    ...rebootFindings(view),
-    ...agentFindings(view),
-  );
-  // Advice for other findings, such as a restart, could lose these disks.
-  findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
-  const wrongClocks = new Set(findings.filter(({ code }) => code === "clock").map(({ where }) => where));
-  const isOwnClockWrong = wrongClocks.has(nodeName(view, inspector.nodeId));
-  const unreachableNodes = look.unasked.map(({ node, why }) => ({
-    node,
-    reason: isOwnClockWrong || wrongClocks.has(node) ? "the clocks differ too much for the nodes to accept each other's certificates" : why,
-  }));
-  return { look, findings, unreachableNodes };
-}
-
-/** Inspects the nodes, and returns what is wrong. It takes a few seconds only if a finding needs another look to be sure. */
-export async function confirmFindings(
-  inspector: Inspector,
-  isWanted: (finding: Finding) => boolean = () => true,
-): Promise<{ look: ClusterInspection; findings: Finding[] }> {
-  let look = await inspectCluster(inspector);
-  let suspected = (await runSlicedIfSlow(inspector, listSuspectedFindings(look))).filter(isWanted);
-  for (let round = 1; round < MAX_ROUNDS && suspected.length > 0; round++) {
-    await sleep(RECHECK_MS, inspector.signal);
-    if (inspector.signal.aborted) break;
-    look = await inspectCluster(inspector);
-    const before = new Set(suspected.map(findingKey));
-    suspected = (await runSlicedIfSlow(inspector, listSuspectedFindings(look))).filter((finding) => before.has(findingKey(finding)));
+/**
+ * Inspects the nodes. It takes a few seconds only if a finding needs another look to be sure.
+ * @param isWanted if given, the checks of the hosts and of the whole cluster are left out
+ */
+export async function diagnoseCluster(inspector: Inspector, isWanted?: (problem: Problem) => boolean): Promise<Diagnosis> {
+  const scope = { withHost: isWanted === undefined };
+  let isSuspected = isWanted ?? ((): boolean => true);
+  for (let round = 1; ; round++) {
+    const look = await inspectCluster(inspector, scope);
+    const found = await runSlicedIfSlow(inspector, listUnsteadyProblems(look, inspector.nowMs()));
+    const confirmed = new Set([...found.ofNodes, ...found.ofState].filter(isSuspected).map(problemKey));
+    isSuspected = (problem) => confirmed.has(problemKey(problem));
+    if (confirmed.size > 0 && round < MAX_ROUNDS) {
+      await sleep(RECHECK_MS, inspector.signal);
+      if (!inspector.signal.aborted) continue;
+    }
+    const steady = await runSlicedIfSlow(
+      inspector,
+      runEach(scope.withHost ? STEADY_INSPECTION_CHECKS : [], (check) => check(look)),
+    );
+    return { look, result: summarize(inspector, look, [...found.ofNodes.filter(isSuspected), ...steady]), confirmed };
   }
-  return { look, findings: [...suspected, ...listCertainFindings(inspector, look).filter(isWanted)] };
 }
 
-/** Work in progress can cause these, because the nodes and the state are not read at one instant. So consecutive inspections must agree. */
-function* listSuspectedFindings({ view, inspections, clocks }: ClusterInspection): Steps<Finding[]> {
-  const diagnosed = yield* diagnose(view, inspections);
-  // A wrong clock comes first, because it makes other things look wrong.
-  return [...clockFindings(clocks), ...diagnosed, ...leftoverFindings(view, inspections), ...secretsFindings(view)];
+function* listUnsteadyProblems(look: Look, nowMs: number): Steps<Record<"ofNodes" | "ofState", ScopedProblem[]>> {
+  const seen = { view: look.view, nowMs, leftOut: null, inspection: null };
+  return {
+    ofNodes: yield* runEach(UNSTEADY_INSPECTION_CHECKS, (check) => check(look)),
+    ofState: yield* runEach(UNSTEADY_STATE_CHECKS, (check) => check(look.view, nowMs, seen)),
+  };
 }
 
-/** These follow from the state, so another look would only find them again. */
-function listCertainFindings(inspector: Inspector, { view, clocks }: ClusterInspection): Finding[] {
-  return [
-    ...downFindings(view),
-    ...storageFindings(view, inspector.nowMs()),
-    ...guardianFindings(view),
-    ...fenceDeviceFindings(view),
-    ...cpuShareFindings(view),
-    ...oldKeeperFindings(view),
-    ...failedFindings(view),
-    ...strandedFindings(view),
-    ...certificateFindings(view, inspector.nowMs() + medianOffsetMs(clocks)),
-    ...commandFindings(inspector.store.eventsSince(0)),
-  ];
+function summarize(
+  inspector: Inspector,
+  { view, reports, unasked, clocks }: ClusterInspection,
+  found: readonly Problem[],
+): InspectionResult {
+  const problems = [...found];
+  const nodes = new Map<string, NodeCoverage | string>();
+  for (const report of reports)
+    nodes.set(report.nodeId, pick(report, ["hypervisorProblem", "keeperProblem", "listedPoolIds", "unchecked", "detachedDisks"]));
+  const wrongClocks = new Set(found.filter(({ code }) => code === "clock").map(({ where }) => where));
+  for (const entry of unasked) {
+    const { node: where } = entry;
+    if (wrongClocks.has(where) || wrongClocks.has(nodeName(view, inspector.nodeId)))
+      entry.why = "the clocks differ too much for the nodes to accept each other's certificates";
+    const node = view.nodes.get(view.nodeIdByName.get(where) ?? "");
+    if (node === undefined) continue;
+    nodes.set(node.id, `${where} could not be inspected`);
+    const what = `the node is up, but inspecting it failed: ${entry.why}`;
+    const todo = `check the network between the nodes, and \`roost log\` on ${where}`;
+    if (isResponsive(node))
+      problems.push({ code: "unasked", severity: "warning", where, ...findingSubject("node", where), what, do: todo });
+  }
+  return { atMs: inspector.nowMs(), clockOffsetMs: medianOffsetMs(clocks), problems, nodes };
 }
 
-export async function inspectCluster(inspector: Inspector): Promise<ClusterInspection> {
+export async function inspectCluster(inspector: Inspector, scope: InspectionScope = {}): Promise<ClusterInspection> {
   const { store, dialer, signal, isAsked = () => true } = inspector;
   await inspector.catchUp();
   const view = store.view();
@@ -150,7 +120,8 @@ export async function inspectCluster(inspector: Inspector): Promise<ClusterInspe
   const nodes = listClusterNodes(view).filter(isAsked);
   const clocks: NodeClock[] = [];
   await fanOut(nodes, async (node) => {
-    const inspecting = node.id === inspector.nodeId ? inspector.inspectOwn() : dialer.inspect(node, { timeoutMs: NODE_TIMEOUT_MS, signal });
+    const inspecting =
+      node.id === inspector.nodeId ? inspector.inspectOwn(scope) : dialer.inspect(node, { timeoutMs: NODE_TIMEOUT_MS, signal }, scope);
     const [clock, found] = await Promise.allSettled([readNodeClock(inspector, node), inspecting]);
     if (clock.status === "fulfilled") clocks.push(clock.value);
     if (found.status === "rejected") return void unasked.push({ node: node.name, why: asRoostError(found.reason).message });
@@ -168,7 +139,7 @@ export async function inspectCluster(inspector: Inspector): Promise<ClusterInspe
   // The reports are newer than the view, so read it again.
   const frozen = freezeState(asState(store.view()));
   const inspections = await runSlicedIfSlow(inspector, dropRepeatedFiles(frozen, reports));
-  return { view: frozen, inspections, reports, unasked, clocks };
+  return { view: frozen, inspections, reports, unasked, clocks, events: store.eventsSince(0) };
 }
 
 /** Every node lists all files of a shared pool, so the checks would look at each as often as there are nodes. */

@@ -2,7 +2,6 @@
  * How each kind of resource is checked. `roost doctor`, `roost status`, the alerts and the metrics all read this table, and the compiler
  * requires an entry for every kind. So a new kind cannot stop serving unnoticed, unless someone has written down why it needs no check.
  */
-import { hasSeenStore } from "../../model/backup/store.ts";
 import { cloudFindings } from "../../model/health/clouds.ts";
 import { networkFindings, poolSpaceFindings } from "../../model/health/doctor.ts";
 import { edgeFindings, tunnelFindings } from "../../model/health/edges.ts";
@@ -19,11 +18,8 @@ import {
 } from "../../model/health/resources.ts";
 import { scalingFindings } from "../../model/health/scaling.ts";
 import { storageFindings } from "../../model/health/ceph.ts";
-import { describeEdge } from "../../model/edge/info.ts";
-import { getResourceVdc, listResources, type ResourceKind, type ResourceRow, sortedRows } from "../../model/resource.ts";
+import { getResourceVdc, listResources, type ResourceKind, sortedRows } from "../../model/resource.ts";
 import { RESOURCES, type ResourceTable } from "../../model/resources.ts";
-import { isResponsive, type Node } from "../../model/node/node.ts";
-import { describeDeviceGroups } from "../../model/resources/host-device.ts";
 import { scheduleFindings } from "../../model/schedule/schedule.ts";
 import type { View } from "../../model/view.ts";
 import { backupFindings } from "../../model/health/backups.ts";
@@ -33,6 +29,8 @@ import { type Finding, findingKey } from "../../model/health/finding.ts";
 import { listPastTicks } from "../schedule/cron.ts";
 import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { formatRef, type ObjectRef } from "../../model/object-ref.ts";
+import { findRowGap } from "../../model/health/resource-gaps.ts";
+import { policyFindings } from "./cluster-findings.ts";
 
 /** A finding belongs to the resource that it is `about`. */
 type Check = (view: View, nowMs: number) => Finding[];
@@ -57,33 +55,23 @@ export const RESOURCE_CHECKS = {
   clouds: [cloudFindings],
   receivers: [receiverFindings],
   hostDevices: [hostDeviceFindings],
-  firewalls: "A node that cannot load the rules reports that for its networks.",
+  firewalls:
+    "An inspection compares their revisions (../../model/health/applied.ts), and a node that cannot load them reports that for its networks.",
   peerings: "A node that cannot load the rules reports that for its networks.",
-  policies: "It is only read by the scheduler.",
+  policies: [policyFindings],
   vdcs: "It is only a name and quotas.",
   subscriptions: "It is a cursor, and its consumer gets an error if it has missed events.",
 } as const satisfies Record<ResourceTable | "services", readonly [Check, ...Check[]] | string>;
-
-/** The checks of these kinds read the nodes' reports, so finding nothing means nothing until a reachable node has reported the resource. */
-const IS_REPORTED: { [Table in ResourceTable]?: (node: Node, row: ResourceRow, view: View) => boolean | undefined } = {
-  pools: ({ info }, { id }) => info?.pools.some(({ poolId }) => poolId === id),
-  networks: ({ info }, { id }) => info?.networks?.some(({ networkId, problem }) => networkId === id && problem === ""),
-  backupStores(node, { id = "" }, view) {
-    const store = view.backupStores.get(id);
-    return store?.scannedAtMs !== undefined && hasSeenStore(store, node);
-  },
-  hostDevices: (node, { name }, view) => describeDeviceGroups(view, node).some(({ hostDevice }) => hostDevice === name),
-};
 
 const CHECKED = Object.entries<readonly Check[] | string>(RESOURCE_CHECKS).flatMap(([table, checks]) =>
   typeof checks === "string" ? [] : [{ table: table as ResourceTable | "services", checks }],
 );
 
-const ALL_CHECKS = [...new Set(CHECKED.flatMap(({ checks }) => checks))];
+export const ALL_RESOURCE_CHECKS = [...new Set(CHECKED.flatMap(({ checks }) => checks))];
 
 /** @param nowMs wall clock */
 export function* listResourceFindings(view: View, nowMs: number): Steps<Finding[]> {
-  return (yield* mapSteps(ALL_CHECKS, (check) => check(view, nowMs))).flat();
+  return (yield* mapSteps(ALL_RESOURCE_CHECKS, (check) => check(view, nowMs))).flat();
 }
 
 /** Keeps the first finding with each key. */
@@ -119,15 +107,10 @@ export function* listResourceHealth(view: View, nowMs: number): Steps<ResourceHe
 function listSubjects(view: View, table: ResourceTable | "services"): (ObjectRef & { vdc: string; isKnown: boolean })[] {
   if (table === "services") return sortedRows(view.services).map(({ name, vdc }) => ({ kind: "service", name, vdc, isKnown: true }));
   const kind = RESOURCES[table] as unknown as ResourceKind;
-  const isReported = IS_REPORTED[table];
-  const nodes = [...view.nodes.values()].filter(isResponsive);
-  // A VPN's peers are only as well known as the VPN.
-  return listResources<ResourceRow & { vpnId?: string }>(kind, view).map((row) => ({
+  return listResources(kind, view).map((row) => ({
     kind: kind.name,
     name: row.name,
     vdc: getResourceVdc(kind, row) ?? "",
-    isKnown:
-      (describeEdge(view, row.vpnId ?? row.id ?? "")?.state ?? "active") === "active" &&
-      (isReported === undefined || nodes.some((node) => isReported(node, row, view))),
+    isKnown: findRowGap(view, kind.name, row) === null,
   }));
 }

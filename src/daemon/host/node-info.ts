@@ -35,6 +35,8 @@ import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import type { PoolManager } from "../../agent/pool/pools.ts";
 import { listOfferedDevices } from "../../agent/vm/disks/host-disks.ts";
 import { resolveEtcPath } from "../../base/etc-path.ts";
+import { splitListen } from "../../base/host-port.ts";
+import { readIdentities, readLink } from "./identities.ts";
 
 export interface NodeInfoSources {
   config: NodeConfig;
@@ -45,6 +47,7 @@ export interface NodeInfoSources {
   /** Null if Ceph is not installed. `memoryMib` is what its daemons need. */
   storage: { ceph: NodeCeph; memoryMib: number } | null;
   load: LoadMeter;
+  apiAddress: string;
   bootId: string;
   certificateEndsMs: number;
   cas: NonNullable<NodeInfo["cas"]>;
@@ -131,6 +134,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(firmwares.length === 0 ? {} : { firmwares }),
     ...(runsOnHost(driver.kind) && hasSwtpm() ? { tpm: true as const } : {}),
     ...kernel,
+    ...(runsOnHost(driver.kind) && (await describeHost(informants, capabilities))),
     ...(await inspectHooks(getRebootHost(config))),
     ...(config.blockDevices !== "" && { blockDevices: await listOfferedDevices(config.blockDevices) }),
     ...pick(informants, ["bootId", "certificateEndsMs", "cas", "publicKey"]),
@@ -156,6 +160,15 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(informants.failingControllers.length > 0 && { failingControllers: informants.failingControllers }),
     ...(resetFor.length === 0 ? {} : { resetFor: [...resetFor] }),
   };
+}
+
+async function describeHost(
+  { apiAddress, before }: NodeInfoSources,
+  capabilities: Capabilities | null,
+): Promise<Pick<NodeInfo, "identities" | "link">> {
+  const link = await readLink(splitListen(apiAddress).host);
+  const identities = capabilities === null ? before?.identities : await readIdentities(capabilities.hostUuid);
+  return { ...(identities && { identities }), ...(link && { link }) };
 }
 
 export function getRebootHost(config: NodeConfig): RebootHost {

@@ -1,14 +1,11 @@
 /** Preflight checks: problems that make this host unfit as a node, each with a fix. */
 import { accessSync, constants, existsSync } from "node:fs";
-import { statfs } from "node:fs/promises";
-import { dirname } from "node:path";
 import { checkHypervisor, findDriver, runsOnHost } from "../../hypervisor/drivers.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore, isExpected } from "../../base/failures.ts";
-import { formatBytes } from "../../base/units.ts";
 import { requirePortsFree, resolveNodeAttributes } from "../../cluster/joining/bootstrap.ts";
 import { type Identity, readIdentity } from "../../cluster/joining/identity.ts";
 import { type BlockingFirewall, findBlockingFirewalls } from "../../network/host-firewalls.ts";
@@ -19,9 +16,13 @@ import { checkSoftdog, findSoftdog, listWatchdogs } from "../../agent/keeper/wat
 import { maxWatchdogTimeoutMs } from "../../model/ha/timing.ts";
 import { defaultSettings } from "../../model/settings.ts";
 import { EMULATION_HINT, EMULATION_PROBLEM } from "../../model/node/node.ts";
+import { checkSpace, measureSpace, type Space } from "./space.ts";
+import type { Inspection } from "../../model/health/doctor.ts";
 
 export interface HostFinding {
   code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall" | "jail";
+  /** Tells findings with the same code apart. */
+  subject?: string;
   /** `error`: the host cannot be a node, or cannot run VMs, until this is fixed. */
   severity: "error" | "warning";
   what: string;
@@ -41,8 +42,7 @@ export interface HostInspection {
   /** The node's advertised address if the host no longer has it; otherwise null. */
   formerAddress: { name: string; host: string } | null;
   addresses: string[];
-  /** Free space of the file system with the data directory, or where it will be. */
-  freeBytes: number;
+  space: Space[];
   /** Why nothing would reset the host, and what to do; null if it has a guardian. */
   guardianProblem: { reason: string; todo: string } | null;
   /** libvirt's virtlogd rotates serial console logs. Also true if libvirt is not used. */
@@ -54,8 +54,6 @@ export interface HostInspection {
   jailProblem: string | null;
 }
 
-const SPACE_ERROR_BYTES = 2 ** 30;
-const SPACE_WARNING_BYTES = 5 * 2 ** 30;
 const PROBE_TIMEOUT_MS = 3_000;
 const JAIL_TIMEOUT_MS = 30_000;
 const MAX_RULESET_BYTES = 64 * 2 ** 20;
@@ -64,7 +62,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
   const found: HostFinding[] = [];
   const add = (code: HostFinding["code"], severity: HostFinding["severity"], what: string, todo: string): void =>
     void found.push({ code, severity, what, do: todo });
-  const { addresses, addressProblem, formerAddress, freeBytes, hypervisor, kvm, nameProblem } = facts;
+  const { addresses, addressProblem, formerAddress, hypervisor, kvm, nameProblem } = facts;
   if (hypervisor !== null) {
     const [what = "", ...todo] = hypervisor.split("\n");
     add("hypervisor", "error", what, todo.map((line) => line.trim()).join("\n  "));
@@ -91,13 +89,8 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
       `run \`roost node set ${name} --address ${at}\`, or \`roost node readdress ${name}=${at}\` if the agent is stopped; ignore this if NAT forwards that address to this host`,
     );
   }
-  if (freeBytes < SPACE_WARNING_BYTES)
-    add(
-      "space",
-      freeBytes < SPACE_ERROR_BYTES ? "error" : "warning",
-      `the data directory has only ${formatBytes(freeBytes)} of free space; the node will stop if the disk fills up`,
-      "free up space, or choose a directory on another disk with `--data`",
-    );
+  for (const { subject, isError, what, todo } of facts.space.flatMap((space) => checkSpace(space) ?? []))
+    found.push({ code: "space", subject, severity: isError ? "error" : "warning", what, do: todo });
   if (!facts.hasVirtlogd)
     add(
       "console",
@@ -142,7 +135,7 @@ export async function inspectHost(config: NodeConfig): Promise<HostInspection> {
     clockSynchronized: await clockState(),
     formerAddress: known === null ? null : findStaleAddress(known, addresses),
     addresses,
-    freeBytes: await freeBytes(config.data),
+    space: await measureSpace(config.data, runsOnHost(config.driver)),
     guardianProblem: checkGuardian(config),
     hasVirtlogd: !runsOnHost(config.driver) || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
     missingForNetworks: runsOnHost(config.driver) ? missingPackages() : [],
@@ -246,12 +239,12 @@ export async function inspectHostFirewalls({ driver, data, listen }: NodeConfig)
   ]);
 }
 
-async function freeBytes(path: string): Promise<number> {
-  try {
-    const { bavail, bsize } = await statfs(path);
-    return bavail * bsize;
-  } catch (thrown) {
-    if ((thrown as NodeJS.ErrnoException).code !== "ENOENT" || dirname(path) === path) throw thrown;
-    return await freeBytes(dirname(path));
-  }
+/** What matters only to a node that runs VMs. */
+const FOR_VMS: ReadonlySet<string> = new Set<HostFinding["code"]>(["hypervisor", "kvm", "console", "guardian", "network"]);
+
+/** `roost doctor --host`, for the cluster's doctor. */
+export async function listHostFindings(config: NodeConfig, isWitness: boolean): Promise<NonNullable<Inspection["hostFindings"]>> {
+  return hostFindings(await inspectHost(config))
+    .filter(({ code }) => !isWitness || !FOR_VMS.has(code))
+    .map(({ code, subject = code, severity, what, do: todo }) => ({ code, subject, severity, what, todo }));
 }

@@ -388,6 +388,7 @@ function openNodeHealth(context: PartContext, needs: AgentPartDeps, { pools, hos
       networks,
       storage: await ceph.describe(),
       load,
+      apiAddress,
       bootId,
       certificateEndsMs: expiresAtMs(certificate.tls.cert),
       cas: { trusted: fingerprints(certificate.tls.ca), own: issuerFingerprint(certificate.tls) },

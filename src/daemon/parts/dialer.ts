@@ -1,5 +1,4 @@
 /** How this node calls the API of the others. */
-import { pick } from "../../base/pick.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { readRemoteClock } from "../../base/rpc/remote-clock.ts";
 import { nodeCaller, type NodeDialer } from "../../cluster/node-calls.ts";
@@ -19,27 +18,12 @@ export function createDialer({ certificate }: PartContext, store: Store): NodeDi
   };
   return {
     connect,
-    inspect: async (node, limits, onlyVmId = "") =>
-      toInspection(await nodeCaller({ connect }, node)("InternalHostService", "InspectNode", { onlyVmId }, limits)),
+    inspect: async (node, limits, scope = {}) =>
+      toInspection(await nodeCaller({ connect }, node)("InternalHostService", "InspectNode", scope, limits)),
     readClock: readRemoteClock,
   };
 }
 
-function toInspection(answer: InspectNodeResponse__Output): Inspection {
-  return {
-    ...pick(answer, [
-      "nodeId",
-      "hypervisorProblem",
-      "keeperProblem",
-      "listedPoolIds",
-      "detachedDisks",
-      "leftovers",
-      "unchecked",
-      "sessions",
-    ]),
-    domains: answer.domains.map(({ vmId, generation, name, state }) => ({ vmId, generation, name, state })),
-    registrations: answer.registrations.map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
-    volumes: answer.volumes.map(({ poolId, name, allocatedBytes, sizeBytes }) => ({ poolId, name, allocatedBytes, sizeBytes })),
-    missingPools: answer.missingPools.map(({ name, ...status }) => ({ ...status, poolId: name })),
-  };
+function toInspection({ missingPools, revision: _, ...answer }: InspectNodeResponse__Output): Inspection {
+  return { ...answer, missingPools: missingPools.map(({ name, ...status }) => ({ ...status, poolId: name })) };
 }

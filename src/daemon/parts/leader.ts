@@ -1,7 +1,7 @@
 /** The leader's controllers. Every node has them, but they are active only while it is the leader. */
 import { newId } from "../../base/ids.ts";
 import { createScheduleController } from "../../controllers/schedule/controller.ts";
-import { inspectProblems, listProblemsInSteps } from "../../controllers/alert/sources.ts";
+import { runChecks } from "../../controllers/health/runner.ts";
 import { createNoLeaderController } from "../../controllers/alert/no-leader.ts";
 import { sendNotification } from "../../controllers/alert/send.ts";
 import { createAlertController } from "../../controllers/alert/controller.ts";
@@ -43,7 +43,7 @@ import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
 import { measureLoads, type LoadSources } from "../../controllers/placement/loads.ts";
 import type { NodeDialer } from "../../cluster/node-calls.ts";
 import type { UsageSource } from "../../agent/usage/meter.ts";
-import type { Inspector } from "../../controllers/health/inspection.ts";
+import { diagnoseCluster, type Inspector } from "../../controllers/health/inspection.ts";
 import { fetchManifest, type ManifestReader } from "../../controllers/backup/manifests.ts";
 import { getLoadAverages } from "../../agent/usage/load-averages.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -121,8 +121,9 @@ export function createLeaderControllers(context: PartContext, deps: LeaderDeps):
     createFencingController({ nodeId, store, source: store, clock, log }),
     createAlertController({
       ...alerting,
-      listProblems: (view) => runSlicedIfSlow({ signal }, listProblemsInSteps(view, nowMs(), store.excludedInGeneration())),
-      inspect: () => inspectProblems(inspector),
+      runChecks: (view, inspection) =>
+        runSlicedIfSlow({ signal }, runChecks({ view, inspection, nowMs: nowMs(), leftOut: store.excludedInGeneration() })),
+      inspect: async () => (await diagnoseCluster(inspector)).result,
       newId,
     }),
     createNoLeaderController({ ...alerting, nodeId }),

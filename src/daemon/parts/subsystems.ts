@@ -37,6 +37,7 @@ import { waitForEdgeRelease } from "../host/shutdown.ts";
 import { expectVolume } from "../../model/volume/expected-file.ts";
 import { openFileBrowser } from "./backups.ts";
 import type { Subsystems, Autoscaling } from "../../api/subsystems.ts";
+import { FIREWALLS_ID } from "../../model/health/applied.ts";
 
 export interface SubsystemDeps {
   consensus: Consensus;
@@ -112,14 +113,18 @@ function openHost(
 }
 
 function openVms(
-  { identity }: PartContext,
-  { consensus: { store }, keeper, hypervisor, agent: part, guests }: SubsystemDeps,
+  { identity, config }: PartContext,
+  { consensus: { store }, keeper, hypervisor, agent: part, guests, networks }: SubsystemDeps,
 ): Subsystems["vms"] {
   const { nodeId } = identity;
   const { agent, pools, captures } = part;
   const leftovers = new Leftovers({ nodeId, store, pools: () => pools.current(), hypervisor: agent.hypervisor, guests });
+  const host = {
+    hostFindings: async () => (await import("../host/preflight.ts")).listHostFindings(config, identity.witness === true),
+    applied: async () => [{ id: FIREWALLS_ID, revision: await networks.confirmRules() }, ...part.edges.listConfigured()],
+  };
   return {
-    inspect(onlyVmId) {
+    inspect({ onlyVmId, withHost = false } = {}) {
       const sources = {
         nodeId,
         driver: identity.witness === true ? null : hypervisor.driver,
@@ -128,6 +133,7 @@ function openVms(
         keeper: keeper.client,
         pools: () => pools.listOpen(),
         leftovers,
+        ...(withHost && { host }),
       };
       // The doctor shows what it can get in time. A change to one VM waits for the answer.
       const timeoutMs = onlyVmId ? allowForSlowNodes(getSettings(store.view()), INSPECT_TIMEOUT_MS) : INSPECT_TIMEOUT_MS;

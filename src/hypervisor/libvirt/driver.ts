@@ -24,7 +24,7 @@ import { kill, listProcesses, waitForExit } from "../process/kill.ts";
 import { refKey, SessionCounter } from "../driver-helpers.ts";
 import { DEFAULT_CLIENT_OPTIONS, LibvirtClient, type LibvirtClientOptions } from "./rpc/client.ts";
 import type { DomainMetadata } from "./xml/domain.ts";
-import { readFeatures, readGuestCpus, readHostCpu, readMachineTypes, readTopology } from "./xml/capabilities.ts";
+import { readFeatures, readGuestCpus, readHostCpu, readHostUuid, readMachineTypes, readTopology } from "./xml/capabilities.ts";
 import { ExitTracker } from "./stop-reason.ts";
 import { isPausedForCapture } from "./backups.ts";
 import { EventFeed } from "./events.ts";
@@ -103,6 +103,8 @@ export class LibvirtDriver implements Driver {
           },
           connected: () => {
             inventory.clearIds();
+            // The daemon may have been restarted with another configuration, or another QEMU.
+            this.known.clear();
             this.feed.enqueue({ kind: "resync" }, () => inventory.waitForReconnect());
           },
           disconnected: (reason) => {
@@ -277,6 +279,7 @@ export class LibvirtDriver implements Driver {
       cpus: info.cpus,
       memoryMib: Math.floor(memoryKib / 1024),
       cpuModel: cpu.model,
+      ...readHostUuid(host.capabilities),
       cpuTopology: readTopology(host.capabilities),
       ...guest,
       ...(machineTypes.length === 0 ? {} : { machineTypes }),

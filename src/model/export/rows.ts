@@ -80,7 +80,7 @@ const NODE_INFO: Exported<NodeInfo> = {
   ...keep("firmwares", "actions", "guardian", "bridges", "edgeKinds", "addresses"),
   ...sentences("rebootProblem", "cpuShareProblem", "unhandledError", "probeProblems"),
   problems: { code: KEEP, ...sentences("what", "do") },
-  ...drop("cas", "publicKey", "wireguardKey", "failingControllers", "resetFor", "ceph"),
+  ...drop("cas", "identities", "link", "publicKey", "wireguardKey", "failingControllers", "resetFor", "ceph"),
   values: LABELS,
   computePlugin: keep("family", "features"),
   connections: keep("pool", "name", "driver"),

@@ -12,6 +12,7 @@ import type { Vm } from "../vm/vm.ts";
 import { formatText } from "../messages/format.ts";
 import { restoreFindings } from "./restores.ts";
 import { type Finding, toScope, findingSubject } from "./finding.ts";
+import type { Problem } from "./alert.ts";
 
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
@@ -78,7 +79,7 @@ function leftOutFindings(view: View): Finding[] {
 }
 
 /** The VMs without a backup, while that is not a warning yet. It raises no alert, and does not affect the cluster's health. */
-export function backupHints(view: View, findings: readonly Finding[]): Finding[] {
+export function backupHints(view: View, findings: readonly Pick<Problem, "code">[]): Finding[] {
   return findings.some(({ code }) => code === "no-backup") ? [] : noBackupFindings(view, listVmsWithoutBackup(view));
 }
 

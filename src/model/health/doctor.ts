@@ -15,14 +15,12 @@ import {
   findAttachedVolume,
   locateDisk,
   mustExist,
-  volumeName,
   volumeNodeId,
   type Volume,
   listVmsWithTrashed,
   diskVolumeId,
 } from "../volume/volume.ts";
 import { listOpenAlerts } from "./alert.ts";
-import { taskFindings } from "./tasks.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
@@ -30,17 +28,13 @@ import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk
 import { type DiskDefinition, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings, hasInheritedVolumes } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
-import { awaitedSurveyFindings, describeNewerFile, heldTrashFindings, unsearchedPoolFindings } from "./recovery.ts";
+import { describeNewerFile } from "./recovery.ts";
 import { describeFailover } from "./replicas.ts";
 import type { FindingCode } from "./titles.ts";
 import { type Finding, findingKey, findingSubject, type Subject } from "./finding.ts";
-import { emulationFindings } from "./guest-performance.ts";
-import { holdFindings } from "./retention.ts";
-import { mapSteps, type Steps } from "../../base/async/steps.ts";
-import { type ListedFile, volumeFileFindings } from "./volume-files.ts";
-import { sharedFileFindings } from "./shared-files.ts";
-import { removedNodeFindings } from "./removed-nodes.ts";
+import { type ListedFile } from "./volume-files.ts";
 import { canAdoptExpectedFile, findReclaimer, isAdoptable } from "./orphans.ts";
+import { describeHolder, mustHaveFile } from "./volume-holders.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -59,6 +53,10 @@ export interface Inspection {
   detachedDisks?: (DetachedDisk & { vmId: string })[];
   leftovers?: Leftover[];
   unchecked?: FailedCheck[];
+  /** What `roost doctor --host` finds, if that was asked for. */
+  hostFindings?: Record<"code" | "subject" | "severity" | "what" | "todo", string>[];
+  /** The revision of the state that is in force, for each edge by its id, and for the firewalls. Absent if that was not asked for. */
+  applied?: { id: string; revision: number }[];
   /** Open hypervisor sessions, excluding this inspection's own. */
   sessions: number;
 }
@@ -83,32 +81,8 @@ export interface Leftover {
 const STATES_IN_TRANSIT: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["prolog", "boot", "migrating", "unknown"]);
 const STATES_WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
 
-/** Returns findings in the order an operator should address them: per node first, then cluster-wide. */
-export function* diagnose(view: View, inspections: readonly Inspection[]): Steps<Finding[]> {
-  const checks = [
-    () => qemuFindings(view, inspections),
-    ...inspections.map((inspection) => () => nodeFindings(view, inspection)),
-    poolSpaceFindings,
-    mountFindings,
-    webFindings,
-    emulationFindings,
-    networkFindings,
-    macFindings,
-    () => volumeFindings(view, inspections),
-    () => volumeFileFindings(view, inspections),
-    sharedFileFindings,
-    removedNodeFindings,
-    heldTrashFindings,
-    awaitedSurveyFindings,
-    unsearchedPoolFindings,
-    holdFindings,
-    taskFindings,
-  ];
-  return (yield* mapSteps(checks, (check) => check(view))).flat();
-}
-
 /** QEMU processes that hold the only copy of a disk, or that a signal has stopped. */
-function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+export function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[] {
   const detached = inspections.flatMap(({ detachedDisks = [] }) => detachedDisks);
   const found: Finding[] = [];
   for (const vm of view.vms.values()) {
@@ -191,7 +165,7 @@ export function poolSpaceFindings(view: View): Finding[] {
 }
 
 /** NICs with the same MAC address. On different bridges this is only a warning, because their frames may never meet. */
-function macFindings(view: View): Finding[] {
+export function macFindings(view: View): Finding[] {
   const vms = [...view.vms.values()].filter((vm) => vm.state !== "deleted").map((vm) => vm.definition);
   return [...groupNicsByMac(vms)].flatMap(([mac, nicRefs]): Finding[] => {
     const [first, ...others] = nicRefs;
@@ -210,7 +184,7 @@ function macFindings(view: View): Finding[] {
   });
 }
 
-function nodeFindings(view: View, inspection: Inspection): Finding[] {
+export function nodeFindings(view: View, inspection: Inspection): Finding[] {
   const { nodeId } = inspection;
   const where = view.nodes.get(nodeId)?.name ?? nodeId;
   const found: Finding[] = [];
@@ -313,7 +287,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
 }
 
 /** Shared pools whose file system, mount options or single server limit HA. */
-function mountFindings(view: View): Finding[] {
+export function sharedMountFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap((pool) =>
     [...poolMountFindings(view, pool), ...listStorageNodeFindings(pool)].map(({ nodes, ...finding }) => ({
       code: getStorageNodeName(pool) === undefined ? ("pool-mount" as const) : ("single-storage-node" as const),
@@ -325,7 +299,7 @@ function mountFindings(view: View): Finding[] {
 }
 
 /** Nodes that cannot bind the port of the web UI and REST API. */
-function webFindings(view: View): Finding[] {
+export function webFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
     const problem = isResponsive(node) ? findNodeProblem(node, "web-down") : undefined;
     if (problem === undefined) return [];
@@ -455,7 +429,7 @@ function describeRecovery(view: View, vm: Vm, disk: DiskDefinition): string {
   return `${describeFailover(view, vm) ?? restore}; if the data is permanently lost, run \`roost vm replace-disk ${name} ${target}\``;
 }
 
-function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+export function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
   const found = findOrphanedFiles(view, inspections).map(({ finding }) => finding);
   /** `POOL NAME`, prefixed with the node for local pools. */
   const there = new Map<string, Inspection["volumes"][number]>();
@@ -502,27 +476,25 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       });
     }
   }
-  for (const volume of [...view.volumes.values()].filter(isDetachedVolume)) {
+  for (const volume of view.volumes.values()) {
     const poolId = view.poolIdByName.get(volume.pool) ?? "";
-    const loss = describeLoss(poolId, volume.nodeId, volume.file);
+    const nodeId = volumeNodeId(view, volume);
+    const loss = mustHaveFile(view, volume) ? describeLoss(poolId, nodeId, volume.file) : null;
     if (loss === null) continue;
-    const { where, storedIn } = locateFile(view, poolId, volume.nodeId);
+    const { where, storedIn } = locateFile(view, poolId, nodeId);
+    const { subject, giveUp } = describeHolder(view, volume);
     found.push({
       code: "lost-detached-volume",
-      severity: "error",
+      severity: volume.removed !== undefined || view.trash.has(volume.vmId ?? "") ? "warning" : "error",
       where,
       storedIn,
-      subject: `volume ${volumeName(volume)}`,
+      subject,
       about: { kind: "pool", name: volume.pool },
       what: `its file ${volume.file} ${loss} in ${where}`,
-      do: `put the file back; if the data is permanently lost, run \`roost volume delete ${volume.id}\``,
+      do: `put the file back; if the data is permanently lost, ${giveUp}`,
     });
   }
   return found;
-}
-
-function isDetachedVolume({ role, vmId, state, removed, file }: Volume): boolean {
-  return role.kind === "standalone" && vmId === null && state === "ready" && removed === undefined && isGeneratedFileName(file);
 }
 
 /** Returns the nodes that should have each `POOL/FILE`; null: any node. */

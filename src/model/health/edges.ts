@@ -11,6 +11,8 @@ import { type Finding, findingSubject } from "./finding.ts";
 /** An instance is running long before its guest has booted. */
 const TUNNEL_GRACE_MS = 300_000;
 
+const START_LIMIT_MS = 120_000;
+
 /** Cloud VMs that a working gateway cannot reach. */
 export function tunnelFindings(view: View, nowMs: number): Finding[] {
   return sortedRows(view.edges).flatMap((edge) => {
@@ -26,17 +28,19 @@ export function tunnelFindings(view: View, nowMs: number): Finding[] {
   });
 }
 
-export function edgeFindings(view: View): Finding[] {
+export function edgeFindings(view: View, nowMs: number): Finding[] {
   return sortedRows(view.edges).flatMap((edge): Finding[] => {
     // An edge that is only between two nodes has no problem.
-    const { state, problem = "" } = describeEdge(view, edge.id) ?? {};
+    const { state, node, problem: reported = "" } = describeEdge(view, edge.id) ?? {};
+    const isOverdue = state === "starting" && edge.ending === undefined && nowMs - (edge.placedAtMs ?? nowMs) >= START_LIMIT_MS;
+    const problem = isOverdue ? `node ${node} has not reported it as running` : reported;
     if (problem === "") return [];
     const kind = findKind(edge.kind);
     const holder = view.nodes.get(edge.nodeId ?? "");
     const todo =
       holder !== undefined && isResponsive(holder) && checkEdgeLinks(view, edge, holder) !== null
         ? `check the cable and the switch port of ${holder.name}; it moves as soon as another node has a link`
-        : state === "failed" && kind !== undefined
+        : (state === "failed" || isOverdue) && kind !== undefined
           ? `check it with \`roost ${kindCommand(kind)} show ${edge.name}\`; it is retried automatically`
           : "check the nodes with `roost node list`; it starts as soon as a node can take it";
     return [{ code: "edge", severity: "error", where: "cluster", ...findingSubject(edge.kind, edge.name), what: problem, do: todo }];

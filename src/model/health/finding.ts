@@ -1,6 +1,6 @@
 /** A finding is something wrong that an operator can fix. `roost doctor`, the alerts and the web UI show them. */
 import type { FindingCode } from "./titles.ts";
-import { spellKind } from "../../base/text/words.ts";
+import { formatCount, spellKind } from "../../base/text/words.ts";
 import type { ObjectRef } from "../object-ref.ts";
 
 export interface Finding {
@@ -39,7 +39,19 @@ export function findingSubject(kind: string, name: string): Subject {
   return { subject: `${kind === "vm" ? kind : spellKind(kind)} ${name}`, about: { kind, name } };
 }
 
+/** In these findings a field lists VMs or nodes. It is the same problem when that list changes. */
+const LISTS: Readonly<Record<string, "where" | "subject">> = {
+  "node-down": "subject",
+  "not-protected": "subject",
+  "pool-mount": "where",
+  "same-mac": "where",
+} satisfies Partial<Record<FindingCode, string>>;
+
 /** Identifies a finding across inspections. */
 export function findingKey({ code, where, subject }: Record<"code" | "where" | "subject", string>): string {
-  return `${code} ${where} ${subject}`;
+  return `${code} ${LISTS[code] === "where" ? "" : where} ${LISTS[code] === "subject" ? "" : subject}`;
+}
+
+export function formatGap({ checks, reason }: { checks: number; reason: string }): string {
+  return `${formatCount(checks, "check")} could not run: ${reason}`;
 }

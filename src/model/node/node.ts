@@ -6,6 +6,7 @@ import type { NodeSurvey } from "../pool/survey.ts";
 import type { Message } from "../messages/message.ts";
 import { nodeCephSchema } from "../ceph/node-info.ts";
 import { deviceGroupSchema } from "./host-hardware.ts";
+import { hostIdentitySchema } from "./host-identity.ts";
 
 /** `fenced`: a proof has ended its claims, usually because they expired. The host may still be on, and be running VMs that have no deadline. */
 export type NodeState = "joining" | "ready" | "not-ready" | "disabled" | "draining" | "maintenance" | "unreachable" | "fenced" | "removed";
@@ -387,6 +388,9 @@ export const nodeInfoSchema = object({
   hugePagesMib: optional(wholeNumber),
   /** Bridged traffic also passes the host's IP rules. */
   bridgeNetfilter: optional(oneOf(true)),
+  identities: optional(list(hostIdentitySchema)),
+  /** Of the interface through which it reaches the other nodes. */
+  link: optional(object({ subnet: text, mtu: wholeNumber })),
   hasUpdateHook: optional(oneOf(true)),
   /** Why a rolling reboot cannot update or reboot the host. */
   rebootProblem: optional(text),

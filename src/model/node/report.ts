@@ -53,6 +53,8 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   hasUpdateHook: "keep",
   hugePagesMib: "keep",
   hypervisor: "keep",
+  identities: "keep",
+  link: "keep",
   keeperCannotKill: "keep",
   level: "keep",
   machineTypes: "keep",

@@ -15,6 +15,7 @@ import { checkCpuNeeds, getCpuNeeds } from "../vm/cpu-model.ts";
 import { getGuest } from "../vm/guest.ts";
 import { rejection, type Rejection } from "./constraints.ts";
 import { describeOperation, listOperations, mayRunBeside } from "../vm/operations.ts";
+import { findIdentity } from "../node/host-identity.ts";
 
 export interface MigrationBlocker {
   /** Codes in addition to those of a placement. */
@@ -79,6 +80,9 @@ export function findTargetBlocker(view: View, vm: Vm, target: Node): Rejection<M
   if (from === null || to === null || source === undefined) return null;
   if (from.driver !== to.driver)
     return rejection("driver", target, `it uses the ${to.driver} driver, but ${source.name} uses ${from.driver}`);
+  const uuid = findIdentity(from, "uuid");
+  if (uuid !== undefined && source.id !== target.id && uuid === findIdentity(to, "uuid"))
+    return rejection("driver", target, `it has the same host UUID as ${source.name}; see \`roost doctor\``);
   const why = checkCpuNeeds(getCpuNeeds(vm, from), to);
   return why === null ? null : rejection("cpu", target, `${why}; it can move there only with a restart`);
 }

@@ -6,12 +6,16 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 
-export function change(tx: Transaction, { begin, end }: Command<"alert.change">): CommandResult {
+export function change(tx: Transaction, { begin, update = [], end }: Command<"alert.change">): CommandResult {
   for (const id of end) {
     const alert = tx.get("alerts", id);
     if (alert === undefined || alert.endedAtMs !== undefined) continue;
     put(tx, { ...alert, endedAtMs: tx.atMs });
     tx.emit("alert.ended", id, alert.subject, describeProblem(tx.state, alert));
+  }
+  for (const { id, problem } of update) {
+    const before = tx.get("alerts", id);
+    if (before !== undefined) put(tx, { ...before, ...problem });
   }
   for (const { id, problem } of begin) {
     const before = tx.get("alerts", id);

@@ -27,6 +27,8 @@ import { joiningNodeSchema } from "../node/commands.ts";
 
 // The cluster itself: creation, settings, join tokens and node comparison.
 
+const alertsSchema = list(object({ id: text, problem: problemSchema }));
+
 export const CLUSTER_COMMANDS = {
   "cluster.init": command({
     clusterId: text,
@@ -177,7 +179,7 @@ export const BENCH_COMMANDS = {
 
 export const ALERT_COMMANDS = {
   /** New problems, each with its alert id, and the ids of resolved alerts. */
-  "alert.change": command({ begin: list(object({ id: text, problem: problemSchema })), end: list(text) }, { byLeader: true }),
+  "alert.change": command({ begin: alertsSchema, update: optional(alertsSchema), end: list(text) }, { byLeader: true }),
   /** The leader tried to send these alerts to a receiver. `problem` is null on success. */
   "alert.sent": command(
     {

@@ -3,15 +3,16 @@ import type { ReadonlySignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useRef } from "preact/hooks";
 import type { Alert__Output } from "../../gen/roost/v1/alert.ts";
-import type { DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
+import type { CheckGap__Output, DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { read } from "../client/api.ts";
 import { type QueryResult, PERIODIC, useLoader } from "../client/store.ts";
 import { objectPath, path } from "../router.ts";
 import { Prose, StatusBadge } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
+import { findingKey as toKey, formatGap } from "../../model/health/finding.ts";
 
 export function findingKey({ code, location, subject }: Finding__Output): string {
-  return `${code} ${location} ${subject}`;
+  return toKey({ code, where: location, subject });
 }
 
 export function FindingLine({ finding, children }: { finding: Finding__Output; children?: ComponentChildren }): JSX.Element {
@@ -63,7 +64,7 @@ export function useDoctor(isWanted: boolean): ReadonlySignal<QueryResult<Diagnos
     return isRelevant;
   };
   return useLoader(isWanted ? "/doctor" : "", [PERIODIC, invalidate], async (left) => {
-    if (last.current?.findings.length === 0 && last.current.unreachableNodes.length === 0) return last.current;
+    if (last.current?.findings.length === 0 && last.current.gaps.length === 0) return last.current;
     return (last.current = await read<DiagnoseResponse__Output>("/doctor", {}, left));
   });
 }
@@ -80,22 +81,27 @@ export function mergeProblems(
   const lasting = (alerts ?? []).filter(({ id, endedAtMs }) => endedAtMs === 0 && !resolved.has(id));
   const known = new Set(lasting.map(findingKey));
   const all = [...lasting, ...findings.filter((finding) => !known.has(findingKey(finding)))];
-  const explained = new Set(all.flatMap(({ code, location }) => (["node", "node-down", "unasked"].includes(code) ? location : [])));
-  const uninspected = (diagnosis?.unreachableNodes ?? []).filter(({ node }) => !explained.has(node)).map(describeUninspected);
-  return [...all, ...uninspected].toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
+  const explained = new Set(
+    all.flatMap(({ code, location }) => (code.startsWith("storage-") ? "storage" : EXPLAIN_GAPS.has(code) ? location : [])),
+  );
+  const gaps = (diagnosis?.gaps ?? []).filter(({ location }) => !explained.has(location)).map(describeGap);
+  return [...all, ...gaps].toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
 }
 
-/** The leader raises the same alert, but only after its own next inspection. */
-function describeUninspected({ node, reason }: { node: string; reason: string }): Finding__Output {
+const EXPLAIN_GAPS = new Set(["node", "node-down", "unasked", "unchecked", "hypervisor", "keeper"]);
+
+function describeGap(gap: CheckGap__Output): Finding__Output {
+  const { location } = gap;
+  const title = "Not everything could be checked";
   return {
-    code: "unasked",
+    code: "unchecked",
     severity: "warning",
-    location: node,
-    subject: `node ${node}`,
-    title: `Node ${node} could not be inspected`,
-    message: reason,
+    location,
+    subject: location,
+    title,
+    message: formatGap(gap),
     hint: "",
-    object: { kind: "node", name: node },
+    object: null,
     remedies: [],
   };
 }

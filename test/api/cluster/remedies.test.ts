@@ -1,6 +1,6 @@
 /** What is found says what it is about, and which commands help now. */
 import t from "tap";
-import { listProblems } from "../../../src/controllers/alert/sources.ts";
+import { listProblems } from "../../../src/controllers/health/runner.ts";
 import { toFinding } from "../../../src/api/cluster/doctor.ts";
 import { listRemedies } from "../../../src/model/health/remedy.ts";
 import { statusService } from "../../../src/api/cluster/status.ts";

@@ -169,7 +169,7 @@ t.test("the doctor reports only findings that persist, and the nodes that it cou
   const empty = { hypervisorProblem: "", registrations: [], keeperProblem: "", volumes: [], missingPools: [], sessions: 0 };
   const stray = { nodeId: n1, domains: [{ vmId: "v", generation: 1, name: "stray", state: "running" }], ...empty };
   cluster.inspections.set(n1, stray);
-  t.match(await hostService.InspectNode({ onlyVmId: "" }, cluster.as()), { nodeId: n1, domains: [{ name: "stray" }] });
+  t.match(await hostService.InspectNode({ onlyVmId: "", withHost: false }, cluster.as()), { nodeId: n1, domains: [{ name: "stray" }] });
   const dialer = { ...cluster.server.dialer, inspect: () => Promise.reject(unavailable("injected", "no route")) };
   const found = await doctorService.Diagnose({}, { ...cluster.as(), dialer });
   t.match(found, {

@@ -9,6 +9,8 @@ import { testCluster } from "../../support/api/cluster.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { createResource } from "../../support/cluster/commands.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
+import { finishSteps } from "../../../src/base/async/steps.ts";
+import { runChecks } from "../../../src/controllers/health/runner.ts";
 
 const problem = (subject: string, severity: Problem["severity"] = "error"): Problem => ({
   code: "pool-room",
@@ -31,8 +33,17 @@ async function world() {
     createAlertController({
       store,
       vault: server.vault,
-      listProblems: () => found.now,
-      inspect: () => (found.inspected instanceof Error ? Promise.reject(found.inspected) : Promise.resolve(found.inspected)),
+      async runChecks(view, inspection) {
+        const { problems, judge } = finishSteps(runChecks({ view, inspection, nowMs: clock.wallMs(), leftOut: null }));
+        const inspected = problems.filter((one) => inspection?.problems.includes(one));
+        return { problems: [...found.now, ...inspected], judge };
+      },
+      async inspect() {
+        if (found.inspected instanceof Error) throw found.inspected;
+        const isSilent = found.inspected.some(({ code }) => code === "unasked");
+        const coverage = isSilent ? "it does not respond" : { hypervisorProblem: "", keeperProblem: "" };
+        return { atMs: clock.wallMs(), clockOffsetMs: 0, problems: found.inspected, nodes: new Map([[server.nodeId, coverage]]) };
+      },
       async send({ by }, _secret, message) {
         if (broken !== null) throw new Error(broken);
         messages.push(message);
@@ -102,12 +113,12 @@ t.test("a lasting problem is notified once, and so is its resolution", async (t)
 t.test("a new leader resolves no alert before it has inspected the nodes", async (t) => {
   const { found, look, newLeader, propose } = await world();
   await propose(webhook("ops"));
-  found.inspected = [problem("volume x")];
+  found.inspected = [{ ...problem("volume x"), code: "orphan-volume" }];
   t.strictSame(await look(4), ["ops: began volume x"]);
   newLeader();
   t.strictSame(await look(8), [], "the new leader finds it, too");
   found.inspected = [];
-  t.strictSame(await look(22), ["ops: ended volume x"], "all nodes are asked again every 5 minutes");
+  t.strictSame(await look(5), ["ops: ended volume x"]);
 });
 
 t.test("a failed notification is retried, and the receiver shows the error", async (t) => {
@@ -228,4 +239,14 @@ t.test("an inspection that keeps failing is an alert, but a single failure is on
   t.strictSame(await look(8), ["ops: began inspection"]);
   found.inspected = [problem("volume x")];
   t.strictSame(await look(5), ["ops: ended inspection"]);
+});
+
+t.test("an alert that lists VMs lasts when the list shrinks, and shows the new one", async (t) => {
+  const { store, found, look, propose } = await world();
+  await propose(webhook("ops"));
+  found.now = [{ ...problem("VMs a and b"), code: "node-down" }];
+  t.strictSame(await look(2), ["ops: began VMs a and b"]);
+  found.now = [{ ...problem("vm b"), code: "node-down" }];
+  t.strictSame(await look(4), []);
+  t.match([...store.state.alerts.values()], { length: 1, 0: { subject: "vm b", endedAtMs: undefined } });
 });

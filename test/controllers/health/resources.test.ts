@@ -1,6 +1,6 @@
 /** Every kind of resource that can stop serving has a finding, an alert and a metric when it does. */
 import t from "tap";
-import { listProblems } from "../../../src/controllers/alert/sources.ts";
+import { listProblems } from "../../../src/controllers/health/runner.ts";
 import { toNode } from "../../../src/api/messages/convert.ts";
 import { renderMetrics } from "../../../src/api/metrics.ts";
 import { listResourceHealth, type RESOURCE_CHECKS } from "../../../src/controllers/health/resources.ts";
@@ -52,6 +52,9 @@ const FAILURES: Record<CheckedTable, (state: State) => void> = {
   pools(state) {
     put(state, "pools", { ...testPool("one", true), id: "one" });
     reportOnN1(state, { pools: [{ poolId: "one", available: false, problem: "it is not mounted", totalBytes: 0, freeBytes: 0 }] });
+  },
+  policies(state) {
+    put(state, "policies", { enabled: true, strength: "must", members: { vmIds: ["vm0"], labels: {} }, target: { kind: "nodes" } });
   },
   networks(state) {
     put(state, "networks", { number: 2 });

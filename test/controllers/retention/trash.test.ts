@@ -4,11 +4,11 @@ import type { Clock } from "../../../src/base/clock.ts";
 import { DAY_MS, HOUR_MS, MINUTE_MS } from "../../../src/base/units.ts";
 import type { Store } from "../../../src/cluster/store.ts";
 import { createTrashController } from "../../../src/controllers/retention/trash.ts";
-import { diagnose } from "../../../src/model/health/doctor.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, pool } from "../../state/log.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 /** A stopped VM whose disks `vdb` and `vdc` are in the trash. */
 function setUp() {

@@ -2,6 +2,7 @@ import t from "tap";
 import { resolveConfig } from "../../../src/model/node/config.ts";
 import { AddressMonitor, findStaleAddress, type HostInspection, hostFindings, inspectHost } from "../../../src/daemon/host/preflight.ts";
 import { checkSoftdog } from "../../../src/agent/keeper/watchdog-devices.ts";
+import type { Space } from "../../../src/daemon/host/space.ts";
 
 const GOOD: HostInspection = {
   hypervisor: null,
@@ -11,13 +12,17 @@ const GOOD: HostInspection = {
   addressProblem: null,
   formerAddress: null,
   addresses: ["10.0.0.7"],
-  freeBytes: 2 ** 40,
+  space: [],
   guardianProblem: null,
   hasVirtlogd: true,
   missingForNetworks: [],
   closedFirewalls: [],
   jailProblem: null,
 };
+
+const space = (role: Space["role"], freeBytes: number, freeInodes = 1) => ({
+  space: [{ role, freeBytes, totalBytes: 2 ** 40, freeInodes }],
+});
 
 t.test("each missing prerequisite is reported with its remedy", (t) => {
   t.same(hostFindings(GOOD), []);
@@ -33,8 +38,11 @@ t.test("each missing prerequisite is reported with its remedy", (t) => {
       { formerAddress: { name: "n1", host: "10.0.0.1" } },
       { code: "address", what: /n1 at 10\.0\.0\.1.*\(its addresses: 10\.0\.0\.7\)/, do: /roost node set n1 --address 10\.0\.0\.7/ },
     ],
-    [{ freeBytes: 3 * 2 ** 30 }, { code: "space", severity: "warning" }],
-    [{ freeBytes: 2 ** 29 }, { code: "space", severity: "error" }],
+    [space("data", 3 * 2 ** 30), { code: "space", severity: "warning" }],
+    [space("data", 2 ** 29), { code: "space", severity: "error" }],
+    [space("data", 15 * 2 ** 30), { code: "space", severity: "warning" }],
+    [space("data", 2 ** 39, 0.02), { code: "space", what: "2% of its inodes" }],
+    [space("run", 0), { code: "space", severity: "error", what: "/run" }],
     [{ hasVirtlogd: false }, { code: "console", do: /virtlogd\.socket/ }],
     [{ guardianProblem: checkSoftdog(undefined, 3_250) }, { code: "guardian", do: /modprobe softdog/ }],
     [{ jailProblem: "unshare: Operation not permitted" }, { code: "jail", severity: "error", do: /CAP_SYS_ADMIN/ }],

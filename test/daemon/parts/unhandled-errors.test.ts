@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import t from "tap";
-import { listProblems } from "../../../src/controllers/alert/sources.ts";
+import { listProblems } from "../../../src/controllers/health/runner.ts";
 import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
 
 const locate = (path: string): string => JSON.stringify(new URL(`../../../src/${path}`, import.meta.url).href);

@@ -4,7 +4,6 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import t from "tap";
 import type { Logger } from "../../../src/base/log.ts";
 import { openWeb } from "../../../src/daemon/parts/web.ts";
-import { diagnose } from "../../../src/model/health/doctor.ts";
 import { testCluster } from "../../support/api/cluster.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { serveWithVdc } from "../../support/api/tls-server.ts";
@@ -12,6 +11,7 @@ import { testNode, testView } from "../../support/cluster/builders.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import type { NodeProblem } from "../../../src/model/node/node.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 t.test("a node whose web port is taken says so, and takes the port when it is free", async (t) => {
   const cluster = await testCluster(1);

@@ -1,13 +1,12 @@
 /** The findings about the cluster storage: one for each cause. ROOST_GOLDEN=write rewrites test/golden/cli/storage-show.txt. */
 import t from "tap";
-import { listProblems } from "../../../src/controllers/alert/sources.ts";
+import { listProblems } from "../../../src/controllers/health/runner.ts";
 import { startApi } from "../../../src/api/server.ts";
 import { clusterStorageService } from "../../../src/api/ceph/ceph.ts";
 import { alertService } from "../../../src/api/cluster/alert.ts";
 import { statusService } from "../../../src/api/cluster/status.ts";
 import { usageService } from "../../../src/api/cluster/usage.ts";
 import { runProgram } from "../../../src/cli/program.ts";
-import { diagnose } from "../../../src/model/health/doctor.ts";
 import { assessStorage } from "../../../src/model/health/ceph.ts";
 import { checkCanTakeOut, computeUsableBytes, measureSafeCapacity } from "../../../src/model/ceph/capacity.ts";
 import { type CephStatus, findCeph } from "../../../src/model/ceph/ceph.ts";
@@ -17,6 +16,7 @@ import { cliHost, LATER_MS } from "../../support/api/cli.ts";
 import { golden, transcript } from "../../support/api/golden.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 const HOUR_MS = 3_600_000;
 const DEGRADED = { total: 8, clean: 0, degraded: 8, inactive: 0 };

@@ -1,5 +1,5 @@
 import t from "tap";
-import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
+import { type Inspection } from "../../../src/model/health/doctor.ts";
 import { buildVmVolumes, type Volume } from "../../../src/model/volume/volume.ts";
 import { clockFindings, medianOffsetMs } from "../../../src/model/health/clock-skew.ts";
 import type { Alert } from "../../../src/model/health/alert.ts";
@@ -9,6 +9,7 @@ import { quote } from "../../../src/model/messages/message.ts";
 import { diskIn } from "../../state/log.ts";
 import { testNode, testPool, testView, testVm, testVolumes } from "../../support/cluster/builders.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 function inspection(nodeId: string, changes: Partial<Inspection> = {}): Inspection {
   const nothing = { listedPoolIds: ["p-images", "p-local"], domains: [], registrations: [], volumes: [], missingPools: [], sessions: 0 };

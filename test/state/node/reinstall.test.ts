@@ -1,12 +1,12 @@
 /** A host loses its system disk, is removed, and joins again. */
 import t from "tap";
-import { diagnose } from "../../../src/model/health/doctor.ts";
 import { removedNodeFindings } from "../../../src/model/health/removed-nodes.ts";
 import { listRepairs } from "../../../src/model/health/repairs.ts";
 import type { ForeignStorage } from "../../../src/model/node/node.ts";
 import { NODE_REFERENCES } from "../../../scripts/tidy/node-references.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
 import { run } from "../volume/copy-steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 const OLD = "n3";
 const NEW = "new";

@@ -1,11 +1,11 @@
 /** The trash: what is deleted is kept for a while, and is either brought back or removed for good, never both. */
 import t from "tap";
-import { diagnose } from "../../../src/model/health/doctor.ts";
 import { mentions } from "../../support/messages.ts";
 import { CommandLog, diskIn, expiry, pool } from "../log.ts";
 import { deleteResource } from "../../support/cluster/commands.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 const DAY_MS = 86_400_000;
 

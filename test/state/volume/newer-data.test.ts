@@ -6,7 +6,7 @@ import { PoolStalledError } from "../../../src/storage/errors.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { DAY_MS } from "../../../src/base/units.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
-import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
+import { type Inspection } from "../../../src/model/health/doctor.ts";
 import { awaitedSurveyFindings, unsearchedPoolFindings } from "../../../src/model/health/recovery.ts";
 import { listRepairs } from "../../../src/model/health/repairs.ts";
 import { recoveredVolumeName } from "../../../src/model/volume/newer-data.ts";
@@ -21,6 +21,7 @@ import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
 import { createPool, createVdc } from "../../support/cluster/commands.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 import { finishSteps } from "../../../src/base/async/steps.ts";
+import { diagnose } from "../../support/cluster/diagnose.ts";
 
 const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
 const NODE = { pools: POOLS, actions: ["migrate"], tpm: true as const };

@@ -93,6 +93,8 @@ export function inspectHost(view: View, host: Host, storage: Storage): InspectNo
     detachedDisks: [],
     leftovers: [],
     unchecked: [],
+    hostFindings: [],
+    applied: [],
     sessions: 0,
     revision: view.index,
   };

@@ -10,12 +10,13 @@ import { confirm, YES } from "../../input/confirm.ts";
 import { colorize, type Io, printNote } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import { type GlobalOptions, INSPECTION_TIMEOUT_MS, type Session, withSession, getCallLimits } from "../../client/session.ts";
+import { formatGap } from "../../../model/health/finding.ts";
 
 export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   program
     .command("doctor")
     .description(
-      "Check every node for problems, such as orphaned libvirt domains and volumes, or jobs that keep failing. Exits with status 1 if it finds any.",
+      "Check every node for problems, such as orphaned libvirt domains and volumes, or jobs that keep failing. Exits with status 1 if it finds any, or if a check cannot run.",
     )
     .option(
       "--host",
@@ -33,7 +34,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
           await repair(io, session, answer.repairs, options.yes === true);
           answer = await diagnose(session);
         } else if (options.fix === true && answer.findings.length > 0) io.err("None of these problems can be fixed automatically.\n");
-        const { findings, checkedNodes, unreachableNodes } = answer;
+        const { findings, checkedNodes, unreachableNodes, gaps } = answer;
         if (session.isStructured) {
           await session.print(session.json("DiagnoseResponse")(answer));
         } else {
@@ -41,10 +42,12 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
           for (const { message, hint } of answer.hints) printNote(io, "hint", `${message}; ${hint}`);
           for (const { node, reason } of unreachableNodes)
             io.err(`${colorize(io, "yellow", "could not inspect", "err")} ${node}: ${reason}\n`);
-          io.out(`${formatFound(findings.length)}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}
+          for (const gap of gaps) io.out(`${colorize(io, "yellow", "?")} ${formatGap(gap)}\n`);
+          const partly = gaps.length === 0 ? "" : ", but not everything could be checked";
+          io.out(`${formatFound(findings.length)}${partly}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}
 `);
         }
-        if (findings.length > 0 || unreachableNodes.length > 0) throw new Exit(EXIT.failed);
+        if (findings.length + unreachableNodes.length + gaps.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {
         if (!(await isAgentDown(io, command, thrown))) throw thrown;
         io.err("The agent is not running (start it with `roost up`). Checking only this host.\n");

@@ -13,10 +13,12 @@ import { formatTaskLine } from "../../output/task.ts";
 import { formatNodeState } from "../../../model/node/node.ts";
 import { formatShutdown } from "./shutdown.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
+import { formatGap } from "../../../model/health/finding.ts";
 
 type Status = GetStatusResponse__Output;
 
 const MAX_LINE_LENGTH = 100;
+const MAX_GAPS = 3;
 /** A component that is healthy on more nodes than this gets one row for all of them. */
 const MAX_HEALTHY_ROWS = 5;
 /** States that need no attention, so their members are not named. */
@@ -76,7 +78,9 @@ async function describeUpgrade(session: Session): Promise<string> {
 function formatStatus(io: Io, status: Status, upgrade: string): string {
   const { cluster, vdcs, health, problems, haStatus, haSummary } = status;
   const seesCluster = status.quorum !== null;
-  const alerts = status.alerts.map(({ severity, title, subject }) => `${colorHealth(io, severity)}: ${truncate(title || subject)}`);
+  const [alerts = [], findings = []] = [status.alerts, status.findings].map((rows) =>
+    rows.map(({ severity, title, subject }) => `${colorHealth(io, severity)}: ${truncate(title || subject)}`),
+  );
   const tasks = status.tasks.map((task) => truncate(`${task.id} ${task.action} ${task.objectName}, ${formatTaskLine(io, task)}`));
   const fields = formatFields([
     ["Cluster", seesCluster ? cluster : `${cluster} (showing only vdc ${vdcs.join(", ")})`],
@@ -89,6 +93,11 @@ function formatStatus(io: Io, status: Status, upgrade: string): string {
     ["HA", status.hasQuorum ? colorizeHa(io, haStatus, haSummary) : "unknown without quorum"],
     ["Storage", formatStorage(io, status)],
     ["Alerts", seesCluster ? formatRows(alerts, status.alertCount, "roost alert list") : ""],
+    ["Findings", findings.length === 0 ? "" : formatRows(findings, status.findingCount, "roost doctor")],
+    [
+      "Unknown",
+      status.gaps.length === 0 ? "" : formatRows(status.gaps.slice(0, MAX_GAPS).map(formatGap), status.gaps.length, "roost doctor"),
+    ],
     ["Tasks", formatRows(tasks, status.taskCount, "roost task list --open")],
   ]);
   return status.hasQuorum ? fields : `${fields}\n${formatStaleNotice(status)}`;

@@ -24,8 +24,20 @@ export interface DiagnoseResponse__Output {
   hints: Finding__Output[];
   /** The findings that Repair can fix. */
   repairs: OfferedRepair__Output[];
+  /** Checks that could not run. No findings mean that all is well only if this is empty too. */
+  gaps: CheckGap__Output[];
 }
 export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
+
+/** Checks that could not run for one reason. */
+export interface CheckGap__Output {
+  /** A node, or `storage`. */
+  location: string;
+  reason: string;
+  /** How many checks need what is missing. */
+  checks: number;
+}
+export type CheckGap = Sent<CheckGap__Output>;
 
 export interface OfferedRepair__Output {
   id: string;

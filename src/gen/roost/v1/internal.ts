@@ -227,6 +227,8 @@ export type GetCloudSecretsResponse = Sent<GetCloudSecretsResponse__Output>;
 export interface InspectNodeRequest__Output {
   /** Check only this VM's disk files, and list no volumes. */
   onlyVmId: string;
+  /** Also fill in `host_findings` and `applied`. */
+  withHost: boolean;
 }
 export type InspectNodeRequest = Sent<InspectNodeRequest__Output>;
 
@@ -251,8 +253,28 @@ export interface InspectNodeResponse__Output {
   unchecked: FailedCheck__Output[];
   /** Only in these pools does a volume that is not among `volumes` count as absent. */
   listedPoolIds: string[];
+  /** What `roost doctor --host` finds. */
+  hostFindings: FoundOnHost__Output[];
+  applied: AppliedRevision__Output[];
 }
 export type InspectNodeResponse = Sent<InspectNodeResponse__Output>;
+
+export interface FoundOnHost__Output {
+  code: string;
+  subject: string;
+  severity: string;
+  what: string;
+  todo: string;
+}
+export type FoundOnHost = Sent<FoundOnHost__Output>;
+
+export interface AppliedRevision__Output {
+  /** The id of an edge, or `firewalls`. */
+  id: string;
+  /** The revision of the state that is in force. */
+  revision: number;
+}
+export type AppliedRevision = Sent<AppliedRevision__Output>;
 
 export interface FoundDomain__Output {
   vmId: string;

@@ -3,7 +3,7 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Alert__Output } from "./alert.ts";
 import type { ClusterShutdown__Output } from "./cluster.ts";
 import type { Consistency, ObjectRef__Output, ReadInfo__Output } from "./common.ts";
-import type { Finding__Output } from "./doctor.ts";
+import type { CheckGap__Output, Finding__Output } from "./doctor.ts";
 import type { Task__Output } from "./task.ts";
 
 export interface StatusService {
@@ -57,6 +57,10 @@ export interface GetStatusResponse__Output {
   /** As in `Storage`, or empty if there is no cluster storage. */
   storageHealth: string;
   storageSummary: string;
+  /** Up to five failed checks that are too recent to be alerts, errors first. */
+  findings: Finding__Output[];
+  findingCount: number;
+  gaps: CheckGap__Output[];
 }
 export type GetStatusResponse = Sent<GetStatusResponse__Output>;
 

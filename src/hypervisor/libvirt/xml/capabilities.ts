@@ -40,6 +40,11 @@ export function readHostCpu(xml: string): { arch: string; model: string } {
   return { arch: text(cpu?.["arch"]), model: text(model) };
 }
 
+export function readHostUuid(xml: string): { hostUuid?: string } {
+  const uuid: unknown = child(parser.parse(xml), "capabilities", "host")?.["uuid"];
+  return typeof uuid === "string" ? { hostUuid: uuid } : {};
+}
+
 /** Null if libvirt does not report it, or if the numbers are contradictory. Then no VM can be pinned on this host. */
 export function readTopology(xml: string): CpuTopology | null {
   const cells = list(child(parser.parse(xml), "capabilities", "host", "topology", "cells"), "cell");

@@ -2,7 +2,7 @@
 import t from "tap";
 import { prepareDisks } from "../../../../src/agent/vm/disks/disks.ts";
 import { DiskLockedError } from "../../../../src/agent/vm/disks/pool-access.ts";
-import { recoveryProblems } from "../../../../src/controllers/alert/sources.ts";
+import { recoveryProblems } from "../../../../src/controllers/health/cluster-findings.ts";
 import { POOL_STALLED } from "../../../../src/model/task/task.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
 import type { VolumeHolder } from "../../../../src/storage/pool.ts";

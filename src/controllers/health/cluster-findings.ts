@@ -1,89 +1,28 @@
-/** Alerts are the findings of `roost doctor`, `roost cluster show` and `roost ha show`. Some need only the state; others poll nodes. */
+/** Findings about the quorum, failed nodes, failovers and placement. Pure. */
 import { formatList } from "../../base/text/words.ts";
-import { certificateFindings } from "../../cluster/certificates/renewal.ts";
-import { secretsFindings } from "../cluster/secrets.ts";
-import { type Problem, problemKey } from "../../model/health/alert.ts";
-import { stateBackupProblems } from "../../model/cluster/state-backup.ts";
-import { diagnose } from "../../model/health/doctor.ts";
+import { type Problem } from "../../model/health/alert.ts";
 import type { Node } from "../../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../../model/placement/tolerance.ts";
 import { findLocalPool, getSettings } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import { describeNodeWait, describeVmWait } from "../../model/health/wait-reasons.ts";
-import { replicaFindings } from "../../model/health/replicas.ts";
-import { dedupeFindings, listResourceFindings } from "../health/resources.ts";
-import { rebootFindings } from "../../model/cluster/reboot.ts";
-import { recoveryKeyFindings } from "../../model/health/keys.ts";
-import { agentFindings } from "../../model/health/component.ts";
-import { findingSubject } from "../../model/health/finding.ts";
 import { formatText } from "../../model/messages/format.ts";
-import { finishSteps, type Steps } from "../../base/async/steps.ts";
-import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { getQuorumStatus } from "../../model/cluster/membership.ts";
-import { listAlarms } from "../../model/health/alarms.ts";
-import { failedFindings, fenceDeviceFindings, guardianFindings, strandedFindings } from "../health/state-findings.ts";
-import { diagnoseCluster, type Inspector } from "../health/inspection.ts";
-import { NOT_INSPECTED } from "./changes.ts";
 import { msg } from "../../model/messages/message.ts";
+import { type Finding, findingSubject, toScope } from "../../model/health/finding.ts";
+import { MAX_BLOCKED_STARTS } from "../../model/health/vms.ts";
+import { isHardPolicy } from "../../model/placement/policy.ts";
+import { sortedRows } from "../../model/resource.ts";
+import { findPolicyViolations } from "../../scheduler/policy-lint.ts";
+import { createHaEvaluator } from "../ha/verdict.ts";
+import type { ScopedProblem } from "../../model/protection/impact.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
-/** About two minutes of attempts. An NFS server keeps the locks of a failed node for 90 s. */
-const MAX_BLOCKED_STARTS = 25;
 
-/** @param nowMs wall clock */
-export function listProblems(view: View, nowMs: number, leftOut: number | null): Problem[] {
-  return finishSteps(listProblemsInSteps(view, nowMs, leftOut));
-}
-
-export function* listProblemsInSteps(view: View, nowMs: number, leftOut: number | null): Steps<Problem[]> {
-  const ofResources = yield* listResourceFindings(view, nowMs);
-  const diagnosed = yield* diagnose(view, []);
-  return dedupeFindings([
-    ...quorumProblems(view),
-    ...unreachableProblems(view, nowMs),
-    ...listClusterProblems(view, nowMs, leftOut),
-    ...diagnosed,
-    ...ofResources,
-    ...guardianFindings(view),
-    ...fenceDeviceFindings(view),
-    ...failedFindings(view),
-    ...strandedFindings(view),
-    ...certificateFindings(view, nowMs),
-    ...secretsFindings(view),
-    ...recoveryKeyFindings(view),
-    ...rebootFindings(view),
-    ...replicaFindings(view),
-    ...agentFindings(view),
-  ]);
-}
-
-/** What can be wrong although every node passes its inspection. */
-export function listClusterProblems(view: View, nowMs: number, leftOut: number | null): Problem[] {
-  return [...listAlarms(view, leftOut), ...recoveryProblems(view, nowMs), ...stateBackupProblems(view, nowMs)];
-}
-
-/** What `listProblems` cannot see. Takes seconds. */
-export async function inspectProblems(inspector: Inspector): Promise<Problem[]> {
-  const { findings, unreachableNodes } = await diagnoseCluster(inspector);
-  const view = inspector.store.view();
-  const known = new Set((await runSlicedIfSlow(inspector, listProblemsInSteps(view, inspector.nowMs(), null))).map(problemKey));
-  const found = findings.filter((problem) => !known.has(problemKey(problem)));
-  const isDown = (node: string): boolean => known.has(problemKey({ code: "node", where: node, ...findingSubject("node", node) }));
-  const unasked = unreachableNodes.map(({ node, reason }): Problem => ({
-    code: isDown(node) ? NOT_INSPECTED : "unasked",
-    severity: "warning",
-    where: node,
-    ...findingSubject("node", node),
-    what: `the node is up, but inspecting it failed: ${reason}`,
-    do: "run `roost doctor` for details",
-  }));
-  return [...found, ...unasked, ...capacityProblems(view)];
-}
-
-function quorumProblems(view: View): Problem[] {
+export function quorumProblems(view: View): Problem[] {
   const { voters, silent, mayFail } = getQuorumStatus(view);
   if (silent === 0 || mayFail > 0) return [];
   const what = `${silent} of ${voters} voters ${silent === 1 ? "is" : "are"} unreachable; if one more fails, the cluster becomes read-only and HA-protected VMs stop`;
@@ -99,7 +38,7 @@ function quorumProblems(view: View): Problem[] {
   ];
 }
 
-function unreachableProblems(view: View, nowMs: number): Problem[] {
+export function unreachableProblems(view: View, nowMs: number): Problem[] {
   return [...view.nodes.values()].flatMap((node): Problem[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
     const what =
@@ -156,7 +95,7 @@ export function recoveryProblems(view: View, nowMs: number): Problem[] {
 }
 
 /** Reports a failure that `ha.tolerate` covers but the remaining nodes could not absorb. */
-function capacityProblems(view: View): Problem[] {
+export function capacityProblems(view: View): Problem[] {
   const goal = getToleranceGoal(getSettings(view));
   if (goal.nodes === 0 && !goal.zones) return [];
   const [impossible] = checkTolerance(view, goal, { first: true }).impossible;
@@ -172,4 +111,44 @@ function capacityProblems(view: View): Problem[] {
       do: "add a node, stop some VMs, or lower `ha.tolerate`; `roost ha show` has the details",
     },
   ];
+}
+
+/** VMs that the failure of their node would leave without a place, whatever `ha.tolerate` is. */
+export function failoverCapacityProblems(view: View): ScopedProblem[] {
+  const judge = createHaEvaluator(view);
+  const vms = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null && judge(vm).lacksCapacity === true);
+  const [first] = vms.sort((a, b) => a.number - b.number);
+  if (first === undefined) return [];
+  const isReserved = getToleranceGoal(getSettings(view)).nodes > 0;
+  const names = formatList(vms.map(({ definition }) => definition.name));
+  const reserve = isReserved ? "" : "; then keep the capacity free with `roost settings set ha.tolerate 1`";
+  return [
+    {
+      code: "room",
+      severity: isReserved ? "error" : "warning",
+      where: "cluster",
+      subject: "failover capacity",
+      what: `${names} could not fail over${vms.length > 1 ? `; for ${first.definition.name}` : ""}: ${judge(first).reason}`,
+      do: `add a node, or stop or shrink some VMs${reserve}; \`roost ha show\` has the details`,
+      scope: toScope(vms),
+    },
+  ];
+}
+
+/** Nothing moves a running VM when a policy, a label or a zone changes. */
+export function policyFindings(view: View): Finding[] {
+  return sortedRows(view.policies).flatMap((policy): Finding | [] => {
+    const violations = policy.enabled && isHardPolicy(policy) ? findPolicyViolations(view, policy) : [];
+    // The members of a group move one after another.
+    if (violations[0] === undefined || violations.some(({ vm }) => vm.state === "migrating")) return [];
+    return {
+      code: "policy-violated",
+      severity: "warning",
+      where: "cluster",
+      ...findingSubject("policy", policy.name),
+      what: `it does not allow ${formatList(violations.map(({ vm, node }) => `${vm.definition.name} on ${node.name}`))}`,
+      do: `migrate each of these VMs, as in \`roost vm migrate ${violations[0].vm.definition.name}\`; or change the policy`,
+      scope: toScope(violations.map(({ vm }) => vm)),
+    };
+  });
 }
