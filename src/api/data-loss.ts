@@ -67,7 +67,9 @@ export async function findDetachedDisks(
   const node = store.view().nodes.get(claim?.nodeId ?? "");
   if (node === undefined || !isResponsive(node)) return [];
   const limits = { timeoutMs: allowForSlowNodes(getSettings(store.view()), INSPECT_TIMEOUT_MS) + MARGIN_MS, signal };
-  const { detachedDisks = [], unchecked = [] } = await (node.id === nodeId ? subsystems.vms.inspect(id) : dialer.inspect(node, limits, id));
+  const { detachedDisks = [], unchecked = [] } = await (node.id === nodeId
+    ? subsystems.vms.inspect({ onlyVmId: id })
+    : dialer.inspect(node, limits, { onlyVmId: id }));
   if (unchecked[0] !== undefined) throw unavailable("data-loss-unknown", `${node.name}: ${unchecked[0].problem}`);
   return detachedDisks.filter(({ vmId }) => vmId === id);
 }

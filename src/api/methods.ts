@@ -436,6 +436,7 @@ const RULES = {
     GetLoadAverages: forNodes("node"),
     GetNodeUsage: forNodes("vm"),
     GetNodeUsageHistory: forNodes("vm"),
+    ConfirmRules: forNodes("firewall"),
     GetRuleCounters: forNodes("firewall"),
     InspectComponents: forNodes("cluster"),
     ExplainRoles: forNodes("service"),

@@ -24,6 +24,7 @@ import { waitForNodes } from "./wait-for-nodes.ts";
 import { generateAccount, parseUpload } from "../network/edge/certificates.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { describeOwnerChanges } from "../model/backup/retention.ts";
+import { confirmFirewall } from "./network/firewall-rollout.ts";
 
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */
@@ -36,6 +37,8 @@ interface Hooks<Row> {
   complete?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => Promise<Row>;
   /** Waits after a create, so that the response can report what the nodes found. */
   settle?: (spec: Row, context: CallContext) => Promise<void>;
+  /** Waits after a create or update until it is in force. Returns a warning for each node on which it is not. */
+  confirm?: (spec: Row, before: Row | undefined, context: CallContext) => Promise<string[]>;
   /** Runs before the delete of an unused row is proposed, except in a dry run. Throws to refuse it. */
   release?: (row: Row, view: View, context: CallContext) => Promise<void>;
   /** Further fields of the message. */
@@ -63,6 +66,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     complete: async ({ upload, ...spec }, _before, _view, { nowMs }) =>
       upload === undefined ? { account: generateAccount(), ...spec } : { ...spec, ...(await parseUpload(upload, nowMs())) },
   },
+  firewalls: { confirm: confirmFirewall },
   clouds: { admit: checkCloud, release: releaseCloud },
   clusterAddresses: {
     async admit({ ip }, before, view, context) {

@@ -189,6 +189,7 @@ async function write(
     request.requestId,
   );
   if (before === undefined) await hooks.settle?.({ ...spec, ...(spec.id !== undefined && { id: ids?.[0] ?? spec.id }) }, context);
+  warnings.push(...((await hooks.confirm?.(spec, before, context)) ?? []));
   return await pauseIfSlow(() => respond(kind, ids?.[0], warnings, context, before === undefined ? request : undefined));
 }
 

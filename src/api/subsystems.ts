@@ -94,6 +94,8 @@ interface Host {
   checkPort: (ip: string) => Promise<RoostError | null>;
   /** The packets that each firewall rule has matched, by `getCounterName`. */
   readFirewallHits: () => Promise<ReadonlyMap<string, number>>;
+  /** The revision of the state whose firewall rules are in force, after a try to reach this one. */
+  confirmRules: (revision: number) => Promise<number>;
   /** Measures something for the running self-test. */
   probe: NodeProbes["run"];
 }

@@ -35,6 +35,7 @@ import { hasLoadedVersion, nameVersionChain } from "./version-chain.ts";
 import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 import { reserveConnectionsScript } from "./rules/connection-limit.ts";
 import { stringifyShared } from "../base/shared-json.ts";
+import { LIST_RULES, RuleWatch } from "./rule-watch.ts";
 
 export interface LinuxEffects {
   clock: Clock;
@@ -67,7 +68,11 @@ export class LinuxFabric implements Fabric {
   readonly #runWith: RunNetworkTool;
   readonly #servers: DhcpServers;
   readonly #guard: FlushGuard;
-  readonly #firewalls = new FirewallLoader((args, input) => this.#run(["nft", ...args], input));
+  readonly #watch: RuleWatch;
+  readonly #firewalls = new FirewallLoader((args, input) => {
+    const run = (): Promise<string> => this.#run(["nft", ...args], input);
+    return input === undefined ? run() : this.#watch.load(input, run);
+  });
   readonly #wireguard: Wireguard;
   readonly #savedSettingsPath: string;
   readonly #log: Logger;
@@ -93,6 +98,7 @@ export class LinuxFabric implements Fabric {
     this.#servers = new DhcpServers(join(dir, "servers"), { clock, log, enter });
     const listTables = (): Promise<string> => this.#run(LIST_TABLES);
     this.#guard = new FlushGuard(join(dir, "servers"), { clock, log, enter, listTables });
+    this.#watch = new RuleWatch(() => this.#run(LIST_RULES), clock);
     this.#wireguard = new Wireguard(join(dir, "wireguard"), this.#runWith);
   }
 
@@ -123,7 +129,7 @@ export class LinuxFabric implements Fabric {
       if (fullResync || this.#applied?.text !== text || !(await this.#updateFirewalls(wanted))) {
         this.#applied = null;
         this.rulesProblem = "the rules are being loaded";
-        this.#applied = { text, ...(await this.#configure(routeViaTunnel(wanted))) };
+        this.#applied = { text, ...(await this.#configure(routeViaTunnel(wanted), fullResync)) };
       }
       if (fullResync && wanted.networks.length > 0) await this.#checkFirewalls();
       if (this.#firewallWarnings !== "") for (const { id } of wanted.networks) this.warnings.set(id, this.#firewallWarnings);
@@ -175,7 +181,7 @@ export class LinuxFabric implements Fabric {
   }
 
   /** Configures everything except the DHCP and DNS servers. */
-  async #configure(wanted: NodeNetworks): Promise<AppliedNetworks> {
+  async #configure(wanted: NodeNetworks, fullResync: boolean): Promise<AppliedNetworks> {
     const problems = new Map<string, string>();
     const links = await this.#links();
     const areThere = new Set(links.map(({ ifname }) => ifname));
@@ -192,7 +198,7 @@ export class LinuxFabric implements Fabric {
       if (why !== null) this.warnings.set(network.id, why);
     }
     // Rules come first: a NIC without rules can send nothing, but a bridge without rules passes everything.
-    await this.#setRules(possible, wanted).catch(async (thrown: unknown) => {
+    await this.#setRules(possible, wanted, fullResync).catch(async (thrown: unknown) => {
       await this.#detachUnfiltered(possible, areThere);
       throw thrown;
     });
@@ -275,7 +281,7 @@ export class LinuxFabric implements Fabric {
     return JSON.parse(await this.#run(["ip", "-json", "-details", "address"])) as Link[];
   }
 
-  async #setRules(possible: NodeNetworks, wanted: NodeNetworks): Promise<void> {
+  async #setRules(possible: NodeNetworks, wanted: NodeNetworks, fullResync: boolean): Promise<void> {
     const tables = buildRuleset(possible);
     const rules = possible.networks.length === 0 ? tables : `${tables}add chain ip roost ${nameVersionChain(tables)}\n`;
     const listed = await this.#run(LIST_TABLES);
@@ -283,6 +289,11 @@ export class LinuxFabric implements Fabric {
     if (listDeclaredTables(this.#rules).some((table) => !listed.includes(`table ${table} {`))) this.#rules = "";
     if (!hasLoadedVersion("ip roost", listed, this.#rules)) this.#rules = "";
     this.#firewalls.noteTables(listed);
+    if (fullResync && (await this.#watch.wasEdited())) {
+      this.#log.warn("another program has changed roost's firewall rules; loading them again");
+      this.#rules = "";
+      this.#firewalls.forget();
+    }
     await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules);
     this.#rules = rules;
   }

@@ -31,6 +31,7 @@ import { type AutoCluster, autoCluster } from "../support/cluster/live-cluster.t
 import { randomValue } from "../support/fuzz/values.ts";
 import { createToken } from "../support/cluster/commands.ts";
 import { reconcileAll } from "../support/cluster/controllers.ts";
+import assert from "node:assert/strict";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 const count = Number(process.env["ROOST_REPORTS"] ?? 300);
@@ -102,7 +103,11 @@ function listConsumers(cluster: AutoCluster): Record<string, () => unknown> {
     ...Object.fromEntries(calls.map(([name, service, method, fields]) => [method, () => call(cluster, name, service, method, fields)])),
     placing: () => cluster.create({ [`vm${store.view().index}`]: 64 }),
     drain: () => reconcileAll(createDrainController(store, { clock: systemClock, nodeId }), store.term),
-    "doctor and alerts": () => listProblems(store.view(), Date.now(), null),
+    "doctor and alerts": () =>
+      assert.deepEqual(
+        listProblems(store.view(), Date.now(), null).filter(({ code }) => code === "unchecked"),
+        [],
+      ),
     networks: () => desiredNetworks(store.view(), nodeId),
     peers: () => new ClaimFeed().changes(store.view()),
   };

@@ -173,6 +173,20 @@ t.test("firewalls", async (t) => {
     t.notMatch(await site.sh("h2", "nft list tables"), "roost_firewall");
   });
 
+  t.test("rules that another program edits or empties come back at the next check", async (t) => {
+    const listRules = (): Promise<string> => site.sh("h2", "nft -s -t list ruleset | grep -v version_ | sort");
+    const check = () => site.fabrics[1]!.apply(desiredNetworks(site.log.state, "n2"), true);
+    await lab.setFirewalls({ vms: ["b"], allow: ["tcp/80"] });
+    await check();
+    const intact = await listRules();
+    for (const edit of ["flush table bridge roost_firewall", "flush table ip roost", "insert rule ip roost forward accept"]) {
+      await site.sh("h2", `nft ${edit}`);
+      t.not(await listRules(), intact);
+      await check();
+      t.equal(await listRules(), intact, edit);
+    }
+  });
+
   t.test("outbound rules that fail to load leave the NIC closed", async (t) => {
     const wrapper = join(site.folder, "nft");
     await writeFile(wrapper, '#!/bin/sh\n[ "$1" != -f ] || exit 1\nPATH=${PATH#*:} exec nft "$@"\n', { mode: 0o755 });

@@ -28,6 +28,7 @@ import { isSaved } from "../../src/model/vm/memory-image.ts";
 import { DEFAULT_VDC } from "../../src/model/vm/vm.ts";
 import { REFUSED_CPUS } from "./platform/qemu.ts";
 import { RESERVE_NAME } from "../../src/storage/dir/reserve.ts";
+import { requireNoGaps } from "./health.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -386,6 +387,7 @@ async function checkLeftovers(run: Run): Promise<void> {
     await deleteEverything(run);
     for (const { code, message } of await listFindings(run)) run.fail(`finding ${code}: it outlives what it was about: ${message}`);
   }
+  await requireNoGaps(run);
   const isRecovered = view.cluster?.recoveredAtMs !== undefined;
   // The name of a device has dots for the dashes in that of its volume.
   const isOfLostFile = (file: string): boolean => [...testbed.lostFiles].some((lost) => file.includes(basename(lost).replaceAll("-", ".")));

@@ -146,7 +146,8 @@ export class Generator {
       this.#run.hints = [];
       return [this.#toLine(pick, fillHint(pick.oneOf(...hints), pick))];
     }
-    if (hasFaults && pick.chance(12)) return view.ceph.size > 0 ? REPAIR_STORAGE : ["repair"];
+    if (hasFaults && pick.chance(12))
+      return view.ceph.size > 0 ? REPAIR_STORAGE : [...(view.index % 2 === 0 ? ["check-health"] : []), "repair"];
     if (view.vms.size > 0 && pick.chance(hasFaults ? this.#faultPercent / 3 : this.#faultPercent)) return this.#aimFault(pick);
     if (view.ceph.size > 0 && view.vms.size > 0 && pick.chance(15)) return this.#chooseStorageStep(pick);
     if (view.clouds.size > 0 && pick.chance(20)) return this.#chooseFrom(CLOUD_OPERATIONS, pick);

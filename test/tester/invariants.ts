@@ -21,6 +21,7 @@ import type { Task } from "../../src/model/task/task.ts";
 import type { TableRows } from "../../src/state/table.ts";
 import { IDENTITY_INVARIANTS } from "./identity.ts";
 import { RESTART_INVARIANTS } from "./restarts.ts";
+import { watchAlerts } from "./health.ts";
 
 type Fail = (violation: string) => void;
 
@@ -428,6 +429,7 @@ function watchDefinitions(_view: View, fail: Fail): Watcher {
 }
 
 export const INVARIANTS = [
+  watchAlerts,
   watchDefinitions,
   watchRollbacks,
   watchPrivateFiles,

@@ -32,6 +32,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "rollback-keeps-protection.txt",
   },
   ...USE_MUTATIONS,
+  "a check that could not run passes": {
+    edits: [["controllers/health/runner.ts", 'return why === null ? { is: "pass" }', 'return MUTATED || why === null ? { is: "pass" }']],
+    causes: "false green",
+    script: "alert-outlasts-a-silent-node.txt",
+  },
   "a guest that powers off while its agent is down counts as crashed": {
     edits: [["agent/vm/missed-ends.ts", "if (end) ends", "if (!MUTATED && end) ends"]],
     causes: "restart policy",

@@ -13,7 +13,7 @@ import { listBrokenPools, listLostFileUsers, listNeededIds } from "./damage.ts";
 import { DataModel } from "./data-model.ts";
 import { checkSentences, compareRefusals, findUnnamedLoss, isBackupMissingOrBack, takeInventory } from "./dry-run.ts";
 import { isExcused } from "./excuses.ts";
-import { FAULTS, isFault } from "./faults.ts";
+import { type FaultName, FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
 import { countTrashedVersions, findLeak, INVARIANTS, isOverQuota, isTenant, TENANTS } from "./invariants.ts";
@@ -39,6 +39,7 @@ import {
 } from "./testbed.ts";
 import { RetentionModel } from "./retention.ts";
 import { asState } from "../../src/state/state.ts";
+import { checkHealth } from "./health.ts";
 
 /** Heartbeats are most of an idle cluster's work, and have their own simulators. So they are slow here, and long waits are short. */
 const SETTINGS = {
@@ -101,7 +102,7 @@ interface Aftermath {
 
 /** True for the first word of a step that is not a command. */
 export function isStep(word: string): boolean {
-  const others = /^(wait|wait-steps|write|foreign-disk|place-file|interrupt|fail-over|repair|check-protection|disaster)$/;
+  const others = /^(wait|wait-steps|write|foreign-disk|place-file|interrupt|fail-over|repair|check-protection|check-health|disaster)$/;
   return isFault(word) || isProcedure(word) || others.test(word);
 }
 
@@ -137,6 +138,7 @@ export class Run {
   /** The first broken promise. Its kind comes before the colon. */
   violation: string | null = null;
   hasFaults = false;
+  lastingFaults: [FaultName, ...string[]][] = [];
   /** A fault may have cut work short. Unlike `hasFaults`, it stays true after a repair, and counts faults that need none. */
   mayHaveLeftovers = false;
   /** The commands and their output, and the cluster's events and warnings. */
@@ -239,12 +241,14 @@ export class Run {
     else if (name === "interrupt") for (const running of this.#background) running.interrupt();
     else if (name === "fail-over") await this.#checkFailover(args[0]!);
     else if (name === "check-protection") await checkProtection(this);
+    else if (name === "check-health") await checkHealth(this);
     else if (name === "disaster") await stageDisaster(this, args[0]!);
     else if (name === "repair") await this.#repair();
     else if (isProcedure(name)) await runProcedure(this, name, args);
     else if (isFault(name)) {
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);
+      if (FAULTS[name].isInstant !== true) this.lastingFaults.push([name, ...args]);
       if (FAULTS[name].isInstant !== true) this.#restoreChoices.noteFault(name, args);
       // The cluster is not idle until it has noticed.
       if (name === "guest-shutdown" || name === "kill-qemu") this.#lastTaskChangeMs = this.#nowMs;
@@ -346,6 +350,7 @@ export class Run {
     await this.testbed.repair();
     if (this.hasFaults) this.#repairedAtMs = this.#nowMs;
     this.hasFaults = false;
+    this.lastingFaults = [];
     this.#restoreChoices.noteRepair();
     this.#lastTaskChangeMs = this.#nowMs;
   }

@@ -168,15 +168,9 @@ export class NetworkReconciler {
     return this.#deps.fabric.mode === "bridged";
   }
 
-  /** The revision of the state whose rules are in force, after a try to load those of the latest change to a firewall. */
-  async confirmRules(): Promise<number> {
-    if (
-      this.#deps.store
-        .view()
-        .firewalls.values()
-        .some(({ revision }) => revision > this.#rulesRevision)
-    )
-      await this.applied();
+  /** The revision of the state whose rules are in force, after a try to reach `wanted`. */
+  async confirmRules(wanted: number): Promise<number> {
+    if (this.#rulesRevision < wanted) await this.applied();
     return this.#rulesRevision;
   }
 

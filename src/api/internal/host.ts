@@ -7,6 +7,7 @@ import { readLocalEntries, validateFilter } from "../access/audit-log.ts";
 import { readLocalHistory, readLocalUsage } from "../cluster/usage.ts";
 import { readLocalHits } from "../network/network.ts";
 import { explainRoles } from "../service/autoscale.ts";
+import { confirmLocalRules } from "../network/firewall-rollout.ts";
 
 export const hostService: ApiHandlers<"InternalHostService"> = {
   async InspectNode(scope, context) {
@@ -58,6 +59,8 @@ export const hostService: ApiHandlers<"InternalHostService"> = {
   GetNodeUsage: async (_, context) => readLocalUsage(context),
 
   GetNodeUsageHistory: async (request, context) => readLocalHistory(context, request),
+
+  ConfirmRules: ({ revision }, context) => confirmLocalRules(context, revision),
 
   GetRuleCounters: ({ counters }, context) => readLocalHits(context, counters),
 

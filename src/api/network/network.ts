@@ -18,6 +18,8 @@ import { describePath } from "../../model/network/format-paths.ts";
 import { PATH_STATES, PathTracer } from "../../model/network/inbound-paths.ts";
 import { mapSliced } from "../../base/async/time-slicing.ts";
 import { listClusterNodes, queryNodes } from "../../cluster/node-calls.ts";
+import { findFirewallsRevision } from "../../model/health/applied.ts";
+import { waitForRules } from "./firewall-rollout.ts";
 
 const MAX_PATHS = 50;
 /** Each port of each load balancer is a path to each of its members, so a vdc can have millions. */
@@ -79,11 +81,14 @@ export const firewallService: ApiHandlers<"FirewallService"> = {
     const find = (text: string): Vm | string => (parseIp(text) === null ? (normalizeIp6(text) ?? findVm(visible, text)) : text);
     // Cluster-wide firewalls and other vdcs' networks also decide on a tenant's traffic.
     const view = unfiltered(visible);
-    const connection = resolveConnection(view, [find(request.source), find(request.destination)], request.traffic, request.ipv6);
+    const ends = [find(request.source), find(request.destination)] as const;
+    const connection = resolveConnection(view, [...ends], request.traffic, request.ipv6);
     const checks = new ConnectionExplainer(view, visible).explain(connection);
     const sourceAddress = connection.source.address;
     const destinationAddress = connection.destination.address;
-    return { allowed: checks.every(({ allowed }) => allowed), sourceAddress, destinationAddress, checks };
+    const vmIds = ends.flatMap((end) => (typeof end === "string" ? [] : end.id));
+    const warnings = await waitForRules(context, vmIds, findFirewallsRevision(view));
+    return { allowed: checks.every(({ allowed }) => allowed), sourceAddress, destinationAddress, checks, warnings };
   },
 
   ListInboundPaths: serveRead(async (view, { vm, via, source, traffic: typed }, context) => {

@@ -151,7 +151,7 @@ export function createAlertController(deps: AlertDeps): Controller {
         inspectAtMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
       }
       // Inspect more often while an alert is open, so that it resolves soon after the fix.
-      const isOpen = inspected !== null && listOpenAlerts(view).some(needsInspection);
+      const isOpen = inspected !== null && listOpenAlerts(view).some((alert) => inspected?.problems.length !== 0 || needsInspection(alert));
       if (clock.monotonicMs() >= inspectAtMs - (isOpen ? INSPECT_MS - REINSPECT_MS : 0)) startInspection(term);
       try {
         await change(view, term);

@@ -37,7 +37,7 @@ import { waitForEdgeRelease } from "../host/shutdown.ts";
 import { expectVolume } from "../../model/volume/expected-file.ts";
 import { openFileBrowser } from "./backups.ts";
 import type { Subsystems, Autoscaling } from "../../api/subsystems.ts";
-import { FIREWALLS_ID } from "../../model/health/applied.ts";
+import { findFirewallsRevision, FIREWALLS_ID } from "../../model/health/applied.ts";
 
 export interface SubsystemDeps {
   consensus: Consensus;
@@ -107,6 +107,7 @@ function openHost(
     // A witness has no pools.
     checkPoolPath: async (path) => (identity.witness === true ? null : await checkPoolPath(path, hostDirs)),
     checkPort: (ip) => checkHostPort(ip, identity.name),
+    confirmRules: (revision) => networks.confirmRules(revision),
     readFirewallHits: () => networks.readFirewallHits(),
     probe: (view, request) => probes.run(view, request),
   };
@@ -121,7 +122,10 @@ function openVms(
   const leftovers = new Leftovers({ nodeId, store, pools: () => pools.current(), hypervisor: agent.hypervisor, guests });
   const host = {
     hostFindings: async () => (await import("../host/preflight.ts")).listHostFindings(config, identity.witness === true),
-    applied: async () => [{ id: FIREWALLS_ID, revision: await networks.confirmRules() }, ...part.edges.listConfigured()],
+    applied: async () => [
+      { id: FIREWALLS_ID, revision: await networks.confirmRules(findFirewallsRevision(store.view())) },
+      ...part.edges.listConfigured(),
+    ],
   };
   return {
     inspect({ onlyVmId, withHost = false } = {}) {

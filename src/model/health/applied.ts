@@ -34,3 +34,8 @@ export function appliedFindings(view: View, inspections: readonly Inspection[]):
     }));
   });
 }
+
+/** The revision of the last change to a firewall that still exists. */
+export function findFirewallsRevision({ firewalls }: View): number {
+  return firewalls.values().reduce((latest, { revision = 0 }) => Math.max(latest, revision), 0);
+}

@@ -45,7 +45,7 @@ const LISTS: Readonly<Record<string, "where" | "subject">> = {
   "not-protected": "subject",
   "pool-mount": "where",
   "same-mac": "where",
-} satisfies Partial<Record<FindingCode, string>>;
+} satisfies Partial<Record<FindingCode, "where" | "subject">>;
 
 /** Identifies a finding across inspections. */
 export function findingKey({ code, where, subject }: Record<"code" | "where" | "subject", string>): string {

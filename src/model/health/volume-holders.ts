@@ -44,6 +44,6 @@ export function describeHolder(view: View, volume: Volume): { subject: string; g
   if (image !== undefined) return { subject: `image ${image}`, giveUp: `run \`roost image delete ${image}\`, and import it again` };
   return {
     subject: `volume ${volumeName(volume)}`,
-    giveUp: `run \`roost ${removed === undefined ? "volume delete" : "trash delete"} ${id}\``,
+    giveUp: `run \`roost volume delete ${id}${removed === undefined ? "" : " --now"}\``,
   };
 }

@@ -35,6 +35,11 @@ export class FirewallLoader {
     if (this.#loaded?.tables.every(isIntact) === false) this.#loaded = null;
   }
 
+  /** The next load replaces the tables. */
+  forget(): void {
+    this.#loaded = null;
+  }
+
   /** @param otherRules commands for roost's other tables, which must take effect in the same transaction */
   async load(wanted: NodeNetworks, otherRules = ""): Promise<void> {
     const loaded = this.#loaded?.tables;

@@ -104,7 +104,7 @@ t.test("a lasting problem is notified once, and so is its resolution", async (t)
   t.strictSame(await look(1, 3_600_000), ["boss: lasts pool a"], "only who wants it hears it again");
   newLeader();
   found.now = [];
-  t.strictSame(await look(2), [], "it asks the nodes first");
+  t.strictSame(await look(1), [], "it may come back");
   t.strictSame((await look(1)).toSorted(), ["boss: ended pool a", "ops: ended pool a, ended pool b"]);
   t.strictSame(await look(3), []);
   t.equal([...store.state.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined).length, 0);

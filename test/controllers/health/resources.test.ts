@@ -54,7 +54,13 @@ const FAILURES: Record<CheckedTable, (state: State) => void> = {
     reportOnN1(state, { pools: [{ poolId: "one", available: false, problem: "it is not mounted", totalBytes: 0, freeBytes: 0 }] });
   },
   policies(state) {
-    put(state, "policies", { enabled: true, strength: "must", members: { vmIds: ["vm0"], labels: {} }, target: { kind: "nodes" } });
+    put(state, "policies", {
+      enabled: true,
+      strength: "must",
+      members: ["vm0"],
+      memberLabels: {},
+      target: { kind: "nodes", nodeIds: ["n2"], labels: {} },
+    });
   },
   networks(state) {
     put(state, "networks", { number: 2 });

@@ -12,13 +12,21 @@ import { findTargetBlocker } from "../../../src/model/placement/migration-blocke
 import type { View } from "../../../src/model/view.ts";
 import type { HistoryEntry, Vm } from "../../../src/model/vm/vm.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
-import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
+import { testNode, testPool, testView as createView, testVm } from "../../support/cluster/builders.ts";
+import { createCa } from "../../../src/cluster/certificates/ca.ts";
+
+const ca = await createCa({ clusterId: "c", nowMs: 0, serial: new Uint8Array(16).fill(1) });
+const testView: typeof createView = (...args) => {
+  const view = createView(...args);
+  return { ...view, cluster: { ...view.cluster!, caCertificate: ca.certificatePem } };
+};
 
 const MINUTE_MS = 60_000;
 const POOLS = [testPool("images", true), testPool("local", false)];
 const FINE: NodeCoverage = { hypervisorProblem: "", keeperProblem: "", listedPoolIds: ["p-images", "p-local"] };
 const pools = POOLS.map(({ id }) => ({ poolId: id, available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 40 }));
-const createNodes = (...infos: Partial<NodeInfo>[]) => infos.map((info, i) => testNode(`n${i + 1}`, { pools, ...info }));
+const createNodes = (...infos: Partial<NodeInfo>[]) =>
+  infos.map((info, i) => testNode(`n${i + 1}`, { pools, guardian: "watchdog", ...info }));
 const find = (view: View, code: string, nowMs = 0) => listProblems(view, nowMs, null).filter((problem) => problem.code === code);
 
 function judge(
@@ -110,7 +118,7 @@ t.test("cloned hosts are reported, and no migration between those with one UUID 
   });
   const vm = testVm("web", {}, { claim: "n1" });
   const view = testView(createNodes(has("uuid", "a"), has("uuid", "a"), has("uuid", "b")), [vm], POOLS);
-  t.match(find(view, "host-clone"), [{ what: "n1 and n2 have the same host UUID", do: "host_uuid" }]);
+  t.match(find(view, "host-clone"), [{ what: "n1, n2 have the same host UUID", do: "host_uuid" }]);
   t.match(
     ["n2", "n3"].map((id) => findTargetBlocker(view, vm, view.nodes.get(id)!)),
     [{ detail: "same host UUID" }, null],
@@ -139,7 +147,7 @@ t.test("the files of snapshots, images and the trash must exist too", async (t) 
   for (const [changes, remedy] of [
     [{ role: { kind: "snapshot", ownerId: "s" } }, "roost snapshot delete s"],
     [{ role: { kind: "imported" }, image: "debian" }, "roost image delete debian"],
-    [{ role: { kind: "disk" }, removed: { vm: "web", atMs: 0 } }, "roost trash delete v"],
+    [{ role: { kind: "disk" }, removed: { vm: "web", atMs: 0 } }, "roost volume delete v --now"],
   ] as const) {
     const snapshots = new Map([
       ["s", { id: "s", kind: "snapshot", name: "before", source: { kind: "vm", name: "web" } }],

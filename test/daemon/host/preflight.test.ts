@@ -71,5 +71,5 @@ t.test("an address counts as lost only if the host had it before, which allows f
 
 t.test("the local host can be checked without a data directory", async (t) => {
   const facts = await inspectHost(resolveConfig({ env: {}, flags: { data: "/nowhere/roost", name: "n1", listen: "127.0.0.1:1" } }).values);
-  t.match(facts, { freeBytes: Number, formerAddress: null, nameProblem: null });
+  t.match(facts, { space: [{ role: "data", freeBytes: Number }], formerAddress: null, nameProblem: null });
 });

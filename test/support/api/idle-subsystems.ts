@@ -33,6 +33,7 @@ export function createIdleSubsystems(): Subsystems {
       inspectStorage: notHere,
       checkPoolPath: () => Promise.resolve(null),
       checkPort: () => Promise.resolve(null),
+      confirmRules: (revision) => Promise.resolve(revision),
       readFirewallHits: () => Promise.resolve(new Map()),
       probe: notHere,
     },

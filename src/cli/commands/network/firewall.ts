@@ -3,7 +3,7 @@ import type { ConnectionCheck__Output, PathHop__Output, RuleHits__Output } from 
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import type { Io } from "../../io.ts";
+import { type Io, printWarnings } from "../../io.ts";
 import { type Column, formatColumns } from "../../output/format.ts";
 import { spellKind } from "../../../base/text/words.ts";
 import { describePath, summarizePaths } from "../../../model/network/format-paths.ts";
@@ -26,7 +26,7 @@ export function addFirewallVerbs(group: RoostCommand, io: Io): void {
     .command("test <source> <destination> <traffic>")
     .summary("Show which rule decides on a connection")
     .description(
-      "Show whether a connection between two VMs or IP addresses is allowed, and which rule decides. No packets are sent. Exits with 1 if it is denied.",
+      "Show whether a connection between two VMs or IP addresses is allowed, and which rule decides. No packets are sent. Exits with 1 if it is denied, or if a node of these VMs does not have the latest rules.",
     )
     .option("--ipv6", "Use the IPv6 addresses of VMs")
     .addHelpText("after", "\nExamples:\n  roost firewall test web1 db1 tcp/5432\n  roost firewall test 203.0.113.7 web1 icmp")
@@ -39,7 +39,8 @@ export function addFirewallVerbs(group: RoostCommand, io: Io): void {
         io.out(`${traffic} from ${sourceAddress} to ${destinationAddress} is ${allowed ? "allowed" : "denied"}.\n`);
         if (checks.length > 0) io.out(`\n${formatColumns(checks, CHECK_COLUMNS)}`);
       }
-      if (!allowed) throw new Exit(EXIT.failed);
+      printWarnings(io, result.warnings);
+      if (!allowed || result.warnings.length > 0) throw new Exit(EXIT.failed);
     });
 }
 

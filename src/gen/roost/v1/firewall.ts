@@ -56,6 +56,8 @@ export interface ExplainConnectionResponse__Output {
   destinationAddress: string;
   /** In the order in which the traffic passes them. The connection is allowed if all of them allow it. */
   checks: ConnectionCheck__Output[];
+  /** Names each node of these VMs that does not have the latest rules, and may therefore decide otherwise. */
+  warnings: string[];
 }
 export type ExplainConnectionResponse = Sent<ExplainConnectionResponse__Output>;
 

@@ -71,6 +71,8 @@ export interface InternalHostService {
   GetNodeUsageHistory: Rpc<GetNodeUsageHistoryRequest__Output, GetNodeUsageHistoryResponse__Output>;
   /** Returns this node's counters for the rules of a firewall. */
   GetRuleCounters: Rpc<GetRuleCountersRequest__Output, GetRuleCountersResponse__Output>;
+  /** Waits for this node to load the firewall rules of a revision. */
+  ConfirmRules: Rpc<ConfirmRulesRequest__Output, ConfirmRulesResponse__Output>;
   /** Checks the internal services of this node. */
   InspectComponents: Rpc<InspectComponentsRequest__Output, InspectComponentsResponse__Output>;
   /** Explains the size of a service's roles, from the measurements that only the leader has. */
@@ -599,6 +601,17 @@ export interface GetNodeUsageHistoryResponse__Output {
   points: UsagePoint__Output[];
 }
 export type GetNodeUsageHistoryResponse = Sent<GetNodeUsageHistoryResponse__Output>;
+
+export interface ConfirmRulesRequest__Output {
+  revision: number;
+}
+export type ConfirmRulesRequest = Sent<ConfirmRulesRequest__Output>;
+
+export interface ConfirmRulesResponse__Output {
+  /** Of the rules that are in force. */
+  revision: number;
+}
+export type ConfirmRulesResponse = Sent<ConfirmRulesResponse__Output>;
 
 export interface GetRuleCountersRequest__Output {
   /** The names of the counters in the packet filter. */
