@@ -23,6 +23,7 @@ import { nodeName } from "../../model/node/name.ts";
 import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
 import { runChecks } from "../../controllers/health/runner.ts";
 import { rememberInspection } from "./health.ts";
+import { hostCheckHints } from "../../model/health/hosts.ts";
 
 export function toFinding(view: View, problem: Problem): FindingMessage & Pick<Problem, "severity"> {
   const { code, severity, where, subject, what, do: hint, about } = problem;
@@ -57,6 +58,7 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
         ...performanceHints(look.view),
         ...quotaHints(look.view),
         ...oldKeeperHints(look.view),
+        ...hostCheckHints(look.view, look.inspections, findings),
       ].map((hint) => ({
         ...toFinding(look.view, hint),
         severity: "info",

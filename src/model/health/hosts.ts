@@ -6,6 +6,7 @@ import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
 import type { Inspection } from "./doctor.ts";
 import type { Finding } from "./finding.ts";
+import type { Problem } from "./alert.ts";
 
 type Host = Node & { info: NodeInfo };
 
@@ -70,8 +71,20 @@ function listMtuDifference(host: Host, hosts: readonly Host[]): Finding[] {
 /** The codes of `roost doctor --host` for which the cluster has a finding of its own. */
 const SAME_AS: Readonly<Record<string, Finding["code"]>> = { hypervisor: "hypervisor", kvm: "emulation", guardian: "no-guardian" };
 
-/** What `roost doctor --host` finds on each node. */
+/** A host may have these on purpose: it is alone or has a fence device, or is behind NAT. Where they do harm, the cluster has a finding. */
+const ADVISORY: ReadonlySet<string | undefined> = new Set(["guardian", "address"]);
+
 export function hostCheckFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+  return listHostChecks(view, inspections).filter(({ item }) => !ADVISORY.has(item));
+}
+
+export function hostCheckHints(view: View, inspections: readonly Inspection[], findings: readonly Problem[]): Finding[] {
+  const hints = listHostChecks(view, inspections).filter((one) => ADVISORY.has(one.item) && !isRepeated(one, findings));
+  return hints.map((hint) => ({ ...hint, what: `${hint.where}: ${hint.what}` }));
+}
+
+/** What `roost doctor --host` finds on each node. */
+function listHostChecks(view: View, inspections: readonly Inspection[]): Finding[] {
   return inspections.flatMap(({ nodeId, hostFindings = [] }) => {
     const name = view.nodes.get(nodeId)?.name ?? nodeId;
     return hostFindings.map(({ code, subject, severity, what, todo }): Finding => ({
@@ -88,9 +101,6 @@ export function hostCheckFindings(view: View, inspections: readonly Inspection[]
 }
 
 /** True for the result of a host check that one of `others` repeats. */
-export function isRepeated(
-  { code, item = "", where }: Pick<Finding, "item" | "where"> & { code: string },
-  others: readonly { code: string; where: string }[],
-): boolean {
+export function isRepeated({ code, item = "", where }: Problem, others: readonly Problem[]): boolean {
   return code === "host" && Object.hasOwn(SAME_AS, item) && others.some((other) => other.where === where && other.code === SAME_AS[item]);
 }

@@ -165,6 +165,8 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
     }
   },
 
+  true: async () => "",
+
   async cp(args) {
     const source = await open(args.at(-2)!);
     const target = await open(args.at(-1)!);
