@@ -85,11 +85,21 @@ def describe(home, spec, domain, is_idle):
     # "gone" lets roost start the VM elsewhere, so it needs proof: Xen no longer has the domain, and nothing is creating it.
     if domain is None and is_idle:
         return {**fields, "state": "gone", **(ended or {"detail": "Xen no longer has the domain"})}
+    if is_idle and not ended and has_lost_backend(home, domain):
+        ended = {"cause": "crashed", "detail": "the QEMU process that served its disks has exited"}
+        write_json(home / "ended.json", ended)
     if is_idle and (ended or "s" in domain.flags or "c" in domain.flags):
         threading.Thread(target=reap, args=(home,), daemon=True).start()
     elif is_idle:
         states[home] = "paused" if "p" in domain.flags else "running"
     return {**fields, "state": states.get(home, "paused"), "serialSocket": str(home / "serial")}
+
+
+def has_lost_backend(home, domain):
+    """Without its backend, a guest keeps running, but its disks never respond again."""
+    backend = read_json(home / "backend.json")
+    is_current = backend is not None and backend["domain"] == domain.id and domain.shutdown_code == "-"
+    return is_current and not os.path.exists(f"/proc/{backend['pid']}")
 
 
 def reap(home):
@@ -198,6 +208,8 @@ def wait_for_disks(home):
     domain = read_domains()[home.name]
     problem = f"QEMU has not opened a disk; see /var/log/xen/qemu-dm-{domain.name}.log"
     wait_while(lambda: '/state = "1"' in run("xenstore-ls", "-f", f"/local/domain/0/backend/qdisk/{domain.id}"), problem)
+    if pid := re.search(r'/device-model-pid = "(\d+)"', run("xenstore-ls", "-f", f"/local/domain/{domain.id}")):
+        write_json(home / "backend.json", {"domain": domain.id, "pid": pid[1]})
 
 
 def wait_while(condition, problem):

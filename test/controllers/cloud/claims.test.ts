@@ -19,7 +19,7 @@ await createVm("web");
 await pass(6);
 
 await t.test("the cluster's reports do not place it on a host", async (t) => {
-  t.match(await roost("status"), /HA: +No VMs are running on the hosts/);
+  t.match((await run("status")).out, /HA: +No VMs are running on the hosts/);
   t.match(JSON.parse(await roost("scheduler export")), { vms: [{ name: "web", hold: true }] }, "a replay must not start it");
 });
 

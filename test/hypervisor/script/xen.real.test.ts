@@ -10,6 +10,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { CORE_CASES, EventLog, runCase, waitUntil } from "../../../src/hypervisor/contract/cases.ts";
 import type { DomainSpec, Driver } from "../../../src/hypervisor/driver.ts";
 import { openScriptDriver } from "../../../src/hypervisor/script/driver.ts";
+import { spawn } from "node:child_process";
 
 /** Each domain is a file with its name, UUID, flags and shutdown code. Its ID is the file's name. The columns are those of Xen 4.17. */
 const XL = `#!/bin/sh
@@ -89,6 +90,20 @@ await t.test("a guest is never gone while it reboots, and only roost finishes a 
   const log = new EventLog(await open());
   await log.gone(spec);
   t.same([log.of(spec), await listXen()], [["gone/crashed"], []]);
+});
+
+await t.test("a guest whose disk backend has exited counts as crashed", async (t) => {
+  const { dir, driver, session, start, listXen } = await setUp(t);
+  const backend = spawn("sleep", ["infinity"]);
+  t.teardown(() => void backend.kill());
+  await writeFile(join(dir, "xenstore-ls"), `#!/bin/sh\necho '/image/device-model-pid = "${backend.pid}"'\n`);
+  const log = new EventLog(driver);
+  const source = { kind: "file", path: "/a.raw", format: "raw" } as const;
+  const spec = await start({ disks: [{ source, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "none" }] });
+  t.equal((await session.state(spec))?.state, "running");
+  backend.kill();
+  await log.gone(spec);
+  t.same([log.of(spec).at(-1), await listXen()], ["gone/crashed", []]);
 });
 
 await t.test("a failure of `xl` proves nothing, and leaves nothing behind", async (t) => {
