@@ -16,7 +16,7 @@ import { isExcused } from "./excuses.ts";
 import { type FaultName, FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
-import { countTrashedVersions, findLeak, INVARIANTS, isOverQuota, isTenant, TENANTS } from "./invariants.ts";
+import { countTrashedVersions, findLeak, INVARIANTS, isOverQuota, isTenant } from "./invariants.ts";
 import { isAboutAbsentFile } from "./named-files.ts";
 import { LockModel } from "./object-lock.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
@@ -40,31 +40,7 @@ import {
 import { RetentionModel } from "./retention.ts";
 import { asState } from "../../src/state/state.ts";
 import { checkHealth } from "./health.ts";
-
-/** Heartbeats are most of an idle cluster's work, and have their own simulators. So they are slow here, and long waits are short. */
-const SETTINGS = {
-  "ha.claimMs": "15s",
-  "ha.suspectMs": "6s",
-  "ha.heartbeatMs": "2s",
-  "ha.replicaAfterMs": "30s",
-  "usage.everyMs": "1m",
-  "volume.importTimeoutMs": "2m",
-  "backup.timeoutMs": "2m",
-  "vm.migrateTimeoutMs": "2m",
-  "vm.configureTimeoutMs": "2m",
-};
-
-const SETUP = [
-  "user create admin --role admin",
-  ...TENANTS.flatMap((name) => [
-    `vdc create ${name} --max-vms 3 --pools fast,shared`,
-    `user create ${name} --vdc ${name}=operator`,
-    `user token create cli --user ${name} --out ${HOME}/${name}.yaml`,
-  ]),
-  "vdc set bob --max-disk 8M",
-  `network set default --shared-with ${TENANTS.join()}`,
-  `backup store create store --path ${PATHS.backups} --vdcs default,${TENANTS.join()}`,
-];
+import { SETTINGS, SETUP } from "./setup.ts";
 
 const POLL_MS = 250;
 /** Controllers react within this time, so a cluster that has been idle for as long stays idle. */
