@@ -134,7 +134,7 @@ export const EXPORTED_READS: Readonly<Record<string, ExportedRead>> = {
     waits: { ...REF, text: SENTENCE },
     failovers: FAILOVER,
     lockedPools: keep("pool"),
-    protection: { status: KEEP, summary: SENTENCE, unprotected: HA_VM },
+    protection: { status: KEEP, summary: SENTENCE, unprotected: HA_VM, pendingOff: HA_VM },
   }),
   failovers: read("ClusterService", "ListFailovers", { failovers: FAILOVER }),
   storage: read("ClusterStorageService", "GetStorage", {

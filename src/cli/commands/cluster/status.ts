@@ -18,7 +18,8 @@ import { formatGap } from "../../../model/health/finding.ts";
 type Status = GetStatusResponse__Output;
 
 const MAX_LINE_LENGTH = 100;
-const MAX_GAPS = 3;
+/** Findings get the rows that the alerts leave. */
+const MAX_PROBLEM_ROWS = 5;
 /** A component that is healthy on more nodes than this gets one row for all of them. */
 const MAX_HEALTHY_ROWS = 5;
 /** States that need no attention, so their members are not named. */
@@ -93,14 +94,20 @@ function formatStatus(io: Io, status: Status, upgrade: string): string {
     ["HA", status.hasQuorum ? colorizeHa(io, haStatus, haSummary) : "unknown without quorum"],
     ["Storage", formatStorage(io, status)],
     ["Alerts", seesCluster ? formatRows(alerts, status.alertCount, "roost alert list") : ""],
-    ["Findings", findings.length === 0 ? "" : formatRows(findings, status.findingCount, "roost doctor")],
-    [
-      "Unknown",
-      status.gaps.length === 0 ? "" : formatRows(status.gaps.slice(0, MAX_GAPS).map(formatGap), status.gaps.length, "roost doctor"),
-    ],
+    ["Findings", formatFindings(findings.slice(0, Math.max(0, MAX_PROBLEM_ROWS - alerts.length)), status.findingCount)],
+    ["Unknown", formatGaps(status.gaps)],
     ["Tasks", formatRows(tasks, status.taskCount, "roost task list --open")],
   ]);
   return status.hasQuorum ? fields : `${fields}\n${formatStaleNotice(status)}`;
+}
+
+function formatFindings(rows: readonly string[], count: number): string {
+  if (rows.length > 0) return formatRows(rows, count, "roost doctor");
+  return count === 0 ? "" : `${count} more (see \`roost doctor\`)`;
+}
+
+function formatGaps([first, ...others]: Status["gaps"]): string {
+  return first === undefined ? "" : `${formatGap(first)}${others.length === 0 ? "" : ` (and ${others.length} more)`}`;
 }
 
 function colorizeHa(io: Io, status: Status["haStatus"], summary: string): string {
