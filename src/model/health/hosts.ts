@@ -71,8 +71,8 @@ function listMtuDifference(host: Host, hosts: readonly Host[]): Finding[] {
 /** The codes of `roost doctor --host` for which the cluster has a finding of its own. */
 const SAME_AS: Readonly<Record<string, Finding["code"]>> = { hypervisor: "hypervisor", kvm: "emulation", guardian: "no-guardian" };
 
-/** A host may have these on purpose: it is alone or has a fence device, or is behind NAT. Where they do harm, the cluster has a finding. */
-const ADVISORY: ReadonlySet<string | undefined> = new Set(["guardian", "address"]);
+/** A host may have these on purpose: it is alone or has a fence device, is behind NAT, or leaves console logs to the agent. Where they do harm, the cluster has a finding. */
+const ADVISORY: ReadonlySet<string | undefined> = new Set(["guardian", "address", "console"]);
 
 export function hostCheckFindings(view: View, inspections: readonly Inspection[]): Finding[] {
   return listHostChecks(view, inspections).filter(({ item }) => !ADVISORY.has(item));

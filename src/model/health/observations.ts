@@ -8,6 +8,7 @@ import type { Problem } from "./alert.ts";
 import { assessStorage } from "./ceph.ts";
 import type { Inspection } from "./doctor.ts";
 import { findResourceGap } from "./resource-gaps.ts";
+import { listNodes } from "../node/choose.ts";
 
 /** The leader inspects twice in this time. */
 export const MAX_INSPECTION_AGE_MS = 600_000;
@@ -96,8 +97,9 @@ export const SOURCES = {
 
 export type Source = keyof typeof SOURCES;
 
+/** In the order in which they joined. */
 export function listMembers(view: View): Node[] {
-  return [...view.nodes.values()].filter(({ state }) => state !== "removed" && state !== "joining");
+  return listNodes(view.nodes.values(), { state: "member", where: ({ state }) => state !== "joining" });
 }
 
 function findFirst(nodes: readonly Node[], find: (node: Node) => string | null): string | null {
@@ -132,7 +134,7 @@ function findListingGap(seen: Observations, { where, about, storedIn }: Subject)
   const only = storedIn?.node ?? (view.nodeIdByName.has(where) ? where : undefined);
   const nodes = listMembers(view).filter(({ name }) => only === undefined || name === only);
   let gap: string | null = null;
-  for (const node of nodes.toSorted((a, b) => a.peerId - b.peerId)) {
+  for (const node of nodes) {
     const coverage = findCoverage(seen, node);
     if (typeof coverage === "string") gap ??= coverage;
     else if (coverage.listedPoolIds?.includes(pool.id) === true) return describeUnchecked(coverage, node.name);

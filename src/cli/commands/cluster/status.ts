@@ -18,7 +18,7 @@ import { formatGap } from "../../../model/health/finding.ts";
 type Status = GetStatusResponse__Output;
 
 const MAX_LINE_LENGTH = 100;
-/** Findings get the rows that the alerts leave. */
+/** Checks get the rows that the alerts leave. */
 const MAX_PROBLEM_ROWS = 5;
 /** A component that is healthy on more nodes than this gets one row for all of them. */
 const MAX_HEALTHY_ROWS = 5;
@@ -79,9 +79,11 @@ async function describeUpgrade(session: Session): Promise<string> {
 function formatStatus(io: Io, status: Status, upgrade: string): string {
   const { cluster, vdcs, health, problems, haStatus, haSummary } = status;
   const seesCluster = status.quorum !== null;
-  const [alerts = [], findings = []] = [status.alerts, status.findings].map((rows) =>
-    rows.map(({ severity, title, subject }) => `${colorHealth(io, severity)}: ${truncate(title || subject)}`),
-  );
+  const formatProblem = ({ severity, title, subject }: Status["alerts" | "findings"][number]): string =>
+    `${colorHealth(io, severity)}: ${truncate(title || subject)}`;
+  const alerts = status.alerts.map(formatProblem);
+  const gaps = status.gaps.map((gap) => `${colorHealth(io, "unknown")}: ${formatGap(gap)}`);
+  const checks = [...status.findings.map(formatProblem), ...gaps].slice(0, Math.max(0, MAX_PROBLEM_ROWS - alerts.length));
   const tasks = status.tasks.map((task) => truncate(`${task.id} ${task.action} ${task.objectName}, ${formatTaskLine(io, task)}`));
   const fields = formatFields([
     ["Cluster", seesCluster ? cluster : `${cluster} (showing only vdc ${vdcs.join(", ")})`],
@@ -94,20 +96,10 @@ function formatStatus(io: Io, status: Status, upgrade: string): string {
     ["HA", status.hasQuorum ? colorizeHa(io, haStatus, haSummary) : "unknown without quorum"],
     ["Storage", formatStorage(io, status)],
     ["Alerts", seesCluster ? formatRows(alerts, status.alertCount, "roost alert list") : ""],
-    ["Findings", formatFindings(findings.slice(0, Math.max(0, MAX_PROBLEM_ROWS - alerts.length)), status.findingCount)],
-    ["Unknown", formatGaps(status.gaps)],
+    ["Checks", checks.length === 0 ? "" : formatRows(checks, status.findingCount + gaps.length, "roost doctor")],
     ["Tasks", formatRows(tasks, status.taskCount, "roost task list --open")],
   ]);
   return status.hasQuorum ? fields : `${fields}\n${formatStaleNotice(status)}`;
-}
-
-function formatFindings(rows: readonly string[], count: number): string {
-  if (rows.length > 0) return formatRows(rows, count, "roost doctor");
-  return count === 0 ? "" : `${count} more (see \`roost doctor\`)`;
-}
-
-function formatGaps([first, ...others]: Status["gaps"]): string {
-  return first === undefined ? "" : `${formatGap(first)}${others.length === 0 ? "" : ` (and ${others.length} more)`}`;
 }
 
 function colorizeHa(io: Io, status: Status["haStatus"], summary: string): string {
