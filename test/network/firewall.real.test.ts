@@ -175,15 +175,14 @@ t.test("firewalls", async (t) => {
 
   t.test("rules that another program edits or empties come back at the next check", async (t) => {
     const listRules = (): Promise<string> => site.sh("h2", "nft -s -t list ruleset | grep -v version_ | sort");
-    const check = () => site.fabrics[1]!.apply(desiredNetworks(site.log.state, "n2"), true);
     await lab.setFirewalls({ vms: ["b"], allow: ["tcp/80"] });
-    await check();
+    await site.apply();
     const intact = await listRules();
     for (const edit of ["flush table bridge roost_firewall", "flush table ip roost", "insert rule ip roost forward accept"]) {
       await site.sh("h2", `nft ${edit}`);
       t.not(await listRules(), intact);
-      await check();
-      t.equal(await listRules(), intact, edit);
+      await site.apply();
+      t.ok((await listRules()) === intact, edit);
     }
   });
 

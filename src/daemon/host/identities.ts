@@ -7,7 +7,7 @@ import { formatIp, parseIp } from "../../model/network/ipv4.ts";
 import type { HostIdentity } from "../../model/node/host-identity.ts";
 import type { NodeInfo } from "../../model/node/node.ts";
 
-const FILES = { "machine-id": "/etc/machine-id", iscsi: "/etc/iscsi/initiatorname.iscsi", nvme: "/etc/nvme/hostnqn" } as const;
+const FILES = { "machine-id": "/etc/machine-id", initiator: "/etc/iscsi/initiatorname.iscsi", nqn: "/etc/nvme/hostnqn" } as const;
 
 const digest = (text: string): string => hash("sha256", `roost ${text}`).slice(0, 16);
 const read = async (path: string): Promise<string> => (await readFile(path, "utf8").catch(ignore(ANY_ERRNO, ""))).trim();

@@ -3,7 +3,7 @@ import { type Infer, object, oneOf, optional, text } from "../../base/schema.ts"
 
 export type HostIdentity = Infer<typeof hostIdentitySchema>;
 export const hostIdentitySchema = object({
-  kind: oneOf("uuid", "machine-id", "hostname", "iscsi", "nvme"),
+  kind: oneOf("uuid", "machine-id", "hostname", "initiator", "nqn"),
   /** Of the value, because the machine ID is confidential. */
   digest: text,
   /** Identifies the file or namespace that holds it, and the kernel. */
@@ -26,12 +26,12 @@ export const IDENTITIES: Readonly<Record<HostIdentity["kind"], { label: string; 
     harm: "an NFS server takes them for one client, and drops the locks of either",
     fix: "run `hostnamectl set-hostname NAME`, and reboot",
   },
-  iscsi: {
+  initiator: {
     label: "iSCSI initiator name",
     harm: "a SAN ends the session of one whenever another logs in",
     fix: "put the output of `iscsi-iname` in /etc/iscsi/initiatorname.iscsi, allow it on the SAN, and reboot",
   },
-  nvme: {
+  nqn: {
     label: "NVMe host NQN",
     harm: "an NVMe-oF target takes them for one host",
     fix: "put the output of `nvme gen-hostnqn` in /etc/nvme/hostnqn, allow it on the target, and reboot",

@@ -112,7 +112,7 @@ t.test("a VM that no other node has the memory for is reported, although no capa
 });
 
 t.test("cloned hosts are reported, and no migration between those with one UUID is planned", async (t) => {
-  const has = (kind: "uuid" | "iscsi", digest: string, origin?: string) => ({
+  const has = (kind: "uuid" | "initiator", digest: string, origin?: string) => ({
     actions: ["migrate"],
     identities: [{ kind, digest, ...(origin && { origin }) }],
   });
@@ -124,7 +124,7 @@ t.test("cloned hosts are reported, and no migration between those with one UUID 
     [{ detail: "same host UUID" }, null],
   );
   const count = (...origins: string[]) =>
-    find(testView(createNodes(...origins.map((origin) => has("iscsi", "a", origin))), [], POOLS), "host-clone").length;
+    find(testView(createNodes(...origins.map((origin) => has("initiator", "a", origin))), [], POOLS), "host-clone").length;
   t.same([count("x", "y"), count("x", "x")], [1, 0], "containers may share the file");
 });
 
