@@ -249,6 +249,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "backup.report-damage": reportDamage,
   "backup-store.maintain": backupStore.maintain,
   "backup-store.report-failure": reportFailure,
+  "backup-store.scrub": backupStore.scrub,
+  "backup.repair": vmBackup.repair,
   "backup-store.reassign": backupStore.reassign,
   "backup-schedule.run": backupSchedule.run,
   "backup-schedule.trigger": backupSchedule.trigger,

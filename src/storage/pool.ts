@@ -282,6 +282,8 @@ export interface ChangedExport {
   address: NbdAddress;
   changedContext: string | null;
   changedRanges?: readonly ByteRange[] | undefined;
+  /** A part of the disk that counts as changed in any case. Its ends are fractions of the size, and `to` wraps around if it is above 1. */
+  refresh?: { from: number; to: number } | undefined;
 }
 
 /** A chunk of a file in transit. */

@@ -116,7 +116,7 @@ function copyRows(rows: TableRows<unknown>): Map<string, unknown> {
 }
 
 function isUpkeep(before: Task | undefined, after: Task | null): boolean {
-  if (before === undefined) return after?.action === "collect-garbage" || after?.action === "record-names";
+  if (before === undefined) return ["collect-garbage", "record-names", "scrub-backups"].includes(after?.action ?? "");
   return after === null ? before.endedAtMs !== null : before.state === "waiting" && after.endedAtMs === null;
 }
 

@@ -312,6 +312,21 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "false green",
     script: "green-in-a-failed-store.txt",
   },
+  "nothing probes a store": {
+    edits: [["agent/backup/probe.ts", "if (row === undefined) return;", "if (MUTATED) return; $&"]],
+    causes: "false green",
+    script: "green-in-an-empty-store.txt",
+  },
+  "a backup does not read back what it reuses": {
+    edits: [["storage/backup/write.ts", "if (damaged.length === 0) return false;", "if (MUTATED) return false; $&"]],
+    causes: "false green",
+    script: "backup-after-damage.txt",
+  },
+  "retention takes the last backup that has passed its test": {
+    edits: [["model/backup/retention.ts", "return [tested, checked]", "if (MUTATED) return []; $&"]],
+    causes: "retention",
+    script: "last-tested-backup.txt",
+  },
   "a pass of an older backup hides a failed restore test": {
     edits: [["model/backup/evidence.ts", "result.backupOrderMs >= failure.backupOrderMs", "(MUTATED || $&)"]],
     causes: "false green",

@@ -3,7 +3,7 @@
  * claims comes true in a disaster. It decides that by itself, and uses none of the product's verdicts.
  */
 import { EXIT } from "../../src/cli/exit.ts";
-import { getOrderMs } from "../../src/model/backup/backup.ts";
+import { getOrderMs, listVmBackups } from "../../src/model/backup/backup.ts";
 import { findPoolByName } from "../../src/model/pool/pool.ts";
 import type { Aspect } from "../../src/model/protection/aspects.ts";
 import type { View } from "../../src/model/view.ts";
@@ -32,6 +32,8 @@ interface Finding {
 }
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
+const NOTICE_LIMIT_MS = 60_000;
+const ROTTEN_CHUNKS = 2;
 const SCHEDULE = "everything";
 const LOST_DISK_CODES = ["detached-disk", "lost-volume", "unreadable-disk"];
 const DISK_CODES = [...LOST_DISK_CODES, "disk-trouble", "restore-failed"];
@@ -130,7 +132,7 @@ function findContradiction({ view, model }: Run, vm: Vm, { aspect, evidence }: C
   const omitted = aspect === "backup" ? model.findDiskNotIn(backup.id, vm.id) : undefined;
   if (omitted !== undefined) return `backup ${backup.id} does not contain the volume of disk ${omitted}`;
   const ended = [...tasks.values()].filter(({ state }) => state === "done" || state === "failed").toSorted((a, b) => a.number - b.number);
-  for (const action of ["scan-backups", "verify-backups", "collect-garbage"]) {
+  for (const action of ["scan-backups", "verify-backups", "scrub-backups", "collect-garbage"]) {
     const last = ended.findLast((task) => task.object.id === backup.storeId && task.action === action);
     if (last?.state !== "failed" || isExcused("store with another damaged backup", last.error?.code === "damaged")) continue;
     if (isExcused("test in a store that is not collected", aspect === "test" && action === "collect-garbage")) continue;
@@ -178,6 +180,33 @@ const DISASTERS: Readonly<Record<string, (run: Run, rows: readonly Row[]) => Pro
     if (row === undefined || !run.testbed.canRun("stall backups")) return false;
     await run.step("stall backups");
     await loseDisksAndRestore(run, row.vm, row.green.copy!);
+    return true;
+  },
+
+  /** Nothing uses the store, and yet no cell may rely on it a minute later. */
+  async emptied(run, rows) {
+    const name = rows.find(({ green }) => green.backup !== undefined)?.green.backup?.evidence?.store;
+    const store = [...run.view.backupStores.values()].find((one) => one.name === name);
+    const fault = store?.address.kind === "dir" ? `hide-manifests ${name} moved` : `hide-store ${name}`;
+    if (store === undefined || !run.testbed.canRun(fault)) return false;
+    await run.step(fault);
+    await run.step(`wait ${NOTICE_LIMIT_MS}`);
+    for (const { vm, green } of await readRows(run))
+      for (const { aspect, evidence } of Object.values(green))
+        if (evidence?.store === name) run.fail(`false green: ${aspect} of VM ${vm.definition.name} is ok, although store ${name} is empty`);
+    return true;
+  },
+
+  /** A backup that is made after its store was damaged owes nothing to that damage. */
+  async rot(run, rows) {
+    const row = rows.find(({ green }) => green.backup?.evidence?.store === "store");
+    const isSampled = run.view.backupStores.values().some(({ name, address }) => name === "store" && address.kind === "s3");
+    if (row === undefined || isSampled || !run.testbed.canRun("damage-chunk flip 0")) return false;
+    const { id, definition } = row.vm;
+    for (let i = 0; i < ROTTEN_CHUNKS; i++) await run.step(`damage-chunk flip ${run.seed + i}`);
+    if ((await run.roost(`backup create ${definition.name} --store store --wait`)).code !== EXIT.ok) return true;
+    const { code, err } = await run.roost(`backup verify ${listVmBackups(run.view, id)[0]!.id} --wait`);
+    if (code !== EXIT.ok) run.fail(`false green: the new backup of VM ${definition.name} has inherited damage: ${err}`);
     return true;
   },
 };

@@ -136,6 +136,8 @@ export class RetentionModel {
       if (findTwins(backup).some((twin) => !isIntact(twin))) fail(backup, "although its copy is damaged");
       const newer = remaining.filter((other) => other.vmId === backup.vmId && isScheduledBy(other, tier) && this.#isNewer(other, backup));
       if (newer.filter(isIntact).length < Math.max(1, tier.keep.last)) fail(backup, "which its rule keeps");
+      const hasPassed = (one: VmBackup): boolean => isIntact(one) && one.test?.passed === true;
+      if (hasPassed(backup) && !newer.some(hasPassed)) fail(backup, "the last one that is known to restore");
     }
     const lost = gone.filter((backup) => !findTwins(backup).some(isIntact));
     for (const group of Map.groupBy(lost, ({ vmId, storeId }) => `${vmId} ${storeId}`).values())

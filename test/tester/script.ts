@@ -13,6 +13,7 @@
  *     place-file n1 fast NAME label7         the same for a file with a label, which all its copies keep (named-files.ts)
  *     check-protection                       no cell of `roost protection` may be green against what is known (protection.ts)
  *     disaster node                          loses a node, a VM's `pool` or the first `store`, if a green cell claims to survive that
+ *     disaster emptied                       empties a store, or lets its chunks `rot`, and checks that roost notices by itself
  *     wait 300                               lets this many ms pass
  *     wait-steps 3                           lets tasks take this many steps, so that the next fault hits between two of them
  *

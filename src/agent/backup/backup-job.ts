@@ -21,16 +21,24 @@ import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { describeLeftOutDisks, getBackupVolumeId } from "../../model/backup/contents.ts";
 import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
+import { formatCount } from "../../base/text/words.ts";
+
+const NOT_CHECKED: PendingBackup["check"] = { isComplete: false, repairedChunks: 0 };
 
 export const performBackupJob: JobHandler<"perform-backup"> = {
   run: (context, params) =>
     context.backupStores.use(params.storeId, async (store) => {
-      const manifest = (await store.read(params.backupId)) ?? (await writeBackup(context, store, params));
+      const found = await store.read(params.backupId);
+      const { manifest, check } = found === null ? await writeBackup(context, store, params) : { manifest: found, check: NOT_CHECKED };
+      const { isComplete, repairedChunks } = check;
+      if (repairedChunks > 0) context.step("damage repaired", `replaced ${formatCount(repairedChunks, "chunk")} in the store`);
+      const outcome = { ...(isComplete && { isChecked: true as const }), ...(repairedChunks > 0 && { repairedChunks }) };
+      if (manifest === null) return { atMs: 0, consistency: "crash", sizeBytes: 0, addedBytes: 0, ...outcome };
       if (manifest.vmId !== context.task.object.id)
         throw precondition("backup-id-taken", `the store already has a backup ${params.backupId} of another VM`);
       for (const warning of describeLeftOutDisks(manifest.config.definition)) context.step("disk left out", warning);
       context.step("backup stored", `read ${formatBytes(manifest.readBytes)}, added ${formatBytes(manifest.addedBytes)}`);
-      return summarizeManifest(manifest);
+      return { ...summarizeManifest(manifest), ...outcome };
     }),
 
   /** Never fails, or an unreachable store would block the VM's other backups. A manifest that stays is a complete backup, which a scan imports. */
@@ -54,9 +62,14 @@ export function summarizeManifest(manifest: BackupManifest): BackupSummary {
   return { atMs, consistency, sizeBytes, addedBytes, ...details, ...(lockedUntilMs !== undefined && { lockedUntilMs }) };
 }
 
-async function writeBackup(context: JobContext, store: BackupStore, params: JobParams<"perform-backup">): Promise<BackupManifest> {
+/** A repair has no manifest. */
+async function writeBackup(
+  context: JobContext,
+  store: BackupStore,
+  params: JobParams<"perform-backup">,
+): Promise<{ manifest: BackupManifest | null; check: PendingBackup["check"] }> {
   const { view, signal, step, progress, clock } = context;
-  const { backupId: id, storeId, schedule = null, description = "" } = params;
+  const { backupId: id, storeId, schedule = null, description = "", isRepair = false } = params;
   // The task's backup may have been purged since. Its copies in other stores would then pass for copies of this one, and become the base of later ones.
   requireTaskSinceRecovery(view(), context.task, "back the VM up again");
   const vm = requireVm(context);
@@ -73,7 +86,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
     name: getCheckpointName({ id, atMs: startedAtMs }),
     since: base === null ? null : getCheckpointName(base),
   };
-  const request = { vmId: vm.id, isBackup: true, checkpoint, signal, step };
+  const request = { vmId: vm.id, isBackup: true, checkpoint, signal, step, ...(isRepair && { quiesce: false }) };
   let pending: PendingBackup | undefined;
   try {
     const captured = await context.captureVm(request, async (capture) => {
@@ -85,14 +98,16 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
       const standalone = expandUserData(view(), capture.config);
       const call: StoreCall = {
         signal: capture.signal,
-        progress: (done, total) => progress({ what: "backing up", done, total, unit: "bytes" }),
+        progress: (done, total) => progress({ what: isRepair ? "repairing backups" : "backing up", done, total, unit: "bytes" }),
       };
       pending = await store.write(disks, call, { isScratch: isCanary(vm) });
       return { ...capture, config: standalone };
     });
     const { config, consistency, atMs } = captured;
+    const { check } = pending!;
+    if (isRepair) return { manifest: null, check };
     await context.confirmAttempt();
-    return await pending!.commit({
+    const manifest = await pending!.commit({
       id,
       clusterId: view().cluster?.id ?? "",
       ...(context.task.vdcId !== undefined && { vdcId: context.task.vdcId }),
@@ -105,6 +120,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
       schedule,
       description,
     });
+    return { manifest, check };
   } finally {
     await pending?.abort();
   }

@@ -24,9 +24,9 @@ export const copyBackupsJob: JobHandler<"copy-backups"> = {
           const id = existing?.id ?? toCopyId(original.id, { markerId: target.id });
           const copy = { original, target, id, schedule: existing === undefined ? schedule : (existing.schedule ?? null) };
           const send = existing === undefined || isIntact(existing) ? ensureCopy : repairCopy;
-          const { vmId, addedBytes, lockedUntilMs = 0 } = await send(context, copy);
+          const { vmId, addedBytes, lockedUntilMs = 0, isChecked = false } = await send(context, copy);
           if (vmId !== original.vmId) throw precondition("backup-id-taken", `the store already has a backup ${id} of another VM`);
-          const copied = { id: original.id, addedBytes, lockedUntilMs };
+          const copied = { id: original.id, addedBytes, lockedUntilMs, isChecked };
           await report({ type: "backup.index", taskId: task.id, attempt: job.attempt, nodeId: job.nodeId ?? "", copied });
           sentBytes += addedBytes;
         } catch (thrown) {
@@ -46,8 +46,11 @@ interface Copy extends Pick<BackupManifest, "id" | "schedule"> {
   target: BackupStore;
 }
 
+/** `isChecked`: all the data that it shares with other backups has been checked. */
+type SentCopy = BackupManifest & { isChecked?: boolean };
+
 /** A repeated job finds the copy that it has already committed. */
-async function ensureCopy(context: JobContext, copy: Copy): Promise<BackupManifest> {
+async function ensureCopy(context: JobContext, copy: Copy): Promise<SentCopy> {
   const { target, id } = copy;
   const found = await target.read(id);
   if (found === null) return await sendCopy(context, copy, { base: findBase(context, copy) });
@@ -56,7 +59,7 @@ async function ensureCopy(context: JobContext, copy: Copy): Promise<BackupManife
 }
 
 /** Sends a damaged or missing copy again. It counts as repaired only once it has been read in full. */
-async function repairCopy(context: JobContext, copy: Copy): Promise<BackupManifest> {
+async function repairCopy(context: JobContext, copy: Copy): Promise<SentCopy> {
   const { target, id } = copy;
   const isDamaged = async (): Promise<boolean> =>
     (await target.verify([id], toStoreCall(context, "verifying"))).damaged.some(({ backupId }) => backupId === id);
@@ -73,7 +76,7 @@ async function repairCopy(context: JobContext, copy: Copy): Promise<BackupManife
 }
 
 /** With `current`, the copy's manifest is in the store already, and only chunks are sent. */
-function sendCopy(context: JobContext, copy: Copy, options: SendOptions): Promise<BackupManifest> {
+function sendCopy(context: JobContext, copy: Copy, options: SendOptions): Promise<SentCopy> {
   return context.backupStores.use(copy.original.storeId, (source) => writeCopy(context, source, copy, options));
 }
 
@@ -87,7 +90,7 @@ async function writeCopy(
   source: BackupStore,
   { original, target, id, schedule }: Copy,
   { base, current = null }: SendOptions,
-): Promise<BackupManifest> {
+): Promise<SentCopy> {
   // The second attempt records that the original is gone, and throws.
   const manifest = (await source.read(original.id)) ?? (await context.backupStores.readManifest(original.id));
   // The next scan of the target would take it for a backup of that other VM.
@@ -112,7 +115,7 @@ async function writeCopy(
   stack.defer(() => pending.abort());
   if (current !== null) return { ...current, addedBytes: 0 };
   await context.confirmAttempt();
-  return await pending.commit({ ...description, id, schedule });
+  return { ...(await pending.commit({ ...description, id, schedule })), isChecked: pending.check.isComplete };
 }
 
 /** The closest backup that both stores have. Without one, all of the original is read, but still only the missing chunks are sent. */

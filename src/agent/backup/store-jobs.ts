@@ -1,5 +1,5 @@
 /** The jobs of a backup store's own tasks. They update the index in batches as they go. */
-import { RoostError } from "../../base/errors.ts";
+import { precondition, RoostError } from "../../base/errors.ts";
 import { ignore, isExpected } from "../../base/failures.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
@@ -23,6 +23,7 @@ import type { BackupManifest, BackupStore, StoreCall } from "../../storage/backu
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { summarizeManifest } from "./backup-job.ts";
 import { reportNewDamage } from "./damage.ts";
+import { isSampled } from "../../model/backup/scrub.ts";
 
 type IndexChange = Pick<Command<"backup.index">, "added" | "names" | "removed" | "spared" | "missing" | "found" | "verified">;
 
@@ -35,7 +36,10 @@ export const scanBackupsJob: JobHandler<"scan-backups"> = {
       const inProgress = listBackupsInProgress(view(), startIndex);
       const unknown = backups.filter(({ id }) => !view().vmBackups.has(id) && !view().backupTrash.has(id) && !inProgress.has(id));
       const deleted = new Set(await store.listDeleted(backups.map(({ id }) => id)));
-      const entries = unknown.map((manifest) => toIndexEntry(manifest, view().cluster?.id, deleted.has(manifest.id)));
+      const unlocked = new Set(await store.listUnlocked(unknown));
+      const entries = unknown
+        .map((manifest) => (unlocked.has(manifest.id) ? { ...manifest, lockedUntilMs: 0 } : manifest))
+        .map((manifest) => toIndexEntry(manifest, view().cluster?.id, deleted.has(manifest.id)));
       const added = entries.filter(isValidIndexEntry);
       await updateIndex(context, added, (batch) => ({ added: batch }));
       const names = await store.readNames({ signal: context.signal });
@@ -141,6 +145,27 @@ export const verifyBackupsJob: JobHandler<"verify-backups"> = {
   undo: null,
 };
 
+/** Unlike a verification, it succeeds if it finds damage, and never clears any, because it sees only a part of each backup. */
+export const scrubBackupsJob: JobHandler<"scrub-backups"> = {
+  run: (context, { vmIds, part, parts }) =>
+    context.backupStores.use(context.task.object.id, async (store) => {
+      const { task, job, view, report } = context;
+      const backups = vmIds.flatMap((id) => listVmBackups(view(), id)).filter(({ storeId }) => storeId === task.object.id);
+      const ids = backups.map(({ id }) => id);
+      const { checkedBytes, damaged } = await store.scrub(ids, { part, parts }, toStoreCall(context, "scrubbing"));
+      const absent = damaged.flatMap(({ backupId, isMissing }) => (isMissing === true ? backupId : []));
+      await reportAbsent(context, store, absent);
+      const present = damaged.filter(({ isMissing }) => isMissing !== true);
+      await reportNewDamage({ nodeId: job.nodeId ?? "", view, report }, task.object.id, present);
+      const row = view().backupStores.get(task.object.id);
+      const method = row !== undefined && isSampled(row) ? " by the server's checksums and a sample" : "";
+      const scope = `${formatCount(ids.length, "backup")}, part ${part + 1} of ${parts}`;
+      context.step("backups scrubbed", `${scope}: checked ${formatBytes(checkedBytes)}${method}, ${present.length} damaged`);
+      return { checkedBytes };
+    }),
+  undo: null,
+};
+
 export const collectGarbageJob: JobHandler<"collect-garbage"> = {
   run: (context) =>
     context.backupStores.use(context.task.object.id, async (store) => {
@@ -154,6 +179,14 @@ export const collectGarbageJob: JobHandler<"collect-garbage"> = {
         return { freedBytes: 0, usedBytes: view().backupStores.get(task.object.id)?.usedBytes ?? 0 };
       }
       const known = listStoredBackups(view(), task.object.id);
+      const { name = "", scannedAtMs } = view().backupStores.get(task.object.id) ?? {};
+      // Only the backups that the cluster knows can show that a listing is incomplete.
+      if (scannedAtMs === undefined && known.length === 0)
+        throw precondition(
+          "store-not-scanned",
+          `backup store ${name} has not been scanned yet`,
+          `first run \`roost backup store scan ${name} --wait\``,
+        );
       if (known.some(({ missing }) => missing === true)) await compareWithIndex(context, store);
       try {
         const knownIds = known.map(({ id }) => id);

@@ -61,7 +61,7 @@ export class BackupStores {
       const { kind } = asRoostError(thrown).fault;
       if (kind === "damaged") await this.#reportDamage(storeId, Promise.resolve([{ backupId, targets: [] }]));
       // An absent manifest may only be out of sight. A failure starts a scan, which finds out.
-      else if (this.#options.view().vmBackups.get(backupId)?.missing !== true) await this.#reportFailure(storeId, thrown);
+      else if (this.#options.view().vmBackups.get(backupId)?.missing !== true) await this.reportFailure(storeId, thrown);
       throw thrown;
     }
   }
@@ -82,7 +82,7 @@ export class BackupStores {
         const error = await disk.lastError();
         if (error !== null && error.message !== reportedMessage && asRoostError(error).fault.kind === "unavailable") {
           reportedMessage = error.message;
-          await this.#reportFailure(storeId, error, { backupId });
+          await this.reportFailure(storeId, error, { backupId });
         }
         return error;
       };
@@ -147,13 +147,13 @@ export class BackupStores {
     try {
       return await this.#open(row, secrets);
     } catch (thrown) {
-      await this.#reportFailure(storeId, thrown);
+      await this.reportFailure(storeId, thrown);
       throw thrown;
     }
   }
 
   /** Otherwise a store that is gone would count as protection until its next scan. Never rejects, like `#reportDamage`. */
-  async #reportFailure(storeId: string, thrown: unknown, reading: { backupId?: string } = {}): Promise<void> {
+  async reportFailure(storeId: string, thrown: unknown, reading: { backupId?: string } = {}): Promise<void> {
     const { nodeId, view, report, log } = this.#options;
     const { failures = {} } = view().backupStores.get(storeId) ?? {};
     if (failures[reading.backupId === undefined ? "read" : "verify-backups"] !== undefined) return;

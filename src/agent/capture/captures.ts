@@ -187,7 +187,9 @@ async function takeInstant(context: CaptureContext, disks: readonly DiskDefiniti
   for (const source of sources) captured.push(await captureAtRest(context, source));
   for (const source of planned) captured.push(await capturePlanned(context, source, pools));
   // A suspended guest still has unwritten data in its saved memory.
-  return { atMs: clock.wallMs(), consistency: vm.memoryImage === undefined ? "stopped" : "crash", disks: captured };
+  if (vm.memoryImage !== undefined)
+    return { atMs: clock.wallMs(), consistency: "crash", freezeError: "the VM is suspended", disks: captured };
+  return { atMs: clock.wallMs(), consistency: "stopped", disks: captured };
 }
 
 async function toCapturedDisk(context: CaptureContext, { bitmap, ...disk }: InstantDisk): Promise<CapturedDisk> {

@@ -41,7 +41,7 @@ export interface Capture {
   /** Wall clock of this node, ms. */
   atMs: number;
   consistency: CopyConsistency;
-  /** Why it is crash-consistent although the guest has an agent. */
+  /** Why it is crash-consistent although the guest has an agent, or is not running. */
   freezeError?: string;
   config: VmConfig;
   /** NVRAM that was never created is left out. A disk that was never created has the content of its image, or zeros. A lost disk is an error. */

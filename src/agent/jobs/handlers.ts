@@ -2,7 +2,7 @@
 import { RoostError } from "../../base/errors.ts";
 import { isWorkerJob, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
 import { performBackupJob } from "../backup/backup-job.ts";
-import { collectGarbageJob, recordNamesJob, scanBackupsJob, verifyBackupsJob } from "../backup/store-jobs.ts";
+import { collectGarbageJob, recordNamesJob, scanBackupsJob, scrubBackupsJob, verifyBackupsJob } from "../backup/store-jobs.ts";
 import { checkDisksJob } from "../volume/check-disks.ts";
 import { copyVolumesJob } from "../volume/copy-volumes.ts";
 import { DEVICE_HANDLERS } from "../network/device-jobs.ts";
@@ -22,6 +22,7 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "scan-backups": scanBackupsJob,
   "record-names": recordNamesJob,
   "copy-backups": copyBackupsJob,
+  "scrub-backups": scrubBackupsJob,
   "verify-backups": verifyBackupsJob,
   "collect-garbage": collectGarbageJob,
   "check-disks": checkDisksJob,

@@ -3,7 +3,7 @@ import { SerialQueue } from "../../base/async/concurrency.ts";
 import { asRoostError, denied, notFound, type RoostError, unavailable } from "../../base/errors.ts";
 import { ignore, settled } from "../../base/failures.ts";
 import type { Store } from "../../cluster/store.ts";
-import type { DiskReplica, ReplicaDisk } from "../../model/replica/replica.ts";
+import { type DiskReplica, getRefreshedPart, type ReplicaDisk } from "../../model/replica/replica.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import type { Volume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
@@ -14,12 +14,15 @@ import { copyIntoFile } from "../volume/new-file.ts";
 import { expectVolume } from "../../model/volume/expected-file.ts";
 import { verifyVolume } from "../../storage/open-volume.ts";
 import { createRecorder, toMeasurements } from "../volume/measure.ts";
+import type { Clock } from "../../base/clock.ts";
+import { getMaxLossMs } from "../../model/vm/max-loss.ts";
 
 export interface ReceiverDeps {
   nodeId: string;
   store: Store;
   pools: () => Promise<Pools>;
   transport: Pick<Tunnels, "connect">;
+  clock: Pick<Clock, "wallMs">;
 }
 
 export interface SyncRequest {
@@ -133,6 +136,9 @@ export class ReplicaReceiver {
   async #stage(peerId: string, { disks, point }: DiskReplica, request: SyncRequest, signal: AbortSignal): Promise<void> {
     const files = await this.#findFiles(disks);
     const number = (point?.number ?? 0) + 1;
+    const { store, clock } = this.#deps;
+    const vm = store.view().vms.get(request.vmId);
+    const refresh = point && vm ? getRefreshedPart(point, clock.wallMs(), getMaxLossMs(vm.definition) ?? 0) : undefined;
     const discardStaged = async (): Promise<void> => {
       for (const { volume, pool, increments } of files)
         await (volume.state === "making" ? pool.delete(volume.file) : increments.discard(volume.file, number));
@@ -156,7 +162,7 @@ export class ReplicaReceiver {
           await increments.stage(
             volume.file,
             number,
-            { address, changedContext: offer.changedContext || null, changedRanges: offer.changes?.ranges },
+            { address, changedContext: offer.changedContext || null, changedRanges: offer.changes?.ranges, refresh },
             { signal },
           );
       }

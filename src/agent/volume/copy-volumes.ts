@@ -17,6 +17,7 @@ import { exportAddress } from "../backup/exports.ts";
 import { fillVolume, readBackupDisk } from "../backup/finish-restore.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
 import { copyIntoFile, type FileWriter, toCreateOptions } from "./new-file.ts";
+import { pickFreezeError } from "../../model/backup/backup.ts";
 
 interface Target extends DiskCopy {
   volume: Volume;
@@ -96,7 +97,7 @@ async function fillTargets(
           if (source !== undefined) await fill(writer, target, source);
           else if (!isNvram({ target: target.from })) throw notFound("disk", target.from);
         }
-        return { consistency: capture.consistency, capturedAtMs: Math.round(capture.atMs) };
+        return { consistency: capture.consistency, ...pickFreezeError(capture), capturedAtMs: Math.round(capture.atMs) };
       });
     case "volumes":
       for (const target of targets) {

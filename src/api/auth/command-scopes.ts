@@ -152,6 +152,8 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "backup.copy": CLUSTER,
   "backup-store.report-failure": CLUSTER,
   "backup-store.reassign": CLUSTER,
+  "backup-store.scrub": CLUSTER,
+  "backup.repair": CLUSTER,
   "state-backup.report": CLUSTER,
   "bench.put": CLUSTER,
   "ca.end": CLUSTER,

@@ -39,6 +39,8 @@ import { findTrashedBackup, listBackupsInTrash, requireTrashedBackup } from "./t
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatList } from "../../base/text/words.ts";
 import { pauseIfSlow } from "../../base/async/time-slicing.ts";
+import { getCheckedAtMs } from "../../model/backup/scrub.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
 
 /** In one warning. */
 const MAX_NAMED = 50;
@@ -67,6 +69,7 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
     foreign: backup.foreign === true,
     clusterId: getClusterId(view, backup),
     verifiedAtMs,
+    checkedAtMs: getCheckedAtMs(backup) ?? 0,
     damagedDisks: damaged ?? [],
     test: backup.test === undefined ? null : { ...pick(backup.test, ["atMs", "passed"]), message: formatText(backup.test.message) },
     usedBy: uses.get(id) ?? [],
@@ -158,6 +161,13 @@ async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRe
   return { choices, warnings };
 }
 
+/** A tenant does not see the stores that are not shared with them, so the error names none. */
+function requireSharedStore(view: View, vdc: string): void {
+  if (view.backupStores.size > 0 || unfiltered(view).backupStores.size === 0) return;
+  const hint = `ask an admin to add ${vdc} to the tenants of a store, with \`roost backup store set STORE --vdcs VDC,...\``;
+  throw invalid("store", `no backup store is shared with vdc ${vdc}`, hint);
+}
+
 function maintainStore(
   action: Command<"backup-store.maintain">["action"],
   { store, requestId }: { store: string; requestId: string },
@@ -182,13 +192,11 @@ export const backupService: ApiHandlers<"BackupService"> = {
   GetBackupChoices: serveRead(getChoices),
 
   async CreateBackup({ vm, store, description, requestId }, context) {
-    const { id: backupId, taskId } = await proposeOnce(context, requestId, (view) => ({
-      type: "backup.create",
-      vmId: findVm(view, vm).id,
-      storeId: chooseStore(view, store).id,
-      backupId: toBackupId(context.newId()),
-      description,
-    }));
+    const { id: backupId, taskId } = await proposeOnce(context, requestId, (view) => {
+      const { id: vmId, definition } = findVm(view, vm);
+      requireSharedStore(view, getVdcName(definition));
+      return { type: "backup.create", vmId, storeId: chooseStore(view, store).id, backupId: toBackupId(context.newId()), description };
+    });
     const { tasks, vms } = context.store.view();
     const source = vms.get(tasks.get(taskId)?.object.id ?? "");
     return { backupId, taskId, warnings: source === undefined ? [] : describeLeftOutDisks(source.definition) };

@@ -9,9 +9,12 @@ import type { JobProgress, Job as JobMessage, Task as TaskMessage } from "../../
 import { resolveNodeNames } from "./convert.ts";
 import { describeTask } from "./task-description.ts";
 import { nodeName } from "../../model/node/name.ts";
+import { findFreezeError } from "../../model/backup/backup.ts";
+import { describeFreezeError, nameCapture } from "../../model/backup/freeze.ts";
 
 export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
   const { waits, summary, advice, followedBy } = describeTask(view, task, nowMs);
+  const freezeError = findFreezeError(task);
   return {
     ...pick(task, ["id", "number", "action", "vdc", "state", "createdAtMs"]),
     objectKind: task.object.kind,
@@ -30,6 +33,7 @@ export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
     waits: waits.map(({ place, ...wait }) => ({ ...wait, queuePosition: place })),
     summary,
     advice,
+    warnings: freezeError === undefined ? [] : [`the ${nameCapture(task)} is ${describeFreezeError(freezeError)}`],
     followedBy,
     parent: task.parentId ?? "",
     uses: (task.uses ?? []).map((use) => ({ ...use })),

@@ -7,7 +7,7 @@
 import { DAY_MS } from "../../base/units.ts";
 import type { VmVerdict } from "../../controllers/ha/verdict.ts";
 import { listPastTicks } from "../../controllers/schedule/cron.ts";
-import { getOrderMs, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
+import { getOrderMs, getOriginalId, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
 import { getBackupVolumeId, isBackedUp, isLeftOutOfBackups, listLeftOutByDefault } from "../../model/backup/contents.ts";
 import { type BackupEvidence, getBackupEvidence } from "../../model/backup/evidence.ts";
 import { type BackupSchedule, canBackUp, listScheduledVms } from "../../model/backup/schedule.ts";
@@ -165,6 +165,7 @@ function checkBackup(subject: Subject): Check {
   if (newest?.atMs !== newestMs) return gap("no-backup", "unreachable", "the store of its newest backup cannot be read");
   const newer = listDisksNotIn(subject, newest).join(", ");
   if (newer !== "") return lacking(`${newer} not in it`, "it has a disk that its newest backup does not contain");
+  if (hasReplacedDisks(subject, newest)) return lacking("disks replaced", "its disks were replaced after its newest backup");
   if (isOverdue) return lacking("overdue", "it has missed a scheduled backup", "backup-overdue");
   if (schedules.length === 0)
     return { ...gap("unscheduled", "no schedule", "no schedule backs it up", ...schedule), restates: ["backup-unscheduled"] };
@@ -177,6 +178,12 @@ function listDisksNotIn({ view, vm }: Subject, { volumeIds }: VmBackup): string[
     (disk) => isBackedUp(disk) && (!isOwnDisk(disk) || findAttachedVolume(view, vm.id, disk)?.state === "ready"),
   );
   return withData.filter((disk) => volumeIds?.includes(getBackupVolumeId(vm.id, disk)) === false).map(({ target }) => target);
+}
+
+/** After a rollback, a swap of disks or a restore of anything else, the backup has other data than the VM, and not only older data. */
+function hasReplacedDisks({ view, vm }: Subject, backup: VmBackup): boolean {
+  const { replacement } = view.vmBackupStatus.get(vm.id) ?? {};
+  return replacement !== undefined && getOrderMs(backup) <= replacement.newestOrderMs && getOriginalId(backup.id) !== replacement.backupId;
 }
 
 function checkRestoreTest(subject: Subject): Check {

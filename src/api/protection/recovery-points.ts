@@ -33,7 +33,7 @@ export function listRecoveryPoints(
       id: row.id,
       atMs: row.capturedAtMs ?? row.createdAtMs,
       kind: row.inTrash === true ? "trash" : "snapshot",
-      description: describe(row.source.id, row.name, snapshot.description),
+      description: describe(row.source.id, row.name, snapshot.description, row.freezeError && describeFreezeError(row.freezeError)),
       state: row.state === "making" ? "creating" : "ready",
       sizeBytes: snapshot.sizeBytes!,
       snapshot,

@@ -88,6 +88,7 @@ export function toSnapshot(context: CallContext, view: View, row: Snapshot): Sna
     sourceDeleted: source === null,
     state: row.inTrash === true ? "trash" : row.state,
     consistency: row.consistency ?? "",
+    freezeError: row.freezeError ?? "",
     expiresAtMs: estimateExpiryMs(view, { kind: "snapshot", id: row.id }),
     expired: row.expiredAtMs !== undefined,
   };

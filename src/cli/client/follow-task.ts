@@ -3,7 +3,7 @@ import { asRoostError, RoostError } from "../../base/errors.ts";
 import { TransferRate } from "../../base/async/transfer-rate.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { colorize, isDryRun, printNote } from "../io.ts";
+import { colorize, isDryRun, printNote, printWarnings } from "../io.ts";
 import type { Session } from "./session.ts";
 import { formatSpeed, formatTaskLine } from "../output/task.ts";
 import { sleep } from "../../base/async/timeout.ts";
@@ -53,6 +53,7 @@ export async function followTask(session: Session, task: { id: string; name: str
       break;
     }
     if (ended === null) break;
+    printWarnings(io, ended.warnings, task.name);
     if (options.onward === true && ended.followedBy !== "") {
       if (ended.error?.code === CHANGE_FAILED) failedChange = ended;
       id = ended.followedBy;

@@ -94,6 +94,7 @@ export function formatTask(io: Io, task: Task__Output): string {
     ["Decision", formatDecision(task)],
   ]);
   if (task.summary !== "") text += `\n${task.summary}\n`;
+  for (const warning of task.warnings) text += `\nWarning: ${warning}\n`;
   text += `\n${jobTable(io, task)}`;
   const subtasks = task.subtasks.map(({ id, action, vm, state, error }) => [id, action, vm, colorTaskState(io, state), error]);
   if (subtasks.length > 0) text += `\n${formatTable(["TASK", "ACTION", "VM", "STATE", "NOTE"], subtasks)}`;

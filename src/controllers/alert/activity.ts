@@ -7,6 +7,7 @@ import type { Event } from "../../state/outcome.ts";
 import type { State } from "../../state/state.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
 import { isRecordVisible, type VdcStamp } from "../../model/access/vdc-identity.ts";
+import { getBackupParams } from "../../model/task/worker-jobs.ts";
 
 const MAX_AFFECTED = 100;
 
@@ -53,7 +54,7 @@ export function readActivity(state: State, range: TimeRange, vdcs: ReadonlySet<s
 }
 
 export function countActivity({ events, tasks, skipped }: Activity): ActivityCount__Output[] {
-  const backups = tasks.filter(({ action }) => action === "backup");
+  const backups = tasks.filter((task) => task.action === "backup" && getBackupParams(task)?.isRepair !== true);
   const unfinished = backups.filter(({ state }) => state !== "done").map(({ object }) => object.name);
   const missed = [...unfinished, ...skipped.flatMap(({ names }) => names)];
   const due = skipped.reduce((sum, { count }) => sum + count, backups.length);

@@ -1,5 +1,5 @@
 /** Turns the configuration in a backup into one that this cluster accepts. Anyone who can write to the store controls the manifest. */
-import { damaged, denied, invalid, precondition, RoostError } from "../../base/errors.ts";
+import { damaged, denied, invalid, precondition, RoostError, type Violation } from "../../base/errors.ts";
 import { serviceDefinition } from "../../base/rpc/rpc.ts";
 import { validateSchema } from "../../base/schema.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
@@ -39,6 +39,7 @@ import { deriveDefinition, describeWithheld } from "../../model/vm/inheritance.t
 import { isPrivateFile } from "../../model/volume/owners.ts";
 import { listSources } from "../../model/volume/sources.ts";
 import { isKnownToExist } from "../../model/volume/users.ts";
+import { repairDefinition } from "../../model/backup/repair-definition.ts";
 
 export interface ConfigRequest {
   /** With what a tenant's view leaves out. Addresses and identities must be unique in the whole cluster. */
@@ -80,7 +81,8 @@ export function adaptConfig(view: View, request: ConfigRequest): { content: Rest
   const { layout } = manifest.config;
   const hardware = adapter.adaptHardware();
   const machine = planMachine(manifest, manifest.config.definition, hardware !== undefined);
-  const definition = adapter.adaptDefinition(edit(machine.definition));
+  const adapted = adapter.adaptDefinition(edit(machine.definition));
+  const { definition, warnings: repairs } = repairDefinition(adapted, (one) => listViolations(one, request));
   const instanceId = adapter.chooseInstanceId();
   const config: VmConfig = {
     ...(instanceId !== undefined && { instanceId }),
@@ -90,7 +92,7 @@ export function adaptConfig(view: View, request: ConfigRequest): { content: Rest
   };
   const kept = adapter.keptDisks.map(({ target }) => target);
   const disks = machine.disks.filter((disk) => !adapter.isKept(disk)).map((disk) => pick(disk, ["target", "volumeId", "sizeBytes"]));
-  const warnings = [...adapter.warnings, ...(request.isDiskList === true ? [] : machine.warnings)];
+  const warnings = [...adapter.warnings, ...(request.isDiskList === true ? [] : [...machine.warnings, ...repairs])];
   return { content: { config, disks, ...(kept.length > 0 && { kept }) }, warnings };
 }
 
@@ -100,6 +102,11 @@ export function validateStoredDefinition(definition: VmDefinition, context: Omit
   const sent = method.requestSerialize({ definitions: [toDefinition(definition, true)] });
   const [received] = (method.requestDeserialize(sent) as { definitions: [ReceivedDefinition] }).definitions;
   return validateDefinition(received, { ...context, arch: definition.arch });
+}
+
+function listViolations(definition: VmDefinition, { vmId, isDiskList = false }: ConfigRequest): Violation[] {
+  const checked = validateStoredDefinition(definition, { vmId, isDiskList });
+  return checked.ok ? [] : checked.violations;
 }
 
 function requireValid(definition: VmDefinition, { backup, vmId, isDiskList = false }: ConfigRequest): VmDefinition {

@@ -56,7 +56,7 @@ export function createRestoreController({ store, readManifest, newId, clock, log
 
       const tests = [...view.vms.values()].flatMap(({ restoreTest }) => restoreTest ?? []);
       const open = tests.filter(({ taskId }) => !FINISHED_STATES.has(view.tasks.get(taskId)?.state ?? "done"));
-      for (const { backupId, taskId } of open.filter(({ deadlineMs }) => nowMs > deadlineMs))
+      for (const { backupId, taskId } of open.filter((test) => nowMs > test.deadlineMs && nowMs > extendDeadline(view, test, nowMs)))
         await propose({ type: "restore.fail-test", backupId, taskId, message: describeStuckTest(view, taskId) });
 
       for (const id of tried.keys()) if (!view.vmBackups.has(id)) tried.delete(id);
@@ -84,6 +84,17 @@ function listRestoringVms({ volumes, vms }: View): Set<string> {
     if (vm !== undefined && vm.restoreTest === undefined && !vm.desired.deleted) ids.add(vm.id);
   }
   return ids;
+}
+
+/** Outside `dir` pools, the disks are first copied in full. That has a timeout of its own, and the test's time begins when it has ended. */
+function extendDeadline({ tasks, nodes }: View, { taskId, deadlineMs }: { taskId: string; deadlineMs: number }, nowMs: number): number {
+  const test = tasks.get(taskId)!;
+  const copy = [...tasks.values()].find(({ action, object }) => action === "restore" && object.id === test.object.id);
+  const isCopying = copy?.jobs.some(
+    ({ state, nodeId }) => state === "sent" && nodes.has(nodeId ?? "") && isResponsive(nodes.get(nodeId!)!),
+  );
+  const copiedAtMs = isCopying === true ? nowMs : (copy?.endedAtMs ?? test.createdAtMs);
+  return deadlineMs + copiedAtMs - test.createdAtMs;
 }
 
 /** Such a test ends only at its deadline, and must not hold up the others until then. */

@@ -1,14 +1,16 @@
-/** Keeps the index of each backup store current, finishes deletions, starts scheduled copies, and moves a store's tasks off failed nodes. */
+/** Keeps the index of each backup store current, finishes deletions, starts copies, repairs and scrubs, and moves a store's tasks off failed nodes. */
 import type { Clock } from "../../base/clock.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
-import { type BackupStoreRow, hasSeenStore, listTakeoverNodes, listTaskNodes } from "../../model/backup/store.ts";
+import { type BackupStoreRow, hasSeenStore, isStoreReadable, listTakeoverNodes, listTaskNodes } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
 import { findInStoreTrash, MAX_BATCH } from "../../model/backup/backup.ts";
 import { listUncopied } from "../../model/backup/retention.ts";
 import type { Command } from "../../state/commands.ts";
 import { createCalendar } from "../schedule/cron.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
+import { planScrub } from "../../model/backup/scrub.ts";
+import { RepairPlanner } from "./repairs.ts";
 
 const ACTOR = "backup-store";
 /** Finds what other clusters wrote, and backups whose result was lost together with their VM. */
@@ -19,20 +21,28 @@ const COLLECT_INTERVAL_MS = 7 * 86_400_000;
 const BUSY_COLLECT_INTERVAL_MS = 3_600_000;
 /** After a task that failed or was cancelled. */
 const RETRY_MS = 900_000;
-/** Looking for backups to copy reads the whole index. */
-const COPY_CHECK_MS = 60_000;
+/** Looking for backups to copy, repair or scrub reads the whole index. */
+const INDEX_CHECK_MS = 60_000;
+/** After a scrub, the store rests this many times as long as that took. */
+const SCRUB_REST_FACTOR = 3;
 
-export function createBackupStoreController(store: Store, { clock }: { clock: Clock }): Controller<BackupStoreRow> {
+export function createBackupStoreController(
+  store: Store,
+  { clock, newId }: { clock: Clock; newId: () => string },
+): Controller<BackupStoreRow> {
   const checkedAtMs = new Map<string, number>();
+  const repairs = new RepairPlanner(newId);
   const findDueCommand = (view: View, row: BackupStoreRow, nowMs: number): Command | null => {
     const isRecent = (atMs: number | undefined, withinMs: number): boolean => atMs !== undefined && Math.abs(nowMs - atMs) < withinMs;
     if (isRecent(row.abortedAtMs, RETRY_MS)) return null;
     const action = findDueAction(view, row, nowMs);
     const maintenance = action && ({ type: "backup-store.maintain", storeId: row.id, action } as const);
     // Maintenance that keeps failing must not hold up the copies.
-    if ((action !== null && row.failures?.[action] === undefined) || isRecent(checkedAtMs.get(row.id), COPY_CHECK_MS)) return maintenance;
+    if ((action !== null && row.failures?.[action] === undefined) || isRecent(checkedAtMs.get(row.id), INDEX_CHECK_MS)) return maintenance;
     checkedAtMs.set(row.id, nowMs);
-    return findDueCopy(view, row) ?? maintenance;
+    return (
+      findDueCopy(view, row) ?? repairs.takeNext(view, row, nowMs) ?? findDueScrub(view, row, nowMs, maintenance !== null) ?? maintenance
+    );
   };
   return {
     name: "backup-stores",
@@ -62,12 +72,24 @@ function findDueAction(view: View, row: BackupStoreRow, nowMs: number): Command<
   // This comes last, because it fails in a full store until a collection has freed space.
   const otherwise = row.namesChangedRevision === undefined ? null : "record-names";
   if (view.backupsPurging.has(row.id)) {
-    const isBusy = [...view.slots.keys()].some((key) => `${key}/`.startsWith(`backup/${row.name}/`));
-    return isBusy && sinceCollectionMs < BUSY_COLLECT_INTERVAL_MS ? otherwise : "collect-garbage";
+    return isBusy(view, row) && sinceCollectionMs < BUSY_COLLECT_INTERVAL_MS ? otherwise : "collect-garbage";
   }
   // Without a known backup, nothing would show that a listing of the store is wrong.
   const mayCollect = view.vmBackupsByStore.has(row.id) && mayDelete(view.cluster, "unreferenced chunks");
   return mayCollect && sinceCollectionMs >= COLLECT_INTERVAL_MS ? "collect-garbage" : otherwise;
+}
+
+function isBusy({ slots }: View, { name }: BackupStoreRow): boolean {
+  return slots.keys().some((key) => `${key}/`.startsWith(`backup/${name}/`));
+}
+
+/** A scrub gives way to backups and to other maintenance, until it is urgent. */
+function findDueScrub(view: View, row: BackupStoreRow, nowMs: number, hasOtherWork: boolean): Command | null {
+  const due = isStoreReadable(view, row.id) ? planScrub(view, row, nowMs) : null;
+  if (due === null) return null;
+  const { atMs = 0, durationMs = 0 } = row.lastScrub ?? {};
+  const mustWait = hasOtherWork || isBusy(view, row) || Math.abs(nowMs - atMs) < SCRUB_REST_FACTOR * durationMs;
+  return mustWait && !due.isUrgent ? null : { type: "backup-store.scrub", storeId: row.id, ...due.plan };
 }
 
 /** Serves the schedule that has waited longest. */

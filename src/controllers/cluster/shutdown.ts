@@ -14,6 +14,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { isStopRefused } from "../../model/volume/data-loss.ts";
 import { listOpenTasks } from "../../model/task/conflicts.ts";
+import { needsSync } from "../../model/replica/replica.ts";
 
 /** How long the hosts that boot first wait for the others. Otherwise all VMs would start on the first hosts. */
 export const BOOT_WAIT_MS = 5 * 60_000;
@@ -49,7 +50,8 @@ export function createShutdownController(store: Store, { clock, log, nodeId }: {
     const left = active.filter((vm) => !isStopRefused(vm, clock.wallMs()) && !isPowerOffFailing(view, vm));
     const last = left.at(-1);
     if (last === undefined) {
-      if (active.length === 0) await propose({ type: "cluster.off" });
+      if (active.length > 0 || (isSyncing(view) && lastedMs("sync") < limitMs)) return;
+      await propose({ type: "cluster.off" });
       return;
     }
     const { priority } = last.definition.ha;
@@ -106,6 +108,17 @@ export function createShutdownController(store: Store, { clock, log, nodeId }: {
       else await start(view, shutdown);
     },
   };
+}
+
+/** True if a disk replica lacks its VM's last writes, and can still get them. A host may not come back, and its VMs would then lose those. */
+function isSyncing({ diskReplicas, vms, nodes }: View): boolean {
+  const isUp = (id: string | null | undefined): boolean => [nodes.get(id ?? "")].some((node) => node !== undefined && isResponsive(node));
+  return diskReplicas
+    .values()
+    .some(
+      (replica) =>
+        needsSync(replica) && replica.sourceLost === undefined && isUp(replica.nodeId) && isUp(vms.get(replica.vmId)?.homeNodeId),
+    );
 }
 
 /** For example, because its pool hangs, and the node cannot tell whether QEMU holds an only copy. */

@@ -82,6 +82,7 @@ import { listAttachedVolumes } from "../../model/volume/volume.ts";
 import { logFailure } from "../../base/failures.ts";
 import { growDiskInUse, locateCopy } from "../../agent/vm/disks/open-disk.ts";
 import { vmOwner } from "../../model/volume/names.ts";
+import { createStoreProbe } from "../../agent/backup/probe.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -224,6 +225,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     controllers.start({ name: "overlay-collector", startsAfter: agent.ready, reconcile: () => overlays.recordEndedRuns() });
     captures.start(controllers);
     controllers.start(health.storeMonitor);
+    controllers.start(createStoreProbe({ nodeId: context.identity.nodeId, store, stores: copying.backupStores, clock: context.clock }));
     replication.replicator.start(controllers);
   }
 

@@ -116,7 +116,7 @@ export function createLeaderControllers(context: PartContext, deps: LeaderDeps):
     clouds,
     autoscaling.createAutoscaler(clouds),
     createTrashController(store, { clock }),
-    createBackupStoreController(store, { clock }),
+    createBackupStoreController(store, { clock, newId }),
     createImageController(store, { clock, newId }),
     createFencingController({ nodeId, store, source: store, clock, log }),
     createAlertController({

@@ -6,7 +6,8 @@ import type { Text } from "../messages/message.ts";
 import { indexBackupUsers } from "./dependencies.ts";
 import type { View } from "../view.ts";
 import { isValidName } from "../vm/validator.ts";
-import { backupSummaryFields } from "../task/worker-jobs.ts";
+import type { Task } from "../task/task.ts";
+import { backupSummaryFields, getJobResult } from "../task/worker-jobs.ts";
 import type { CanaryMark } from "../self-test/canaries.ts";
 
 /** What the index takes from a manifest. */
@@ -52,7 +53,10 @@ export interface VmBackup extends Omit<IndexEntry, "wasDeleted">, CanaryMark {
   formerName?: string;
   /** When the VM was last known to have `vmName`, if its store needs a record to tell that. */
   namedAtMs?: number;
+  /** When all of its data was last read. */
   verifiedAtMs?: number;
+  /** All of its data has been written or checked since then (./scrub.ts). Before `atMs` if it relies on the check of an earlier backup. */
+  checkedAtMs?: number;
   /** The targets of the disks that have damaged or missing chunks. Empty if the manifest itself cannot be read. */
   damaged?: string[];
   /** The latest restore test. */
@@ -106,6 +110,11 @@ export interface VmBackupStatus {
   failedTest?: TestResult;
   /** The newest backup that has passed. Once it is deleted it proves nothing, but the failures before it stay mended. */
   passedTest?: TestResult;
+  /**
+   * Its disks were replaced when its newest backup had this rank (`getOrderMs`), so only later ones have their data. `backupId`: or this one, from
+   * which they were restored.
+   */
+  replacement?: { newestOrderMs: number; backupId?: string };
   /** The failed backups that no successful one has followed, by store id. */
   failures?: Record<string, { atMs: number; taskId: string; message: Text }>;
 }
@@ -176,6 +185,12 @@ export function pickVolumeIds({ volumeIds }: { volumeIds?: readonly string[] | u
 /** The text comes from a guest, so it is shortened and made printable. */
 export function pickFreezeError({ freezeError }: { freezeError?: string | undefined }): Pick<BackupSummary, "freezeError"> {
   return freezeError === undefined ? {} : { freezeError: sanitize(freezeError).slice(0, MAX_DESCRIPTION_LENGTH).toWellFormed() };
+}
+
+/** Why the backup, snapshot or other copy that a task has created is only crash-consistent, although that could have been avoided. */
+export function findFreezeError(task: Task): string | undefined {
+  if (task.state !== "done") return undefined;
+  return pickFreezeError({ ...getJobResult(task, "perform-backup"), ...getJobResult(task, "copy-volumes") }).freezeError;
 }
 
 /** Short enough to type. Its 48 bits come from the random start of a version 4 UUID. */

@@ -47,10 +47,10 @@ export function getBackupTimes(view: View, vmId: string): { backupAtMs: number |
 }
 
 /** For a hint. With several stores the command needs one, preferably that of the VM's newest backup. */
-export function formatBackupCommand(view: View, vm: { id: string; name: string }): string {
+export function formatBackupCommand(view: View, vm: { id: string; name: string }, storeId?: string): string {
   const command = `roost backup create ${vm.name}`;
   if (view.backupStores.size < 2) return command;
-  const used = view.backupStores.get(listVmBackups(view, vm.id)[0]?.storeId ?? "");
+  const used = view.backupStores.get(storeId ?? listVmBackups(view, vm.id)[0]?.storeId ?? "");
   const [first] = Array.from(view.backupStores.values(), ({ name }) => name).toSorted();
   return `${command} --store ${used?.name ?? first}`;
 }

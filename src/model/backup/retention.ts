@@ -4,6 +4,7 @@ import { type BackupScheduleSpec, isScheduledBy, listTiers, type Retention } fro
 import type { View } from "../view.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { isStoreReadable } from "./store.ts";
+import { isChecked } from "./scrub.ts";
 
 /** A calendar day. `number` counts days from 1970-01-01, and `month` counts months from the year 0. */
 export interface LocalDay {
@@ -74,8 +75,20 @@ export function listExpiredInTiers(
 ): VmBackup[] {
   return listTiers(schedule).flatMap((tier) => {
     const own = backups.filter((backup) => isScheduledBy(backup, tier));
-    return listExpired(inheritFailedTests(own, backups), tier.keep, toDay).map(({ row }) => row);
+    const proven = listLastProven(own);
+    return listExpired(inheritFailedTests(own, backups), tier.keep, toDay).flatMap(({ row }) => (proven.includes(row) ? [] : row));
   });
+}
+
+/**
+ * What retention keeps whatever its rules say: the newest backup that has passed a restore test, and the newest whose data has been checked.
+ * @param backups of one VM in one store
+ */
+export function listLastProven(backups: readonly VmBackup[]): VmBackup[] {
+  const intact = backups.filter(isIntact).toSorted(compareBackups);
+  const tested = intact.find(({ test }) => test?.passed === true);
+  const checked = intact.find((backup) => isChecked(backup) && backup.test?.passed !== false);
+  return [tested, checked].filter((backup) => backup !== undefined);
 }
 
 /** The row of a copy that a scan has found does not have its original's failure. */

@@ -17,7 +17,17 @@ export type StoreAddress =
   | { kind: "s3"; endpoint: string; region: string; bucket: string; prefix: string; accessKeyId: string; lockMs?: number };
 
 /** The actions of a store's own tasks. Each has one job of the same name. */
-export type StoreAction = "scan-backups" | "verify-backups" | "collect-garbage" | "copy-backups" | "record-names";
+export type StoreAction = "scan-backups" | "verify-backups" | "scrub-backups" | "collect-garbage" | "copy-backups" | "record-names";
+
+/** The chunks whose hashes leave the remainder `part` when they are divided by `parts`. */
+export interface ScrubSlice {
+  part: number;
+  parts: number;
+}
+
+export interface ScrubPlan extends ScrubSlice {
+  vmIds: string[];
+}
 
 export interface StoreSecrets {
   /** The encryption key. */
@@ -53,7 +63,11 @@ export interface BackupStoreRow extends BackupStoreSpec {
   freeHistory?: { atMs: number; freeBytes: number }[];
   /** Present until the store has recorded the names that its VMs had at this revision (./names.ts). */
   namesChangedRevision?: number;
-  /** When a scan, copy or garbage collection last failed or was cancelled. */
+  /** The next part of a scrub that takes several, and when its first part began. */
+  scrubCursor?: ScrubPlan & { startedAtMs: number };
+  /** When the last scrub ended, and how long it took. */
+  lastScrub?: { atMs: number; durationMs: number };
+  /** When a scan, scrub, copy or garbage collection last failed or was cancelled. */
   abortedAtMs?: number;
   failures?: StoreFailures;
   createdAtMs: number;
@@ -74,7 +88,7 @@ export interface StoreFailure {
 
 /** In the same order on every replica, and the most basic first. */
 export function listStoreFailures({ failures = {} }: BackupStoreRow): (StoreFailure & { action: keyof StoreFailures })[] {
-  const actions = ["scan-backups", "verify-backups", "collect-garbage", "copy-backups", "record-names", "read"] as const;
+  const actions = ["scan-backups", "verify-backups", "scrub-backups", "collect-garbage", "copy-backups", "record-names", "read"] as const;
   return actions.flatMap((action) => (failures[action] === undefined ? [] : { ...failures[action], action }));
 }
 

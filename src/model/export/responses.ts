@@ -36,7 +36,7 @@ const TASK_ERROR = { code: KEEP, ...sentences("message", "hint") };
 
 const TASK = {
   ...keep("id", "action", "objectKind", "objectId", "objectName", "vdc", "state", "actor", "targetNode", "cancelledBy", "followedBy"),
-  ...sentences("cause", "summary", "advice"),
+  ...sentences("cause", "summary", "advice", "warnings"),
   parent: KEEP,
   error: TASK_ERROR,
   jobs: {

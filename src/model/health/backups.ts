@@ -13,6 +13,8 @@ import { formatText } from "../messages/format.ts";
 import { restoreFindings } from "./restores.ts";
 import { type Finding, toScope, findingSubject } from "./finding.ts";
 import type { Problem } from "./alert.ts";
+import { listUnchecked, MAX_UNCHECKED_MS } from "../backup/scrub.ts";
+import { formatBackupCommand } from "../backup/evidence.ts";
 
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
@@ -36,6 +38,7 @@ export function backupFindings(view: View, nowMs: number, listPastTicks: ListPas
     ...stores.flatMap((store) => damageFindings(view, store)),
     ...stores.flatMap((store) => missingFindings(view, store)),
     ...stores.flatMap((store) => futureFindings(view, store, nowMs)),
+    ...stores.flatMap((store) => uncheckedFindings(view, store, nowMs)),
     ...storeFindings(view),
     ...stores.flatMap((store) => spaceFindings(store, nowMs)),
     ...stores.flatMap(versioningFindings),
@@ -98,12 +101,24 @@ function suggestExemption(vms: readonly Vm[]): string {
   return `label it, as in \`roost vm set ${name} --label backup=none\``;
 }
 
+function suggestFirstBackup(view: View, vms: readonly Vm[]): string {
+  if (view.backupStores.size === 0) return "add a store with `roost backup store create`; see `roost docs backups`";
+  const schedules = sortedRows(view.backupSchedules).filter(({ paused }) => paused !== true);
+  const scheduled = new Set(schedules.flatMap((schedule) => listScheduledVms(view, schedule)));
+  const others = vms.filter((vm) => !scheduled.has(vm));
+  if (others.length > 0) {
+    const which = others.length < vms.length ? ` for ${formatVms(others)}` : "";
+    return `create a schedule${which} with \`roost backup schedule create\`; if a VM needs no backup, ${suggestExemption(others)}`;
+  }
+  const [first] = vms.toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+  const schedule = schedules.find((one) => listScheduledVms(view, one).includes(first!))!;
+  const command = formatBackupCommand(view, { id: first!.id, name: first!.definition.name }, schedule.storeId);
+  return `wait for the next run of schedule ${schedule.name}, or back up now, as in \`${command}\``;
+}
+
 function noBackupFindings(view: View, vms: readonly Vm[]): Finding[] {
   if (vms.length === 0) return [];
-  const todo =
-    view.backupStores.size === 0
-      ? "add a store with `roost backup store create`; see `roost docs backups`"
-      : `create a schedule with \`roost backup schedule create\`; if a VM needs no backup, ${suggestExemption(vms)}`;
+  const todo = suggestFirstBackup(view, vms);
   return [
     {
       code: "no-backup",
@@ -204,7 +219,7 @@ function damageFindings(view: View, store: BackupStoreRow): Finding[] {
   if (damaged.length === 0) return [];
   const what = `${formatBackups(view, damaged)} cannot be restored in full`;
   const repair =
-    "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself for its second store; otherwise back up the VMs again, which repairs the data that they still have";
+    "list them with `roost backup list --damaged`; roost repairs what a copy in another store or the VM itself still has; if a VM's newest backup stays damaged, back it up again";
   const todo = `${repair}; delete the backups that stay damaged, as in ${formatDeletion(view, damaged.toSorted(compareBackups).at(-1)!)}`;
   const scope = { vmIds: damaged.map(({ vmId }) => vmId) };
   return [
@@ -219,6 +234,25 @@ function missingFindings(view: View, { id, name }: BackupStoreRow): Finding[] {
   const todo = `check the store's storage, and run \`roost backup store scan ${name}\`; if they are lost, give them up with \`roost backup delete --missing --store ${name}\``;
   const scope = { vmIds: missing.map(({ vmId }) => vmId) };
   return [{ code: "backup-missing", severity: "error", where: "cluster", ...findingSubject("backup-store", name), what, do: todo, scope }];
+}
+
+function uncheckedFindings(view: View, store: BackupStoreRow, nowMs: number): Finding[] {
+  const unchecked = listUnchecked(view, store, nowMs);
+  if (unchecked.length === 0) return [];
+  const what = `the data of ${formatBackups(view, unchecked)} has not been checked for ${MAX_UNCHECKED_MS / DAY_MS} days`;
+  const todo = `roost is catching up, unless \`roost backup store show ${store.name}\` reports a problem; to check all data now, run \`roost backup verify --all --store ${store.name}\``;
+  const scope = { vmIds: unchecked.map(({ vmId }) => vmId) };
+  return [
+    {
+      code: "backup-unchecked",
+      severity: "warning",
+      where: "cluster",
+      ...findingSubject("backup-store", store.name),
+      what,
+      do: todo,
+      scope,
+    },
+  ];
 }
 
 function futureFindings(view: View, store: BackupStoreRow, nowMs: number): Finding[] {
@@ -241,6 +275,7 @@ const RETRY_COMMANDS: Readonly<Record<keyof StoreFailures, string>> = {
   "record-names": "store scan",
   "collect-garbage": "store gc",
   "verify-backups": "verify --all --store",
+  "scrub-backups": "verify --all --store",
 };
 
 function storeFindings(view: View): Finding[] {

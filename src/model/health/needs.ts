@@ -18,6 +18,7 @@ export const NEEDS: Readonly<Record<ProblemCode, readonly Source[]>> = {
   "backup-store-filling": ["resource"],
   "backup-store-versioned": ["resource"],
   "backup-test": STATE,
+  "backup-unchecked": STATE,
   "backup-unscheduled": STATE,
   "bridge-netfilter": STATE,
   "broken-bitmap": ["node", "hypervisor"],

@@ -34,6 +34,7 @@ const TITLES = {
   "bridge-netfilter": ({ where }) => `br_netfilter slows down the traffic of VMs on ${where}`,
   "broken-bitmap": ({ name }) => `Change tracking of VM ${name} is broken`,
   "stale-snapshots": ({ name }) => `Pool ${name} has snapshots of deleted backups`,
+  "backup-unchecked": ({ subject }) => `${capitalize(subject)} has not been verified`,
   "backup-unscheduled": () => "VMs are no longer being backed up",
   "schedule-failed": ({ subject }) => `The last run of ${subject} did not succeed`,
   "backup-test": () => "Restore tests have failed",

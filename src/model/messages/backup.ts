@@ -8,8 +8,11 @@ export const BACKUP_MESSAGES = {
   "after-deleted-backups": () => "deleted backups",
   "backup-added": (v: { addedBytes: number; store: string }) => `added ${formatBytes(v.addedBytes)} to store ${v.store}`,
   "backup-copied": (v: { addedBytes: number; store: string }) => `copied to store ${v.store}, adding ${formatBytes(v.addedBytes)}`,
-  "backup-not-frozen": (v: { why: string }) => `the backup is ${describeFreezeError(v.why)}`,
-  "after-possible-repair": () => "a new backup may have repaired damage",
+  "backup-not-frozen": (v: { why: string; what?: string }) => `the ${v.what ?? "backup"} is ${describeFreezeError(v.why)}`,
+  "after-possible-repair": () => "damage may have been repaired",
+  "to-repair-backups": () => "repair of damaged backups",
+  "backup-chunks-repaired": (v: { count: number; store: string }) =>
+    `replaced ${formatCount(v.count, "damaged chunk")} in store ${v.store}; check that store's disks`,
   "backup-run-started": (v: { kind: string }) => `started a ${v.kind} run`,
   "backups-expired": (v: { count: number; backups: string }) => `${formatCount(v.count, "backup")} expired: ${v.backups}`,
   "routine-maintenance": () => "routine maintenance",

@@ -43,6 +43,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "backup-store-filling": backups("store filling up"),
   "backup-store-versioned": HARMLESS,
   "backup-test": { aspect: "test", label: "failed" },
+  "backup-unchecked": backups("not verified"),
   "backup-unscheduled": backups("no schedule"),
   "bridge-netfilter": NOT_DATA,
   "broken-bitmap": HARMLESS,

@@ -1,7 +1,7 @@
 /** Disk replicas: copies of a VM's local disks on a second node, which lag behind by a bounded time (docs/design/volumes.md). Pure. */
 import { isMovingHome } from "../cloud/cloud.ts";
 import { formatList } from "../../base/text/words.ts";
-import { formatDuration, formatDurationExact } from "../../base/units.ts";
+import { DAY_MS, formatDuration, formatDurationExact } from "../../base/units.ts";
 import { isResponsive } from "../node/node.ts";
 import { checkPlacement, findLocalPool, getSettings, type PlacementOptions } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
@@ -15,6 +15,8 @@ import { hasRunSinceStop } from "../vm/lifecycle.ts";
 
 /** The series of a replica's checkpoints, and the start of their names. */
 export const REPLICA_SERIES = "replica";
+
+const REFRESH_PERIOD_MS = 28 * DAY_MS;
 
 /** One disk, or the UEFI or TPM state. */
 export interface ReplicaDisk {
@@ -75,6 +77,15 @@ export function computeLossMs({ point, stoppedAtMs }: DiskReplica, nowMs: number
 /** True if the last sync is dated in the future, so that the clocks cannot tell whether the replica is within `maxLossMs`. */
 export function isAgeUnknown({ point, stoppedAtMs }: DiskReplica, nowMs: number, maxLossMs: number): boolean {
   return point !== null && point.isCurrent !== true && point.atMs - (stoppedAtMs ?? nowMs) > maxLossMs;
+}
+
+/**
+ * The part of each disk that a sync copies although it has not changed, as fractions of its size. It advances with the time, so that damage in a
+ * replica is overwritten within `REFRESH_PERIOD_MS`. A sync after a long pause does not catch up, because it would make the replica late.
+ */
+export function getRefreshedPart({ atMs }: RecoveryPoint, nowMs: number, maxLossMs: number): { from: number; to: number } {
+  const from = (atMs % REFRESH_PERIOD_MS) / REFRESH_PERIOD_MS;
+  return { from, to: from + Math.max(0, Math.min(nowMs - atMs, maxLossMs)) / REFRESH_PERIOD_MS };
 }
 
 export function isSameSource(a: Omit<ReplicaDisk, "volumeId">, b: Omit<ReplicaDisk, "volumeId">): boolean {

@@ -72,7 +72,7 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
       type: "text",
       isCron: true,
       label: "Verify schedule",
-      help: "when to verify the backups, as a cron expression",
+      help: "when to read all of the backups, besides the store's own checks, as a cron expression",
       example: "0 6 * * sun",
     },
     testCron: {
@@ -110,7 +110,7 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
   details: ({ verifyCron, testCron, lastError, ...schedule }) => [
     ["Problem", lastError],
     ["Keeps copies", schedule.copyTo && formatRetention(schedule, "copyKeep")],
-    ["Verify", verifyCron || "never"],
+    ["Verify", verifyCron || "automatic"],
     ["Restore test", testCron || "never"],
   ],
   example: 'nightly --cron "0 2 * * *" --all --keep-daily 7 --keep-weekly 4 --keep-monthly 6',
@@ -192,8 +192,6 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
     ...(schedule.copyTo !== "" && formatRetention(schedule, "copyKeep") === "all"
       ? ["no retention is set for copies, so all are kept"]
       : []),
-    // An incremental backup takes the unchanged data in the store on trust.
-    ...(schedule.verifyCron === "" ? ["no verify schedule is set, so damage in the store may go unnoticed until a restore"] : []),
   ],
   validate: ({ storeId, vmIds, match, keep, copy }, view) => [
     ...(view.backupStores.has(storeId) ? [] : [{ field: "store", message: "the backup store no longer exists" }]),

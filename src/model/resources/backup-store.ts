@@ -6,7 +6,7 @@ import { DAY_MS, formatBytes, formatDurationExact } from "../../base/units.ts";
 import { formatText } from "../messages/format.ts";
 import { msg } from "../messages/message.ts";
 import type { BackupStore__Output } from "../../gen/roost/v1/backup.ts";
-import { indexBackupUses } from "../backup/backup.ts";
+import { indexBackupUses, isIntact, listLiveBackups } from "../backup/backup.ts";
 import {
   type BackupStoreRow,
   type BackupStoreSpec,
@@ -30,6 +30,7 @@ import { listTiers } from "../backup/schedule.ts";
 import { validateExport } from "../pool/nfs.ts";
 import { isCanary } from "../self-test/canaries.ts";
 import { listBackupDependencies } from "../backup/dependencies.ts";
+import { findStoreCheckedAtMs, isSampled } from "../backup/scrub.ts";
 
 const DEFAULT_REGION = "us-east-1";
 /** Apart from the mount points of pools, which may have the same names. */
@@ -99,6 +100,8 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
     { label: "Full in", cell: ({ fullAtMs }, { nowMs }) => (fullAtMs === 0 ? "" : formatDaysLeft(fullAtMs - nowMs)) },
     { label: "Tenants", cell: ({ vdcs }) => vdcs.join(","), wide: true },
     { label: "Scanned", cell: ({ scannedAtMs }, time) => (scannedAtMs === 0 ? "never" : time.format(scannedAtMs)), wide: true },
+    { label: "Checked", cell: ({ checkedAtMs }, time) => (checkedAtMs === 0 ? "" : time.format(checkedAtMs)), wide: true },
+    { label: "Checked by", cell: ({ checkMethod }) => checkMethod, wide: true },
     { label: "Problem", cell: ({ problems }) => problems.join("; ") },
   ],
   example: "nas --path /mnt/backups --encrypt",
@@ -144,8 +147,10 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       freeBytes: findFreeBytes(view, store) ?? -1,
       fullAtMs: forecastFull(store) ?? 0,
       scannedAtMs,
+      checkedAtMs: findStoreCheckedAtMs(view, store) ?? 0,
+      checkMethod: isSampled(store) ? "server checksums and a sample" : "reading all data",
       keepsDeletedData: store.keepsDeletedData === true,
-      problems: listStoreProblems(view, store),
+      problems: [...listStoreProblems(view, store), ...describeLostBackups(view, store)],
     };
     return {
       id,
@@ -275,6 +280,15 @@ function validateLock(lockMs: number, beforeMs: number): Violation[] {
 function overlaps(a: string | undefined, b: string | undefined): boolean {
   if (a === undefined || b === undefined) return false;
   return `${a}/`.startsWith(`${b}/`) || `${b}/`.startsWith(`${a}/`);
+}
+
+/** These have findings of their own. */
+function describeLostBackups(view: View, { id }: BackupStoreRow): string[] {
+  const byState = Map.groupBy(
+    listLiveBackups(view, id).filter((backup) => !isIntact(backup)),
+    ({ missing }) => (missing === true ? "missing" : "damaged"),
+  );
+  return Array.from(byState, ([state, { length }]) => `${formatCount(length, "backup")} ${length === 1 ? "is" : "are"} ${state}`);
 }
 
 /** Returns each problem once, with the nodes that have it. */

@@ -56,6 +56,8 @@ export interface Snapshot extends CanaryMark {
   state: "making" | "ready";
   /** Null until it is ready. */
   consistency: CopyConsistency | null;
+  /** Why it is crash-consistent although the guest had an agent. */
+  freezeError?: string;
   /** The instant that its disks show. Absent until it is ready, and for a template that was not copied from a VM. */
   capturedAtMs?: number;
   /** It is deleted after `trash.keepMs`. Unless it has expired, it holds what a rollback or restore replaced. */

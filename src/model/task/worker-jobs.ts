@@ -96,8 +96,16 @@ export const WORKER_JOBS = {
     undone: "no backup was kept",
     pool: "backup",
     takes: "configure",
-    params: object({ backupId: text, storeId: text, schedule: optional(text), description: optional(text) }),
-    result: object(backupSummaryFields),
+    /** `isRepair`: it only rewrites the damaged chunks that the VM still has, and stores no backup. */
+    params: object({
+      backupId: text,
+      storeId: text,
+      schedule: optional(text),
+      description: optional(text),
+      isRepair: optional(oneOf(true)),
+    }),
+    /** `isChecked`: it has checked all the data that it shares with other backups. */
+    result: object({ ...backupSummaryFields, isChecked: optional(oneOf(true)), repairedChunks: optional(wholeNumber) }),
   },
   /** It checks the store's backups that match all of its parameters. */
   "verify-backups": {
@@ -118,7 +126,17 @@ export const WORKER_JOBS = {
     params: object({ schedule: optional(text) }),
     task: { labels: ["copy backups to", "Copying backups to", "Copied backups to"] },
   },
-  /** These three take no slot, so that they never wait for the backups that are filling the store. */
+  /** These four take no slot, so that they never wait for the backups that are filling the store. */
+  "scrub-backups": {
+    ...DEFAULTS,
+    limit: "backup.timeoutMs",
+    params: object({ vmIds: list(text), part: wholeNumber, parts: wholeNumber }),
+    result: object({ checkedBytes: wholeNumber }),
+    task: {
+      labels: ["scrub backup store", "Scrubbing backup store", "Scrubbed backup store"],
+      retry: "backup verify --all --store {name}",
+    },
+  },
   "scan-backups": {
     ...DEFAULTS,
     limit: "backup.timeoutMs",
@@ -176,6 +194,7 @@ export const WORKER_JOBS = {
     /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. `capturedAtMs`: if the origin is a VM. */
     result: object({
       consistency: oneOf("stopped", "quiesced", "crash"),
+      freezeError: optional(text),
       capturedAtMs: optional(wholeNumber),
       sizes: list(nullable(wholeNumber)),
       /** The ids of the volumes that are replaced or removed, and whose files no longer exist. */

@@ -186,7 +186,15 @@ export function applyLiveFields(running: VmDefinition, wanted: VmDefinition): Vm
     if (value !== undefined) row[field] = value;
   }
   // RULES has every field, and each value is from one of the two definitions.
-  return row as unknown as VmDefinition;
+  const mixed = row as unknown as VmDefinition;
+  if (listConflicts(mixed).length === 0 || listConflicts(running).length > 0) return mixed;
+  // A live field may depend on one that is not, as a CPU share does on the end of CPU pinning. It then waits for the restart too.
+  const candidates = RULES.map(([field]): VmDefinition => {
+    const { [field]: _, ...others } = row;
+    const value = running[field as keyof VmDefinition];
+    return { ...others, ...(value !== undefined && { [field]: value }) } as unknown as VmDefinition;
+  });
+  return candidates.find((candidate) => listConflicts(candidate).length === 0) ?? mixed;
 }
 
 /** The manifest keys of the fields that differ. */

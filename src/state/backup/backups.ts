@@ -25,8 +25,8 @@ import type { Change } from "../settle.ts";
 import { requireCreated } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { isKnownBackup, limitLock, recordBackup } from "./store-index.ts";
-import { emitBackupEvent, queueStoreTask, requireBatch, requireStore } from "./store-tasks.ts";
+import { isKnownBackup, limitLock, pickCheck, recordBackup } from "./store-index.ts";
+import { emitBackupEvent, queueStoreTask, requireBatch, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
 import { requireBackupQuota } from "../access/quotas.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
@@ -72,6 +72,15 @@ export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, para
   return enqueue(tx, { action: "backup", vm, cause, connection: store.name, params: { ...params, storeId: store.id } });
 }
 
+/** It stores no backup, because the VM may be the very thing that its owner wants to restore, and a newer backup would then be chosen. */
+export function repair(tx: Transaction, { vmId, storeId, backupId }: Command<"backup.repair">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  requireDisksToBackUp(tx, vm);
+  const params = { backupId, storeId, isRepair: true } as const;
+  const connection = requireStore(tx, storeId).name;
+  return { taskIds: [enqueue(tx, { action: "backup", vm, cause: msg("to-repair-backups"), connection, params }).id] };
+}
+
 function requireDisksToBackUp(tx: Transaction, vm: Vm): void {
   const { name, disks } = vm.definition;
   requireHypervisorSupport(tx.state, vm, "capture");
@@ -100,7 +109,8 @@ export function copy(tx: Transaction, { storeId, backupIds, schedule }: Command<
     }
     return { kind: "backup", id, access: "shared" } as const;
   });
-  const origin = schedule === undefined ? { cause: msg("asked") } : { cause: msg("by-schedule", { schedule }), params: { schedule } };
+  const cause = tx.envelope.actor.startsWith("user:") ? msg("asked") : msg("to-repair-backups");
+  const origin = schedule === undefined ? { cause } : { cause: msg("by-schedule", { schedule }), params: { schedule } };
   return { taskIds: [queueStoreTask(tx, store, { action: "copy-backups", uses, ...origin }).id] };
 }
 
@@ -113,6 +123,13 @@ export function onBackupEnded(tx: Transaction, task: Task): void {
   const store = tx.get("backupStores", params?.storeId ?? "");
   if (params === undefined || store === undefined) return;
   const result = task.jobs[0]?.result as JobResult<"perform-backup"> | undefined;
+  const { repairedChunks: count = 0 } = result ?? {};
+  if (count > 0) tx.emit("backup.repaired", store.id, store.name, msg("backup-chunks-repaired", { count, store: store.name }));
+  if (params.isRepair === true) {
+    if (task.state === "done")
+      tryQueueStoreTask(tx, store, { action: "verify-backups", cause: msg("after-possible-repair"), params: { damaged: true } });
+    return;
+  }
   if (task.state === "done" && result !== undefined) addBackup(tx, task, store, params, result);
   const vmId = task.object.id;
   if (task.state === "cancelled" || tx.get("vms", vmId) === undefined) return;
@@ -140,5 +157,12 @@ function addBackup(
   const previousMs = previous?.orderMs ?? previous?.atMs ?? -Infinity;
   if (previousMs >= atMs) backup.orderMs = previousMs + 1;
   emitBackupEvent(tx, "backup.created", backup, msg("backup-added", { addedBytes, store: store.name }));
-  recordBackup(tx, store, { ...backup, ...pickFreezeError(result), ...pickVolumeIds(result), ...limitLock(tx, store, lockedUntilMs) });
+  const check = pickCheck(tx, backup, result.isChecked === true);
+  recordBackup(tx, store, {
+    ...backup,
+    ...check,
+    ...pickFreezeError(result),
+    ...pickVolumeIds(result),
+    ...limitLock(tx, store, lockedUntilMs),
+  });
 }

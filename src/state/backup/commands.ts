@@ -26,7 +26,7 @@ export const VM_BACKUP_COMMANDS = {
     /** The store's records of renames. */
     names: optional(list(nameRecordSchema)),
     /** `id`: of the backup that was read. */
-    copied: optional(object({ id: text, addedBytes: wholeNumber, lockedUntilMs: optional(wholeNumber) })),
+    copied: optional(object({ id: text, addedBytes: wholeNumber, lockedUntilMs: optional(wholeNumber), isChecked: optional(flag) })),
     /** They were deleted on purpose, by this task or by another cluster. */
     removed: optional(list(text)),
     /** They were not purged, because by the store's clock they are still locked, or because they are not missing after all. */
@@ -42,6 +42,10 @@ export const VM_BACKUP_COMMANDS = {
   /** From a node that could not open or read a store or, with `backupId`, the data of that backup. */
   "backup-store.report-failure": command({ nodeId: text, storeId: text, backupId: optional(text), message: text, hint: text }),
   "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage", "record-names") }),
+  /** Checks one part of the data of these VMs' backups. */
+  "backup-store.scrub": command({ storeId: text, vmIds: list(text), part: wholeNumber, parts: wholeNumber }, BY_LEADER),
+  /** Rewrites the damaged chunks that the VM still has. `backupId` names only its checkpoint. */
+  "backup.repair": command({ ...newBackup, storeId: text }, BY_LEADER),
   /** Gives a store's task to a node that can reach the store. */
   "backup-store.reassign": command({ taskId: text }, BY_LEADER),
   /** Refused unless `lastRunMs` is when this kind of run last began. */

@@ -26,6 +26,7 @@ import { hasRecentConsent, holdDeletion } from "../retention/hold.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { isSurge } from "../../model/retention/hold.ts";
 import { rejectOverlap } from "../vm/overlaps.ts";
+import { listLastProven } from "../../model/backup/retention.ts";
 
 function requireSchedule(tx: Transaction, id: string, isCurrent: (schedule: BackupSchedule) => boolean): BackupSchedule {
   const schedule = tx.get("backupSchedules", id);
@@ -119,9 +120,9 @@ export function expire(tx: Transaction, { scheduleId, revision, backupIds }: Com
 function isSuperseded(tx: Transaction, schedule: BackupScheduleSpec, backup: VmBackup): boolean {
   const tier = listTiers(schedule).find((one) => isScheduledBy(backup, one));
   if (tier === undefined || backup.missing === true) return false;
-  return listVmBackups(tx.state, backup.vmId).some(
-    (other) => isScheduledBy(other, tier) && isIntact(other) && (!isIntact(backup) || compareBackups(other, backup) < 0),
-  );
+  const own = listVmBackups(tx.state, backup.vmId).filter((other) => isScheduledBy(other, tier));
+  if (listLastProven(own).some(({ id }) => id === backup.id)) return false;
+  return own.some((other) => isIntact(other) && (!isIntact(backup) || compareBackups(other, backup) < 0));
 }
 
 /** By VM and store. A backup whose copy stays is no loss, so the backlog after an outage of the second store is not a surge. */

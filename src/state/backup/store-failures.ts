@@ -27,6 +27,8 @@ export function updateFailures({ failures: before = {} }: BackupStoreRow, task: 
     return { ...failures, [action]: failure };
   }
   if (!coversPrevious) return before;
+  // A verification of all backups does all that a scrub does.
+  if (action === "verify-backups" && isDeepEqual(selection, {})) delete (failures as StoreFailures)["scrub-backups"];
   if (action !== "scan-backups") return failures;
   // A scan opens the store and looks for every backup. There may be nothing left to copy, so no copy would ever clear its failure.
   const { read: _read, "copy-backups": _copy, ...others }: StoreFailures = failures;

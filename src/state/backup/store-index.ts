@@ -32,6 +32,7 @@ import { followNewBackup, reconcileNames } from "./names.ts";
 import { requireStoreUser } from "./store-failures.ts";
 import { cancelPurge } from "./trash.ts";
 import { emitBackupEvent, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
+import { getCheckedAtMs } from "../../model/backup/scrub.ts";
 
 /** Each kind of task can make only its own kind of change, and only in its own store. */
 export function updateIndex(tx: Transaction, command: Command<"backup.index">): CommandResult {
@@ -49,7 +50,7 @@ export function updateIndex(tx: Transaction, command: Command<"backup.index">): 
     importBackups(tx, store, added, createdAtMs);
     importNames(tx, store, names);
   }
-  if (action === "scan-backups" || action === "collect-garbage" || action === "verify-backups") {
+  if (action === "scan-backups" || action === "collect-garbage" || action === "verify-backups" || action === "scrub-backups") {
     // A tenant can have a few backups verified, and that task has no say about the others.
     const { backupIds } = jobs[0]!.params as JobParams<"verify-backups">;
     const isInScope = (id: string): boolean => backupIds?.includes(id) ?? true;
@@ -150,7 +151,8 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
   };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));
-  recordBackup(tx, store, { ...copy, ...limitLock(tx, store, copied.lockedUntilMs) });
+  const check = pickCheck(tx, copy, copied.isChecked === true);
+  recordBackup(tx, store, { ...copy, ...check, ...limitLock(tx, store, copied.lockedUntilMs) });
 }
 
 /** For a backup that was sent again, and then verified. */
@@ -163,6 +165,13 @@ function recordRepair(tx: Transaction, store: BackupStoreRow, before: VmBackup, 
 
 function pickOrigin({ foreign, foreignClusterId }: IndexEntry): Pick<IndexEntry, "foreign" | "foreignClusterId"> {
   return foreign === true ? { foreign, ...(foreignClusterId !== undefined && { foreignClusterId }) } : {};
+}
+
+/** A new backup that has checked only a sample of its shared data relies on the check of the one before it. */
+export function pickCheck(tx: Transaction, { vmId, storeId }: VmBackup, isChecked: boolean): Pick<VmBackup, "checkedAtMs"> {
+  const previous = listVmBackups(tx.state, vmId).find((backup) => backup.storeId === storeId);
+  const checkedAtMs = isChecked ? tx.atMs : previous && getCheckedAtMs(previous);
+  return checkedAtMs === undefined ? {} : { checkedAtMs };
 }
 
 /** For one that has just been written. */

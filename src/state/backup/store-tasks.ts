@@ -1,4 +1,4 @@
-/** A store's own tasks: scans, verifications, copies into it and garbage collections. They run one at a time, on any node that can reach the store. */
+/** A store's own tasks: scans, verifications, scrubs, copies into it and garbage collections. They run one at a time, on any node that can reach the store. */
 import { exhausted, invalid, notFound, precondition } from "../../base/errors.ts";
 import { listStoredBackups, MAX_BATCH, type VmBackup } from "../../model/backup/backup.ts";
 import { type BackupStoreRow, extendFreeHistory, listTakeoverNodes, listTaskNodes, type StoreAction } from "../../model/backup/store.ts";
@@ -11,6 +11,8 @@ import type { CommandResult } from "../outcome.ts";
 import { enqueue, requireTask, updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateFailures } from "./store-failures.ts";
+import { recordScrub } from "./scrubs.ts";
+import { MAX_SCRUB_PARTS, MAX_SCRUB_VMS } from "../../model/backup/scrub.ts";
 
 /** Half of a store's queue, so that these cannot keep deletions out of it. */
 const MAX_LONG_TASKS = 8;
@@ -29,7 +31,7 @@ export function requireBatch(backupIds: readonly string[]): void {
 interface StoreTask {
   action: StoreAction;
   cause: Message;
-  params?: JobParams<"verify-backups">;
+  params?: JobParams<"verify-backups"> | JobParams<"scrub-backups">;
   uses?: Task["uses"];
   /** The vdc whose tenants can see the task. By default none can. */
   vdc?: string;
@@ -96,6 +98,12 @@ export function verify(tx: Transaction, { storeId, backupIds }: Command<"backup.
   return { taskIds: [queueStoreTask(tx, store, { action: "verify-backups", cause: msg("asked"), params: { backupIds }, vdc }).id] };
 }
 
+export function scrub(tx: Transaction, { storeId, vmIds, part, parts }: Command<"backup-store.scrub">): CommandResult {
+  if (vmIds.length > MAX_SCRUB_VMS || part < 0 || part >= parts || parts > MAX_SCRUB_PARTS) throw invalid("", "invalid part of a scrub");
+  const task = { action: "scrub-backups", cause: msg("routine-maintenance"), params: { vmIds, part, parts } } as const;
+  return { taskIds: [queueStoreTask(tx, requireStore(tx, storeId), task).id] };
+}
+
 export function reassign(tx: Transaction, { taskId }: Command<"backup-store.reassign">): CommandResult {
   const task = requireTask(tx, taskId);
   const targetNodeId = listTakeoverNodes(tx.state, requireStore(tx, task.object.id), task.uses)[0]?.id;
@@ -119,7 +127,10 @@ export function onStoreTaskEnded(tx: Transaction, task: Task): void {
   const { action, object, state } = task;
   const row = tx.get("backupStores", object.id);
   if (row === undefined) return;
-  const store = { ...row, failures: updateFailures(row, task) };
+  const store = {
+    ...(state === "done" && action === "scrub-backups" ? recordScrub(tx, row, task) : row),
+    failures: updateFailures(row, task),
+  };
   if (state !== "done" && action !== "verify-backups") store.abortedAtMs = tx.atMs;
   if (state === "done" && action === "scan-backups") {
     const { unreadable = 0, keepsDeletedData = false } = getJobResult(task, action);

@@ -64,6 +64,7 @@ const VERDICTS: Readonly<Record<TaskAction, Verdict>> = {
   "copy-backups": CREATES_FILES,
   "test-backup": CREATES_FILES,
   "verify-backups": CHANGES_NO_DATA,
+  "scrub-backups": CHANGES_NO_DATA,
   "scan-backups": CHANGES_NO_DATA,
   "record-names": CHANGES_NO_DATA,
   "attach-backup": CHANGES_NO_DATA,

@@ -1,13 +1,13 @@
 /** Records what each run of a schedule has achieved. A target counts as succeeded only once its task has. */
 import { precondition } from "../../base/errors.ts";
-import { pickFreezeError } from "../../model/backup/backup.ts";
 import { msg, truncateText } from "../../model/messages/message.ts";
 import { RUN_LIMITS, type RunFailure, type ScheduleRun } from "../../model/schedule/run.ts";
 import type { Task } from "../../model/task/task.ts";
-import { getJobResult } from "../../model/task/worker-jobs.ts";
 import type { Change } from "../settle.ts";
 import { findEndedTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { findFreezeError } from "../../model/backup/backup.ts";
+import { nameCapture } from "../../model/backup/freeze.ts";
 
 /** @throws RoostError `precondition` unless a user may start a run now */
 export function requireTriggerable(tx: Transaction, { name, paused }: { name: string; paused?: boolean }, lastRunId = ""): void {
@@ -83,9 +83,13 @@ export function recordScheduledTask(tx: Transaction, change: Change<Task>): void
 }
 
 function recordWarning(tx: Transaction, runId: string, task: Task): void {
-  const { freezeError } = pickFreezeError(getJobResult(task, "perform-backup"));
+  const freezeError = findFreezeError(task);
   if (freezeError === undefined) return;
-  const warning = { target: task.object.name, taskId: task.id, message: msg("backup-not-frozen", { why: freezeError }) };
+  const warning = {
+    target: task.object.name,
+    taskId: task.id,
+    message: msg("backup-not-frozen", { what: nameCapture(task), why: freezeError }),
+  };
   updateRun(tx, runId, ({ warnings = [] }) => ({ warnings: [...warnings, warning].slice(0, RUN_LIMITS.failures) }));
 }
 

@@ -85,6 +85,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
   "scan-backups": STORE,
   "record-names": STORE,
   "copy-backups": STORE,
+  "scrub-backups": STORE,
   "verify-backups": STORE,
   "collect-garbage": STORE,
   "finish-restore": { onEnd: onPullEnded },

@@ -73,6 +73,7 @@ const REQUESTS: { [T in VmCommandType]: ListRequests<Command<T>> } = {
   "snapshot.rollback": ({ snapshotId }, tx) => [[findSourceVm(tx, tx.get("snapshots", snapshotId)?.source.id ?? ""), "roll-back"]],
 
   "backup.create": ofVm("back-up"),
+  "backup.repair": ofVm("back-up"),
   "backup.attach": ofVm("attach-backup"),
   "backup.detach": ofVm("attach-backup"),
   "restore.start": ({ into }) => (into.kind === "vm" ? [[into.vmId, "roll-back"]] : []),

@@ -9,7 +9,7 @@ import {
   trashSnapshotName,
   describeStandalone,
 } from "../../model/snapshot/snapshot.ts";
-import type { CopyConsistency, CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
+import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import { findInPlaceFile, isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
@@ -38,6 +38,8 @@ import { pick } from "../../base/pick.ts";
 import { toStoppedSpec, toTrialSpec } from "../../model/vm/next-run.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
 import { toVolumeRows } from "./uses.ts";
+import { pickFreezeError } from "../../model/backup/backup.ts";
+import { recordReplacedDisks } from "../backup/replacement.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -96,7 +98,7 @@ function discardCopies(tx: Transaction, task: Task, { destination, disks }: Volu
 }
 
 function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, job: Job): void {
-  const { consistency = "crash", sizes = [] } = getJobResult(task, "copy-volumes");
+  const { consistency = "crash", freezeError, sizes = [] } = getJobResult(task, "copy-volumes");
   const capturedAtMs = findCaptureTime(tx, task, job);
   const copied = disks.flatMap((disk, i): CopiedDisk | [] => {
     const row = tx.get("volumes", disk.volumeId);
@@ -111,7 +113,12 @@ function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCo
     tx.put("volumes", volume.id, volume);
     return { ...disk, volume };
   });
-  if (destination.kind === "snapshot") completeSnapshot(tx, destination.snapshotId, consistency, capturedAtMs ?? tx.atMs);
+  if (destination.kind === "snapshot")
+    completeSnapshot(tx, destination.snapshotId, {
+      consistency,
+      ...pickFreezeError({ freezeError }),
+      capturedAtMs: capturedAtMs ?? tx.atMs,
+    });
   if (destination.kind === "volume") for (const disk of copied) completeVolume(tx, task, disk);
   if (destination.kind === "vm") completeVm(tx, task, destination, copied, job.nodeId);
 }
@@ -128,7 +135,7 @@ function findCaptureTime(tx: Transaction, task: Task, { sentAtMs }: Job): number
   return Math.max(task.createdAtMs, Math.min(capturedAtMs, tx.atMs));
 }
 
-function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsistency, capturedAtMs: number): void {
+function completeSnapshot(tx: Transaction, id: string, capture: Pick<Snapshot, "consistency" | "freezeError" | "capturedAtMs">): void {
   const snapshot = tx.get("snapshots", id);
   if (snapshot === undefined) return;
   const disks = snapshot.disks.filter(({ target, volumeId }) => !isNvram({ target }) || tx.get("volumes", volumeId) !== undefined);
@@ -136,7 +143,7 @@ function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsiste
     const volume = tx.get("volumes", volumeId);
     if (volume !== undefined) tx.put("volumes", volumeId, { ...volume, image: templateImageName(id, target) });
   }
-  tx.put("snapshots", id, { ...snapshot, disks, state: "ready", consistency, capturedAtMs, revision: tx.index });
+  tx.put("snapshots", id, { ...snapshot, disks, state: "ready", ...capture, revision: tx.index });
   tx.emit(
     snapshot.kind === "template" ? "template.created" : "snapshot.created",
     id,
@@ -218,6 +225,10 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
   const row: Vm = { ...redefined, rewoundAtMs: tx.atMs };
   tx.putVm(row.state === "failed" ? tx.transitionVm(row, "stopped", msg("disks-replaced", { task: task.id })) : row);
   addVolumes(tx, row);
+  const { origin } = task.copy!;
+  // An import only gives the VM its own copy of the same data.
+  if (task.action === "rollback" || task.action === "restore")
+    recordReplacedDisks(tx, vm.id, origin.kind === "backup" ? { backupId: origin.backupId, isWhole: machine !== undefined } : undefined);
   tx.emit("vm.disk", vm.id, definition.name, msg("disks-copied", { source: copied[0]?.volume.source ?? "", undo }));
   if (destination.start) tryStart(tx, row);
 }

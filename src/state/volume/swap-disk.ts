@@ -18,6 +18,7 @@ import { findLocalPool } from "../../model/placement/constraints.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { HAS_DATA } from "./content.ts";
 import { pick } from "../../base/pick.ts";
+import { recordReplacedDisks } from "../backup/replacement.ts";
 
 /** Leaves room for the rest of the name. */
 const MAX_NAME_PREFIX = 40;
@@ -63,6 +64,7 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
       : one;
   });
   requireValidityKept(vm.definition, { ...moved, disks: changed });
+  recordReplacedDisks(tx, vm.id);
   const place = { homeNodeId: volume.nodeId ?? vm.homeNodeId, definitionRevision: tx.index, retryAtMs: 0, rewoundAtMs: tx.atMs };
   const result = redefineVm(tx, { ...vm, ...place }, { ...pick(vm, ["nextDefinition"]), definition: { ...moved, disks: changed } });
   tx.putVm(result.state === "failed" ? tx.transitionVm(result, "stopped", msg("disk-replaced", { target })) : result);

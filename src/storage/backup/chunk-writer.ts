@@ -6,15 +6,19 @@ import type { Repository } from "./repository.ts";
 
 const ZEROS = Buffer.alloc(CHUNK_BYTES);
 const MAX_COPIES = 256;
+/** Forgetting a chunk only means that it may be read back. */
+const MAX_REMEMBERED = 100_000;
 
 export class ChunkWriter {
   addedBytes = 0;
-  hasHealed = false;
+  /** How many damaged chunks it has rewritten. */
+  healedChunks = 0;
   readonly #repository: Repository;
   #deletions: Deletions = { announced: new Set(), epoch: "" };
   /** The damaged copies of each hash. */
   #damaged = new Map<string, ChunkId[]>();
   #healed: ChunkId[] = [];
+  readonly #written = new Set<ChunkId>();
   readonly #storing = new Map<string, Promise<ChunkId>>();
 
   constructor(repository: Repository) {
@@ -41,6 +45,10 @@ export class ChunkWriter {
   isReliable(id: ChunkId): boolean {
     if (this.#deletions.announced.has(id)) return false;
     return this.#damaged.size === 0 || this.#damaged.get(getHash(id))?.includes(id) !== true;
+  }
+
+  hasWritten(id: ChunkId): boolean {
+    return this.#written.has(id);
   }
 
   /** For damage that this backup found itself. */
@@ -70,7 +78,7 @@ export class ChunkWriter {
     for (const id of this.#damaged.get(hash) ?? []) {
       await this.#write(id, data);
       this.#healed.push(id);
-      this.hasHealed = true;
+      this.healedChunks++;
     }
     this.#damaged.delete(hash);
     for (let copy = 0; copy < MAX_COPIES; copy++) {
@@ -89,6 +97,7 @@ export class ChunkWriter {
   async #write(id: ChunkId, data: Buffer): Promise<void> {
     const storedBytes = await this.#repository.writeChunk(id, data);
     this.addedBytes += storedBytes;
+    if (this.#written.size < MAX_REMEMBERED) this.#written.add(id);
   }
 }
 

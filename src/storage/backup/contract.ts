@@ -6,7 +6,7 @@ import type { OpenDisk } from "../copy/disk-reader.ts";
 import type { CallOptions } from "../pool.ts";
 import type { ByteRange } from "../pool.ts";
 import type { NameRecord } from "../../model/backup/names.ts";
-import type { StoreAddress } from "../../model/backup/store.ts";
+import type { ScrubSlice, StoreAddress } from "../../model/backup/store.ts";
 
 export type StoreLocation = { kind: "dir"; path: string } | (StoreAddress & { kind: "s3"; secretAccessKey: string });
 
@@ -71,6 +71,8 @@ export interface WriteOptions {
 
 /** A backup whose chunks are stored, and are safe from garbage collection until one of the two functions is called. */
 export interface PendingBackup {
+  /** `isComplete`: it has checked all the data that it shares with other backups, and not only a sample. */
+  readonly check: { isComplete: boolean; repairedChunks: number };
   /** Publishes the backup atomically. It never replaces one: an id that is in use is the error `exists`. */
   commit(description: Omit<BackupManifest, "disks" | "readBytes" | "addedBytes">): Promise<BackupManifest>;
   /** Does nothing after `commit`, and never rejects. */
@@ -113,12 +115,20 @@ export interface BackupStore {
   delete(backupId: string): Promise<boolean>;
   /** Those of these backups that have a tombstone, so that some cluster has deleted them on purpose. */
   listDeleted(backupIds: readonly string[]): Promise<string[]>;
+  /** Those of these backups that the storage does not lock for as long as their manifests say, as in a bucket that the store was copied to. */
+  listUnlocked(backups: readonly Pick<BackupManifest, "id" | "lockedUntilMs">[]): Promise<string[]>;
+  /** The ids of all manifests, without reading them. */
+  listIds(): Promise<string[]>;
   /** The later names of the VMs that were renamed after a backup. */
   readNames(call: CallOptions): Promise<NameRecord[]>;
   /** Replaces the records of these VMs. */
   writeNames(records: readonly NameRecord[]): Promise<void>;
   /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
   verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
+  /** Like `verify`, for one part of the chunks of these backups. In a bucket, it compares the server's checksums and reads only a sample. */
+  scrub(backupIds: readonly string[], slice: ScrubSlice, call: StoreCall): Promise<VerifyResult>;
+  /** Reads only the manifests of these backups and the roots of their indexes. Returns those without a manifest, and leaves damage to `traceDamage`. */
+  spotCheck(backupIds: readonly string[]): Promise<string[]>;
   /**
    * Every backup that is affected by the damage that other calls have come across since this was last called. It reads only manifests and
    * indexes, and nothing at all if there was no damage.

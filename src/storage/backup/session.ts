@@ -3,16 +3,18 @@ import { type ErrorInfo, precondition } from "../../base/errors.ts";
 import type { NameRecord } from "../../model/backup/names.ts";
 import type { Backend } from "./backends/backend.ts";
 import { DirBackend } from "./backends/dir.ts";
-import { readManifests, traceDamage, traceMarks, verifyBackups } from "./verify.ts";
+import { readManifests, spotCheck, traceDamage, traceMarks, verifyBackups } from "./verify.ts";
 import { collectGarbage } from "./collect.ts";
-import type { DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation, WriteOptions } from "./contract.ts";
+import type { BackupManifest, DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation, WriteOptions } from "./contract.ts";
 import { toBackupManifest } from "./format.ts";
 import { readNames, writeNames } from "./names.ts";
-import { nullIfDamaged, Repository } from "./repository.ts";
+import { nullIfDamaged, Repository, toManifestKey } from "./repository.ts";
 import { type DiskExport, serveDisk } from "./serve.ts";
 import { writeBackup } from "./write.ts";
 import { listChangedRanges } from "./disk-index.ts";
 import { deleteBackup, listDeleted, removeTombstone } from "./tombstones.ts";
+import type { ScrubSlice } from "../../model/backup/store.ts";
+import { forEachConcurrently } from "../../base/async/concurrency.ts";
 
 /** A RoostError loses its fields when it is posted. */
 export interface PostedError {
@@ -46,7 +48,7 @@ export class Session {
     const pending = await writeBackup(await this.#connect(), disks, call, options);
     if (call.signal?.aborted === true) await pending.abort();
     call.signal?.throwIfAborted();
-    return this.#register(this.#pending, pending);
+    return { handle: this.#register(this.#pending, pending), check: pending.check };
   }
 
   async commit(_call: StoreCall, handle: number, description: Parameters<PendingBackup["commit"]>[0]) {
@@ -114,6 +116,19 @@ export class Session {
     return await listDeleted(await this.#connect(), backupIds);
   }
 
+  async listUnlocked(_call: StoreCall, backups: readonly Pick<BackupManifest, "id" | "lockedUntilMs">[]) {
+    const { locks } = (await this.#connect()).backend;
+    const unlocked: string[] = [];
+    await forEachConcurrently(backups, 8, async ({ id, lockedUntilMs }) => {
+      if (lockedUntilMs !== undefined && (await locks?.isLocked(toManifestKey(id), lockedUntilMs)) !== true) unlocked.push(id);
+    });
+    return unlocked;
+  }
+
+  async listIds(_call: StoreCall) {
+    return (await (await this.#connect()).listManifests()).map(({ backupId }) => backupId);
+  }
+
   async readNames(call: StoreCall) {
     return await readNames(await this.#connect(), call);
   }
@@ -131,6 +146,17 @@ export class Session {
     // The result has all of its chunks.
     repository.suspects.chunks.clear();
     return result;
+  }
+
+  async scrub(call: StoreCall, backupIds: readonly string[], slice: ScrubSlice) {
+    const repository = await this.#connect();
+    const result = await verifyBackups(repository, backupIds, call, slice);
+    repository.suspects.chunks.clear();
+    return result;
+  }
+
+  async spotCheck(_call: StoreCall, backupIds: readonly string[]) {
+    return await spotCheck(await this.#connect(), backupIds);
   }
 
   async traceDamage(call: StoreCall) {

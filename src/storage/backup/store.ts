@@ -8,8 +8,8 @@ import type { PostedError, Session } from "./session.ts";
 import type { ThreadReply, ThreadRequest } from "./thread.ts";
 
 const HEAP_MIB = { maxOldGenerationSizeMb: 512, maxYoungGenerationSizeMb: 6 };
-/** Jobs often follow each other, and starting the thread takes longer than a small job. */
-const IDLE_EXIT_MS = 5_000;
+/** Jobs and probes follow each other, and starting the thread takes longer than a small job. */
+const IDLE_EXIT_MS = 30_000;
 /** Work that waits for a hung store cannot be interrupted. */
 const CANCEL_GRACE_MS = 5_000;
 
@@ -132,8 +132,9 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
   return {
     id,
     async write(disks, call, options = {}) {
-      const handle = await run("write", call, disks, options);
+      const { handle, check } = await run("write", call, disks, options);
       return {
+        check,
         commit: (description) => run("commit", {}, handle, description),
         abort: () => run("abort", {}, handle).catch(ignore("RoostError")),
       };
@@ -158,9 +159,13 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
     listChanges: (...disk) => run("listChanges", {}, ...disk),
     delete: (backupId) => run("delete", {}, backupId),
     listDeleted: (backupIds) => run("listDeleted", {}, backupIds),
+    listUnlocked: (backups) => run("listUnlocked", {}, backups),
+    listIds: () => run("listIds", {}),
     readNames: (call) => run("readNames", call),
     writeNames: (records) => run("writeNames", {}, records),
     verify: (backupIds, call) => run("verify", call, backupIds),
+    scrub: (backupIds, slice, call) => run("scrub", call, backupIds, slice),
+    spotCheck: (backupIds) => run("spotCheck", {}, backupIds),
     traceDamage: () => run("traceDamage", {}),
     traceMarks: (call) => run("traceMarks", call),
     collectGarbage: (knownIds, call) => run("collectGarbage", call, knownIds),

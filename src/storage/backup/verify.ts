@@ -7,19 +7,27 @@ import { countPages, getChunkLength, readPage, readPageIds } from "./disk-index.
 import { CHUNK_BYTES, type ChunkId, CHUNKS_PER_PAGE, PREFIX, type StoredDisk, type StoredManifest, ZERO_ID } from "./format.ts";
 import { isDamage, nullIfDamaged, type Repository } from "./repository.ts";
 import type { CallOptions } from "../pool.ts";
+import { ChunkChecker } from "./chunk-checker.ts";
+import type { ScrubSlice } from "../../model/backup/store.ts";
 
 const LANES = 6;
 /** Forgetting a chunk only means that it may be checked twice. */
 const MAX_REMEMBERED = 100_000;
 
-export async function verifyBackups(repository: Repository, backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult> {
-  const before = await readManifests(repository, call);
+/** With a slice, it is a scrub. */
+export async function verifyBackups(
+  repository: Repository,
+  backupIds: readonly string[] | null,
+  call: StoreCall,
+  slice?: ScrubSlice,
+): Promise<VerifyResult> {
+  const before = await readManifests(repository, call, backupIds);
   const isSelected = (id: string): boolean => backupIds?.includes(id) ?? true;
   const known = new Set([...before.unreadable, ...before.manifests.map(({ id }) => id)]);
   const missing = (backupIds ?? []).filter((id) => !known.has(id));
 
-  const disks = before.manifests.filter(({ id }) => isSelected(id)).flatMap((manifest) => manifest.disks);
-  const verifier = new Verifier(repository, call, await repository.listDamaged());
+  const disks = before.manifests.flatMap((manifest) => manifest.disks);
+  const verifier = new Verifier(repository, call, await repository.listDamaged(), slice);
   const generations = [...Map.groupBy(disks, ({ volumeId, sizeBytes }) => `${volumeId}/${sizeBytes}`).values()];
   await verifier.checkAll(generations);
 
@@ -29,6 +37,18 @@ export async function verifyBackups(repository: Repository, backupIds: readonly 
   for (const backupId of missing) damaged.push({ backupId, targets: [], isMissing: true });
   damaged.push(...(await verifier.listAffected(after.manifests)));
   return { checkedBytes: verifier.checkedBytes, damagedChunks: verifier.needed.size, damaged };
+}
+
+/** Returns the backups that have no manifest. */
+export async function spotCheck(repository: Repository, backupIds: readonly string[]): Promise<string[]> {
+  const absent: string[] = [];
+  const check = async (id: string): Promise<void> => {
+    const manifest = await repository.readManifest(id);
+    if (manifest === null) absent.push(id);
+    for (const disk of manifest?.disks ?? []) await readPageIds(repository, disk);
+  };
+  for (const id of backupIds) await nullIfDamaged(check(id));
+  return absent;
 }
 
 export async function traceDamage(repository: Repository, call: StoreCall): Promise<VerifyResult["damaged"]> {
@@ -62,8 +82,10 @@ class Verifier {
   readonly #marked: Set<ChunkId>;
   readonly #checked = new Set<ChunkId>();
   readonly #affectedPages = new Map<ChunkId, boolean>();
+  readonly #scrub: (ScrubSlice & { checker: ChunkChecker }) | undefined;
 
-  constructor(repository: Repository, call: StoreCall, marked: Set<ChunkId>) {
+  constructor(repository: Repository, call: StoreCall, marked: Set<ChunkId>, slice?: ScrubSlice) {
+    this.#scrub = slice && { ...slice, checker: new ChunkChecker(repository) };
     this.#repository = repository;
     this.#call = call;
     this.#marked = marked;
@@ -125,7 +147,7 @@ class Verifier {
   async #checkPage(sizeBytes: number, page: number, pageId: ChunkId, report: ((chunk: number) => void) | null): Promise<void> {
     const ids = (await this.#check(pageId, readPage(this.#repository, sizeBytes, page, pageId))) ?? [];
     await forEachConcurrently(ids.entries(), LANES, async ([entry, id]) => {
-      if (id === ZERO_ID || this.#checked.has(id)) return;
+      if (id === ZERO_ID || this.#checked.has(id) || !this.#isInSlice(id)) return;
       if (this.#checked.size >= MAX_REMEMBERED) this.#checked.clear();
       this.#checked.add(id);
       const chunk = page * CHUNKS_PER_PAGE + entry;
@@ -136,8 +158,16 @@ class Verifier {
     });
   }
 
+  /** By hash, so that a chunk stays in its slice while backups come and go. */
+  #isInSlice(id: ChunkId): boolean {
+    return this.#scrub === undefined || Number.parseInt(id.slice(0, 8), 16) % this.#scrub.parts === this.#scrub.part;
+  }
+
   async #checkChunk(id: ChunkId, length: number): Promise<void> {
-    await this.#check(id, this.#repository.readChunk(id, length).then(free));
+    // Only reading a chunk may remove its mark.
+    if (this.#scrub === undefined || this.#marked.has(id)) await this.#check(id, this.#repository.readChunk(id, length).then(free));
+    else if (!(await this.#scrub.checker.isIntact(id, length))) this.damaged.add(id);
+    this.#call.signal?.throwIfAborted();
   }
 
   async #check<T>(id: ChunkId, reading: Promise<T>): Promise<T | null> {
@@ -150,14 +180,16 @@ class Verifier {
   }
 }
 
-/** Oldest first. */
+/** Oldest first. Without `backupIds`, all that the store lists. */
 export async function readManifests(
   repository: Repository,
   call: CallOptions,
+  backupIds: readonly string[] | null = null,
 ): Promise<{ manifests: StoredManifest[]; unreadable: string[] }> {
   const manifests: StoredManifest[] = [];
   const unreadable: string[] = [];
-  await forEachConcurrently(await repository.listManifests(), 8, async ({ backupId }) => {
+  const ids = backupIds ?? (await repository.listManifests()).map(({ backupId }) => backupId);
+  await forEachConcurrently(new Set(ids), 8, async (backupId) => {
     call.signal?.throwIfAborted();
     try {
       const manifest = await repository.readManifest(backupId);

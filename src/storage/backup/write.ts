@@ -29,6 +29,7 @@ import { Lease } from "./leases.ts";
 import { isFull, nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
 import { lockDisks } from "./lock.ts";
 import { removeTombstone } from "./tombstones.ts";
+import { readBackShared } from "./read-back.ts";
 
 /** Each needs a buffer. */
 const CHUNKS_AT_ONCE = 8;
@@ -102,6 +103,8 @@ class BackupWriter {
   readonly #signal: AbortSignal;
   #readBytes = 0;
   #expectedBytes = 0;
+  #checkedBytes = 0;
+  #isChecked = false;
 
   constructor(repository: Repository, call: StoreCall) {
     this.#repository = repository;
@@ -125,10 +128,12 @@ class BackupWriter {
       const pin = new Lease(this.#repository, stored);
       try {
         await pin.write();
-        if (!(await this.#repair(passes, stored))) {
-          this.#call.progress?.(this.#readBytes, this.#readBytes);
+        if (!(await this.#repair(passes, stored)) && !(await this.#replaceDamaged(passes, stored))) {
+          this.#expectedBytes = 0;
+          this.#reportProgress();
           const content = { disks: stored, readBytes: this.#readBytes, addedBytes: this.#chunks.addedBytes };
-          return toPendingBackup(this.#repository, pin, { ...content, ...(!isScratch && (await this.#lock(disks, stored))) });
+          const pending = toPendingBackup(this.#repository, pin, { ...content, ...(!isScratch && (await this.#lock(disks, stored))) });
+          return { ...pending, check: { isComplete: this.#isChecked, repairedChunks: this.#chunks.healedChunks } };
         }
       } catch (error) {
         await pin.release();
@@ -147,7 +152,7 @@ class BackupWriter {
   async #lock(sources: readonly DiskToStore[], stored: readonly StoredDisk[]): Promise<{ lockedUntilMs?: number }> {
     if (this.#repository.backend.locks === undefined) return {};
     // A repair adds an unlocked version to a chunk that the base shares.
-    const disks = stored.map((disk, position) => ({ ...disk, base: this.#chunks.hasHealed ? null : sources[position]!.base }));
+    const disks = stored.map((disk, position) => ({ ...disk, base: this.#chunks.healedChunks > 0 ? null : sources[position]!.base }));
     return {
       lockedUntilMs: await lockDisks(this.#repository, disks, { nowMs: await this.#lease.writeAndReadClock(), signal: this.#signal }),
     };
@@ -202,6 +207,25 @@ class BackupWriter {
       stored[position] = await this.#writeDisk({ disk, client, previous: stored[position]!, changed, ...recheck });
     }
     return describeState() !== before;
+  }
+
+  /** Stores again the reused chunks that turn out to be damaged. Returns false if there were none. The pin keeps collectors from causing that. */
+  async #replaceDamaged(passes: readonly Pass[], stored: StoredDisk[]): Promise<boolean> {
+    const { damaged, isComplete } = await readBackShared(this.#repository, this.#chunks, stored, (plainBytes) => {
+      this.#signal.throwIfAborted();
+      this.#checkedBytes += plainBytes;
+      this.#reportProgress();
+    });
+    this.#isChecked = isComplete;
+    if (damaged.length === 0) return false;
+    for (const id of damaged) this.#chunks.distrust(id);
+    for (const [position, { disk, client }] of passes.entries())
+      stored[position] = await this.#writeDisk({ disk, client, previous: stored[position]!, changed: new ChunkSet(client.sizeBytes) });
+    return true;
+  }
+
+  #reportProgress(): void {
+    this.#call.progress?.(this.#readBytes + this.#checkedBytes, Math.max(this.#readBytes, this.#expectedBytes) + this.#checkedBytes);
   }
 
   async #writeDisk(pass: Pass): Promise<StoredDisk> {
@@ -268,7 +292,7 @@ class BackupWriter {
     const id = await this.#chunks.store(data);
     this.#idleBuffers.push(buffer);
     this.#readBytes += data.length;
-    this.#call.progress?.(this.#readBytes, Math.max(this.#readBytes, this.#expectedBytes));
+    this.#reportProgress();
     return id;
   }
 }
@@ -277,7 +301,7 @@ function toPendingBackup(
   repository: Repository,
   pin: Lease,
   content: Pick<StoredManifest, "disks" | "readBytes" | "addedBytes" | "lockedUntilMs">,
-): PendingBackup {
+): Omit<PendingBackup, "check"> {
   const { backend } = repository;
   let mayBePublished = false;
   const toExpiredError = (): RoostError =>

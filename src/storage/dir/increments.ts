@@ -15,6 +15,7 @@ import type { PoolDir } from "./downloads.ts";
 
 /** qemu-io allocates a buffer of this size. */
 const MAX_READ_BYTES = 8 * 2 ** 20;
+const REFRESH_BYTES = 2 ** 20;
 /** Bounds the memory that another node can make this one use. With more changes, the disks are compared. */
 const MAX_READS = 2 ** 19;
 /** Below this, finding out how many of the changed blocks are holes is not worth a scan of the disk. */
@@ -84,7 +85,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
 
 /** `changed` is null if the export does not say which blocks have changed, or if they are too many. */
 export async function listChanges(
-  { address, changedContext: context, changedRanges }: ChangedExport,
+  { address, changedContext: context, changedRanges, refresh }: ChangedExport,
   signal?: AbortSignal,
 ): Promise<{ sizeBytes: number; changed: Extent[] | null }> {
   using client = await NbdClient.connect(address, context ?? ALLOCATION_CONTEXT, signal);
@@ -99,5 +100,15 @@ export async function listChanges(
       changed.push({ offset: offset + done, length: Math.min(MAX_READ_BYTES, length - done), flags });
     if (changed.length > MAX_READS) return { sizeBytes, changed: null };
   }
-  return { sizeBytes, changed };
+  return { sizeBytes, changed: [...changed, ...listRefreshed(sizeBytes, refresh)] };
+}
+
+/** Both ends are rounded down, so that consecutive parts leave no gap. */
+function listRefreshed(sizeBytes: number, { from, to } = { from: 0, to: 0 }): Extent[] {
+  const blocks = Math.ceil(sizeBytes / REFRESH_BYTES);
+  const first = Math.floor(from * blocks);
+  return Array.from({ length: Math.min(blocks, Math.floor(to * blocks) - first) }, (_, i) => {
+    const offset = ((first + i) % blocks) * REFRESH_BYTES;
+    return { offset, length: Math.min(REFRESH_BYTES, sizeBytes - offset), flags: DIRTY };
+  });
 }

@@ -11,6 +11,7 @@ import { Menu } from "../components/menu.tsx";
 import { Table, Timestamp } from "../components/table.tsx";
 import { formatAge } from "../format/text.ts";
 import { navigate } from "../router.ts";
+import { FreezeFailure } from "../components/freeze-failure.tsx";
 
 interface Listing {
   /** Newest first. Undefined while loading. */
@@ -61,11 +62,20 @@ export function SnapshotTable({ rows, error }: Listing): JSX.Element {
         ["Source", renderSource, "text"],
         ["State", renderState, "lo"],
         ["Captured", ({ capturedAtMs }) => (capturedAtMs === 0 ? "–" : <Timestamp ms={capturedAtMs} />), "lo"],
-        ["Consistency", ({ consistency }) => CONSISTENCIES[consistency] ?? "–", "lo"],
+        ["Consistency", renderConsistency, "lo"],
         ["Size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
       ]}
       actions={(row) => hasRole("operator", row.vdc) && <SnapshotActions row={row} />}
     />
+  );
+}
+
+function renderConsistency({ consistency, freezeError }: Snapshot__Output): JSX.Element {
+  return (
+    <>
+      {CONSISTENCIES[consistency] ?? "–"}
+      <FreezeFailure freezeError={freezeError} />
+    </>
   );
 }
 

@@ -326,3 +326,42 @@ t.test("the backup after a damaged one is verified, even if that is in the trash
   await backUp("two");
   t.same(state.vmBackups.get("two")?.damaged, ["vda"]);
 });
+
+t.test("a large VM is scrubbed in parts, shared data first, and a store that is not scrubbed gives a finding", async (t) => {
+  const { backUp, contents, state, store, lead, findings, faults } = await setUp(t);
+  await backUp("one");
+  const { atMs } = state.vmBackups.get("one")!;
+  state.write({ table: "vmBackups", key: "one", row: { ...state.vmBackups.get("one")!, sizeBytes: 150 * 2 ** 30, checkedAtMs: atMs } });
+  const passDays = async (days: number): Promise<string[]> => {
+    store.nowMs += days * DAY_MS;
+    for (let i = 0; i < 4; i++) await lead().then(() => (store.nowMs += 60_000));
+    return contents.scrubs.splice(0).map(({ ids, part, parts }) => `${ids.join()} ${part}/${parts}`);
+  };
+  t.same(await passDays(8), []);
+  await backUp("two");
+  t.same(await passDays(0), ["two,one 0/3", "two,one 1/3", "two,one 2/3"], "the new backup has checked only a sample");
+  t.same(await passDays(20), []);
+  faults.gate = async (operation, change) => (operation === "scrub" ? Promise.reject(unavailable("injected", "it is too slow")) : change());
+  await passDays(11);
+  t.same(findings(), ["backup-unchecked", "backup-store"]);
+  faults.gate = undefined;
+  await passDays(1);
+  t.same(findings(), []);
+});
+
+t.test("garbage is not collected in a store that has never been scanned", async (t) => {
+  const { run, state, storeId, contents } = await setUp(t);
+  const { scannedAtMs: _, ...row } = state.backupStores.get(storeId)!;
+  state.write({ table: "backupStores", key: storeId, row });
+  const task = await run({ type: "backup-store.maintain", storeId, action: "collect-garbage" });
+  t.same([task().state, contents.collections], ["failed", 0]);
+});
+
+t.test("a VM that a schedule covers is not told to get one", async (t) => {
+  const { ask, state, storeId, vmId } = await setUp(t);
+  t.match(backupHints(state, []), [{ do: /create a schedule/ }]);
+  const keep = { last: 1, daily: 0, weekly: 0, monthly: 0 };
+  const spec = { id: "s", name: "nightly", storeId, crons: { backup: "0 2 * * *" }, timeZone: "UTC", vmIds: [vmId], keep };
+  await ask({ type: "resource.create", kind: "backup-schedule", spec });
+  t.match(backupHints(state, []), [{ do: /next run of schedule nightly.*`roost backup create web`/ }]);
+});

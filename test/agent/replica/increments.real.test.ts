@@ -7,6 +7,8 @@ import type { NbdAddress } from "../../../src/model/volume/disk.ts";
 import { countBlocks } from "../../support/real/block-writer.ts";
 import { realNode } from "../capture/real-node.ts";
 import { BackupSeries, DISK_BYTES, MIB, readDisk, testDisk } from "../capture/support.ts";
+import { DAY_MS } from "../../../src/base/units.ts";
+import { getRefreshedPart } from "../../../src/model/replica/replica.ts";
 
 t.setTimeout(300_000);
 t.test("increments", async (t) => {
@@ -68,5 +70,14 @@ t.test("increments", async (t) => {
       [3, true],
       "if a pool has listed the changes, only those are fetched",
     );
+    const unchanged = { address: one!.location as NbdAddress, changedContext: null, changedRanges: [] };
+    const point = { nodeId: "", disks: [], number: 1, checkpoint: "", atMs: 0 };
+    for (let number = 2; number < 6; number++) {
+      const atMs = (number * 7 + 3) * DAY_MS;
+      const refresh = getRefreshedPart({ ...point, atMs }, atMs + 7 * DAY_MS, 7 * DAY_MS);
+      await increments.stage("part.raw", number, { ...unchanged, refresh }, {});
+      await increments.merge("part.raw", number);
+    }
+    t.ok(readFileSync(join(node.path, "part.raw")).equals(await readDisk(one!)), "four weeks of syncs overwrite whatever else differs");
   });
 });

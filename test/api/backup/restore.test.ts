@@ -22,6 +22,7 @@ import { createNetwork, createPool } from "../../support/cluster/commands.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 import { listBackends } from "../../../src/model/edge/load-balancer.ts";
 import { FloatingIpGroups } from "../../../src/agent/network/extra-addresses.ts";
+import { createProtectionChecker } from "../../../src/api/protection/checks.ts";
 
 const GIB = 2 ** 30;
 const FAILURE = { ok: false, error: { code: "unavailable", message: "the store is gone", hint: "" } } as const;
@@ -580,4 +581,50 @@ t.test("a restore does not take a removed node's block device to another node", 
   const row = { ...app, state: "stopped" as const, claim: null, homeNodeId: "gone", definition: { ...app.definition, disks } };
   state.write({ table: "vms", key: app.id, row });
   t.match(await catchError(root("RestoreBackup", { backup: "b", replace: true })), { code: "not-in-backup", reason: mentions("/dev/sdb") });
+});
+
+t.test("a backup that caught a change halfway is restored without the setting that conflicts", async (t) => {
+  const { root, vm, original, backUp } = await setUp(t);
+  const [vda, vdb] = original.definition.disks;
+  const cases: [Partial<VmDefinition>, RegExp][] = [
+    [{ cpuShare: 0.5, cpuPinning: { numa: "any" } }, /`cpu-pinning`/],
+    [{ boot: { kernel: "default/vmlinuz", initrd: null, cmdline: "", root: "vdz1" } }, /`boot.root`/],
+    [{ disks: [vda!, vdb!].map((disk) => ({ ...disk, serial: "same" })) }, /`disks\[1\].serial`/],
+    [{ startDelay: "30s" }, /`start-delay`/],
+  ];
+  for (const [i, [changes, warning]] of cases.entries()) {
+    backUp(`half${i}`, changes);
+    t.match(String((await root("RestoreBackup", { backup: `half${i}`, name: `whole${i}`, stopped: true }))["warnings"]), warning);
+    t.equal(vm(`whole${i}`).definition.disks.length, 2);
+  }
+});
+
+t.test("the time of a test begins when its disks have been copied", async (t) => {
+  const { root, outcomes, tasks, tick } = await setUp(t);
+  outcomes.restore = null;
+  outcomes["test-backup"] = null;
+  await root("TestBackup", { backup: "b1" });
+  await tick(3_600_000);
+  t.match(tasks("test-backup"), [{ endedAtMs: null }]);
+});
+
+t.test("a tenant without a store is told to have one shared", async (t) => {
+  const { ann } = await setUp(t);
+  await t.rejects(ann("CreateBackup", { vm: "app" }), { message: /shared with vdc web/, hint: /backup store set STORE --vdcs/ });
+});
+
+t.test("a rollback outdates the backups of a VM, and a restore all but its own", async (t) => {
+  const { root, state, store, vm, backUp } = await setUp(t);
+  const inspection = { atMs: 0, revision: 0, problems: [], seenBy: new Map() };
+  const getLabel = () => createProtectionChecker(state, store.nowMs, inspection)(vm("app")).backup.label;
+  await root("CreateSnapshot", { vm: "app", name: "before" }, "SnapshotService");
+  t.equal(getLabel(), "no schedule");
+  await root("RollbackSnapshot", { snapshot: "app/before", force: true }, "SnapshotService");
+  t.equal(getLabel(), "disks replaced");
+  backUp("b2", {}, { atMs: store.nowMs });
+  t.equal(getLabel(), "no schedule");
+  await root("RestoreBackup", { backup: "b1", replace: true, force: true });
+  t.equal(getLabel(), "disks replaced");
+  await root("RestoreBackup", { backup: "b2", replace: true, force: true });
+  t.equal(getLabel(), "no schedule");
 });

@@ -79,8 +79,8 @@ await t.test("a second copy must keep up", async (t) => {
 await t.test("an old copy is behind, even if retention leaves only backups that are still new", async (t) => {
   await root.call("ResourceService", "SetBackupSchedule", { name: "nightly", enabled: true }, LIMITS);
   const { atMs } = state.vmBackups.get("near")!;
-  change("near", { atMs: store.nowMs + 30 * DAY_MS });
-  t.match(check(30 * DAY_MS), { backup: { state: "ok" }, copy: { state: "warning", label: "behind" } });
+  change("near", { atMs: store.nowMs + 20 * DAY_MS });
+  t.match(check(20 * DAY_MS), { backup: { state: "ok" }, copy: { state: "warning", label: "behind" } });
   change("near", { atMs });
 });
 

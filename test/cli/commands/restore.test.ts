@@ -79,7 +79,7 @@ t.test("restore", async (t) => {
     "a floating IP has since taken the VM's addresses",
   );
 
-  const broken = { ...web, id: "vm-broken", definition: { ...web.definition, name: "broken", targetImage: "base", startDelay: "1s" } };
+  const broken = { ...web, id: "vm-broken", definition: { ...web.definition, name: "broken", memoryMib: 0 } };
   manifests.push(storeBackup(state, broken, { id: "222222222222", atMs: 100_000 }));
   t.match(await transcript(host, ["restore broken --yes"]), /restore its disks one by one with `--disk`/);
   t.notMatch(await transcript(host, ["restore broken --disk vda --name rescued --wait"]), /error/, "only the disk has to be valid");

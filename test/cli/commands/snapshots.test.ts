@@ -100,3 +100,24 @@ t.test("the rollback of a volume without a name can be undone", async (t) => {
   ]);
   t.match(text, "To undo it");
 });
+
+t.test("a snapshot says when its guest could not be quiesced", async (t) => {
+  const { host, run } = await hostWithVm(t);
+  const { store } = host.cluster;
+  const propose = store.propose.bind(store);
+  // The fake agent's answer, as that of a node whose guest agent hangs.
+  store.propose = (command, options) =>
+    propose(
+      command.type === "task.answer" ? { ...command, result: { consistency: "crash", freezeError: "too slow", sizes: [] } } : command,
+      options,
+    );
+  const flaw = /only crash-consistent, because the file systems could not be frozen: too slow/;
+  for (const line of [
+    "snapshot create web1 s --wait",
+    "snapshot show web1 s",
+    "vm recovery-points web1",
+    "vm clone web1 --name web2 --wait",
+  ])
+    t.match(await run([line]), flaw, line);
+  t.match(await run(["snapshot list"]), /freeze failed/);
+});

@@ -210,3 +210,22 @@ t.test("a VM on a dead node does not keep the cluster starting", async (t) => {
   for (let i = 0; i < 6; i++, time.ms += LIMIT_MS) await reconcileAll(service, 1);
   t.equal(phase(), undefined);
 });
+
+t.test("a shutdown waits for the last sync of a disk replica, but only until its time limit", async (t) => {
+  for (const ending of ["sync", "timeout"]) {
+    const { leader, phase, shutDown, work, store, time, vm } = await running();
+    const controller = leader();
+    await shutDown();
+    for (let group = 0; group < 2; group++) await reconcileAll(controller, 1).then(work);
+    const point = { nodeId: "n2", disks: [], number: 1, checkpoint: "c", atMs: 0 };
+    const replica = { vmId: "high", nodeId: "n2", disks: [], point, revision: 1 };
+    store.state.write({ table: "vms", key: "high", row: { ...vm("high"), homeNodeId: "n1" } });
+    store.state.write({ table: "diskReplicas", key: "high", row: replica });
+    await reconcileAll(controller, 1);
+    t.equal(phase(), "stopping");
+    if (ending === "timeout") time.ms += LIMIT_MS;
+    else store.state.write({ table: "diskReplicas", key: "high", row: { ...replica, point: { ...point, isCurrent: true } } });
+    await reconcileAll(controller, 1);
+    t.equal(phase(), "off", ending);
+  }
+});

@@ -90,7 +90,10 @@ export async function startBackups(
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
-  const newLeader = () => [createScheduleController(store, { clock, newId: server.newId }), createBackupStoreController(store, { clock })];
+  const newLeader = () => [
+    createScheduleController(store, { clock, newId: server.newId }),
+    createBackupStoreController(store, { clock, newId: server.newId }),
+  ];
   const leader = newLeader();
   /** Runs the leader's services until they have nothing left to do. */
   const lead = async (services = leader): Promise<void> => {

@@ -15,6 +15,7 @@ export class MemoryBackupStore {
   /** The disks of each call of `write`. */
   readonly writes: (readonly DiskToStore[])[] = [];
   readonly writeOptions: WriteOptions[] = [];
+  readonly scrubs: { ids: readonly string[]; part: number; parts: number }[] = [];
   collections = 0;
   keepsDeletedData = false;
 
@@ -25,7 +26,11 @@ export class MemoryBackupStore {
         call("write", () => {
           this.writes.push(disks);
           this.writeOptions.push(options);
-          return { commit: (description) => call("commit", () => this.#commit(description, disks)), abort: () => Promise.resolve() };
+          return {
+            check: { isComplete: false, repairedChunks: 0 },
+            commit: (description) => call("commit", () => this.#commit(description, disks)),
+            abort: () => Promise.resolve(),
+          };
         }),
       list: () => call("list", () => ({ backups: [...this.manifests.values()], unreadable: [] })),
       keepsDeletedData: () => Promise.resolve(this.keepsDeletedData),
@@ -39,6 +44,8 @@ export class MemoryBackupStore {
           return true;
         }),
       listDeleted: (ids) => Promise.resolve(ids.filter((id) => this.tombstones.has(id))),
+      listUnlocked: () => Promise.resolve([]),
+      listIds: () => call("listIds", () => [...this.manifests.keys()]),
       readNames: () => Promise.resolve([...this.names.values()]),
       writeNames: (records) => call("writeNames", () => records.forEach((record) => this.names.set(record.vmId, record))),
       verify: () =>
@@ -47,6 +54,16 @@ export class MemoryBackupStore {
           damagedChunks: this.damage.size,
           damaged: [...this.damage].map(([backupId, targets]) => ({ backupId, targets })),
         })),
+      scrub: (ids, slice) =>
+        call("scrub", () => {
+          this.scrubs.push({ ids, ...slice });
+          return {
+            checkedBytes: 2 ** 20,
+            damagedChunks: this.damage.size,
+            damaged: [...this.damage].map(([backupId, targets]) => ({ backupId, targets })),
+          };
+        }),
+      spotCheck: (ids) => call("spotCheck", () => ids.filter((id) => !this.manifests.has(id))),
       traceMarks: () => Promise.resolve([]),
       traceDamage: () => Promise.resolve([]),
       collectGarbage: (knownIds) =>

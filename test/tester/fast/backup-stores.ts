@@ -50,6 +50,7 @@ class MemoryStore implements BackupStore {
     const contents = new Map(inputs.map(({ target, address }) => [target, address.exportName]));
     const disks = inputs.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes }));
     return {
+      check: { isComplete: true, repairedChunks: 0 },
       commit: async (description) => {
         const manifest = { ...description, disks, readBytes: 1, addedBytes: 1 };
         this.#backups.set(manifest.id, { manifest, contents });
@@ -98,6 +99,10 @@ class MemoryStore implements BackupStore {
     return { deletedChunks: 0, freedBytes: 0, usedBytes: this.#backups.size };
   };
 
+  scrub: BackupStore["scrub"] = (ids, _slice, call) => this.verify(ids, call);
+  spotCheck: BackupStore["spotCheck"] = async (ids) => ids.filter((id) => !this.#backups.has(id));
+  listIds = async () => [...this.#backups.keys()];
+  listUnlocked = async () => [];
   keepsDeletedData = async () => false;
   listChanges = async () => null;
   traceMarks = async () => [];

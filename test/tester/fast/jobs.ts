@@ -118,6 +118,7 @@ class Attempt {
       case "record-names":
       case "copy-backups":
       case "verify-backups":
+      case "scrub-backups":
       case "collect-garbage":
         return await this.#runProductHandler();
       default:

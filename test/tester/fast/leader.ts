@@ -31,7 +31,7 @@ export function startLeader(agent: Agent): void {
     createTaskController(store, { clock }),
     createTaskWatchdog(store, { clock }),
     createTrashController(store, { clock }),
-    createBackupStoreController(store, { clock }),
+    createBackupStoreController(store, { clock, newId }),
     createImageController(store, { clock, newId }),
     createScheduleController(store, { clock, newId }),
   ];

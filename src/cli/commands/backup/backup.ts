@@ -133,7 +133,6 @@ async function create(
       if (wait) await followTask(session, { id: taskId, name });
       const backup = wait && !isDryRun(io) ? await getObject(session, "backup", backupId) : null;
       const flaws = backup?.freezeError ? [`the backup is ${describeFreezeError(backup.freezeError)}`] : [];
-      printWarnings(io, flaws, name);
       started.push({ vm: name, backupId, taskId, warnings: [...warnings, ...flaws] });
       if (session.isStructured) return;
       if (backup === null) return io.out(`${name}: creating backup ${backupId}; follow it with \`roost task watch ${taskId}\`\n`);
@@ -208,6 +207,7 @@ function formatBackup(io: Io, backup: Backup__Output): string {
     ["Copy of", backup.copyOf],
     ["Locked until", formatTime(backup.lockedUntilMs)],
     ["Retention", describeRetention(backup)],
+    ["Checked", formatTime(backup.checkedAtMs) || "not yet"],
     ["Verified", formatTime(backup.verifiedAtMs) || "never"],
     ["Restore test", test === null ? "never" : `${test.passed ? "passed" : "failed"} at ${formatTime(test.atMs)}: ${test.message}`],
     ["Used by", backup.usedBy.join(", ")],

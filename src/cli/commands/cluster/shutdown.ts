@@ -28,8 +28,9 @@ export function addPowerCommands(cluster: RoostCommand, io: Io): void {
     .addHelpText(
       "after",
       `
-VMs with the lowest ha.priority shut down first and start last. Afterward, you
-can power off the hosts in any order.
+VMs with the lowest ha.priority shut down first and start last. Disk replicas
+then get their last sync, within the same time limit. Afterward, you can power
+off the hosts in any order.
 
 Once quorum is restored, the cluster waits up to 5 minutes for the remaining
 hosts before it starts the VMs. Run \`roost cluster start\` to skip the wait.

@@ -14,6 +14,7 @@ import { type Column, formatFields } from "../../output/format.ts";
 import { formatTime, filterByTime, TIME_RANGE, type TimeRangeOptions } from "../../output/time.ts";
 import { confirmCall } from "../../client/consent.ts";
 import { findVm } from "../vm/select.ts";
+import { describeFreezeError } from "../../../model/backup/freeze.ts";
 
 interface Options {
   volume?: string;
@@ -36,7 +37,7 @@ const COLUMNS: Column<Snapshot__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
   { header: "CAPTURED", cell: (row) => (row.capturedAtMs === 0 ? "" : formatTime(row.capturedAtMs)) },
   { header: "STATE", cell: (row) => row.state },
-  { header: "CONSISTENCY", cell: (row) => row.consistency },
+  { header: "CONSISTENCY", cell: (row) => (row.freezeError === "" ? row.consistency : `${row.consistency} (freeze failed)`) },
   { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
   { header: "DESCRIPTION", cell: (row) => row.description.split("\n")[0] ?? "", wide: true },
   { header: "VDC", cell: (row) => row.vdc, wide: true },
@@ -68,13 +69,17 @@ export function listContentFields(definition: VmDefinition__Output | null, disks
   ];
 }
 
+function describeConsistency({ consistency, freezeError }: Snapshot__Output): string {
+  return freezeError === "" ? (CONSISTENCIES[consistency] ?? "") : describeFreezeError(freezeError);
+}
+
 function formatSnapshot(row: Snapshot__Output): string {
   return formatFields([
     ["Snapshot", row.name],
     ["ID", row.id],
     ["Source", formatSnapshotSource(row)],
     ["State", row.state],
-    ["Consistency", row.consistency && `${row.consistency} (${CONSISTENCIES[row.consistency] ?? ""})`],
+    ["Consistency", row.consistency && `${row.consistency} (${describeConsistency(row)})`],
     ["Description", row.description],
     ["VDC", row.vdc === "default" ? "" : row.vdc],
     ["Created", `${formatTime(row.createdAtMs)} by ${row.createdBy}`],
@@ -100,7 +105,12 @@ async function create(session: Session, first: string, second: string | undefine
   printWarnings(io, warnings);
   if (wait) await followTask(session, { id: taskId, name: label });
   const snapshot = wait && !isDryRun(io) ? await getObject(session, "snapshot", response.snapshot?.id ?? "") : response.snapshot;
-  if (session.isStructured) return await session.print(session.json("CreateSnapshotResponse")({ ...response, snapshot }));
+  // A freeze that has failed is a warning of the task.
+  if (snapshot?.consistency === "crash" && snapshot.freezeError === "")
+    printWarnings(io, ["the snapshot is only crash-consistent, because no running guest agent could quiesce the guest"], label);
+  const flaws = snapshot?.freezeError ? [`the snapshot is ${describeFreezeError(snapshot.freezeError)}`] : [];
+  if (session.isStructured)
+    return await session.print(session.json("CreateSnapshotResponse")({ ...response, snapshot, warnings: [...warnings, ...flaws] }));
   io.out(`${label}: ${wait ? "created" : `creating; follow it with \`roost task watch ${taskId}\``}\n`);
 }
 

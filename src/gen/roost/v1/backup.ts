@@ -64,7 +64,7 @@ export interface Backup__Output {
   addedBytes: number;
   /** Another cluster created it. Retention never deletes it, and tenants do not see it. */
   foreign: boolean;
-  /** When it was last verified; 0 if never. */
+  /** When all of its data was last read; 0 if never. */
   verifiedAtMs: number;
   /** The targets of the disks that have damaged or missing data. */
   damagedDisks: string[];
@@ -84,6 +84,8 @@ export interface Backup__Output {
   clusterId: string;
   /** Why it is crash-consistent although the guest had an agent. Otherwise empty. */
   freezeError: string;
+  /** All of its data has been written or checked since then; 0 if that is not known. In a bucket, a check uses checksums and a sample. */
+  checkedAtMs: number;
 }
 export type Backup = Sent<Backup__Output>;
 
@@ -136,6 +138,10 @@ export interface BackupStore__Output {
   fullAtMs: number;
   /** The bucket has versioning, and the last scan found no lifecycle rule that expires noncurrent versions. So deleting backups frees no space. */
   keepsDeletedData: boolean;
+  /** All of its data has been written or checked since then. 0 if it has no backups, or one that has not been checked yet. */
+  checkedAtMs: number;
+  /** How roost checks the data by itself: by reading all of it or, in a bucket, by the server's checksums and a sample. */
+  checkMethod: string;
 }
 export type BackupStore = Sent<BackupStore__Output>;
 

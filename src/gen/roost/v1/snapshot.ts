@@ -62,6 +62,8 @@ export interface Snapshot__Output {
   capturedAtMs: number;
   /** Its schedule's retention has moved it to the trash. */
   expired: boolean;
+  /** Why it is crash-consistent although the guest had an agent. Otherwise empty. */
+  freezeError: string;
 }
 export type Snapshot = Sent<Snapshot__Output>;
 

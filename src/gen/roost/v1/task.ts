@@ -63,6 +63,8 @@ export interface Task__Output {
   subtasks: Subtask__Output[];
   /** The placement decision that it carries out. Null if it places nothing, or is still waiting for one. */
   decision: TaskDecision__Output | null;
+  /** What falls short although it has succeeded, such as a snapshot whose guest could not be quiesced. */
+  warnings: string[];
 }
 export type Task = Sent<Task__Output>;
 

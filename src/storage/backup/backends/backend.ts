@@ -46,6 +46,8 @@ export interface Backend {
   hasHiddenStore?(): Promise<boolean>;
   /** True if deleting an object frees no space. */
   keepsDeletedData?(): Promise<boolean>;
+  /** Compares the server's checksum of an object with that of what was written. Present only where reading an object costs money. */
+  compareChecksum?(key: string): Promise<"matches" | "differs" | "unknown" | "missing">;
   /** Absent unless the storage itself can keep objects from being deleted. */
   readonly locks?: ObjectLocks;
 }

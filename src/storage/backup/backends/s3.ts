@@ -25,6 +25,8 @@ const DEFAULT_TUNING = {
 const FIRST_CONTACT_ATTEMPTS = 3;
 /** Enough for a page of the longest keys, in which each byte is escaped. */
 const MAX_XML_BYTES = 8 * 2 ** 20;
+/** The MD5 of what roost has sent, to compare with the ETag, which the server computes from what it has stored. */
+const MD5_HEADER = "x-amz-meta-roost-md5";
 const FULL_CODES = /^(?:QuotaExceeded|InsufficientCapacity|XMinioStorageFull|XMinioAdminBucketQuotaExceeded)$/;
 const HINTS = new Map([
   ["NoSuchBucket", "create the bucket first"],
@@ -109,6 +111,14 @@ export class S3Backend implements Backend {
   async has(key: string): Promise<boolean> {
     const { status, message } = await this.request("HEAD", this.toUrl(key));
     return status !== 404 && message.headers["content-length"] !== "0";
+  }
+
+  async compareChecksum(key: string): Promise<"matches" | "differs" | "unknown" | "missing"> {
+    const { status, message } = await this.request("HEAD", this.toUrl(key), { mayRefuse: true });
+    const { etag, [MD5_HEADER]: written, "content-length": length } = message.headers;
+    if (status >= 300 || length === "0") return "missing";
+    if (etag === undefined || written === undefined) return "unknown";
+    return etag.replaceAll('"', "").toLowerCase() === written ? "matches" : "differs";
   }
 
   async put(key: string, content: Content): Promise<void> {
@@ -259,10 +269,12 @@ export class S3Backend implements Backend {
     const { accessKeyId, secretAccessKey, region, lockMs } = this.#location;
     const digest = (algorithm: string): Buffer => parts.reduce((hash, part) => hash.update(part), createHash(algorithm)).digest();
     const { host, pathname, search } = new URL(url);
+    const md5 = method === "PUT" ? digest("md5") : null;
     const toSign = {
       ...headers,
+      ...(md5 !== null && search === "" && { [MD5_HEADER]: md5.toString("hex") }),
       // S3 demands it of every write that involves a lock.
-      ...(method === "PUT" && lockMs !== undefined && { "Content-MD5": digest("md5").toString("base64") }),
+      ...(md5 !== null && lockMs !== undefined && { "Content-MD5": md5.toString("base64") }),
       "X-Amz-Date": new Date(Date.now() + this.#clockOffsetMs).toISOString().replace(/[:-]|\.\d{3}/g, ""),
       // With the hash, the server rejects a body that was damaged on the way.
       "X-Amz-Content-Sha256": digest("sha256").toString("hex"),

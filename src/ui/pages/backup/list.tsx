@@ -1,11 +1,9 @@
 /** The list of backups. */
 import type { JSX } from "preact";
-import { capitalize } from "../../../base/text/words.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { Backup__Output, ListBackupsResponse__Output } from "../../../gen/roost/v1/backup.ts";
 import type { ListBackupStoresResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
-import { describeFreezeError } from "../../../model/backup/freeze.ts";
 import { hasRoleAnywhere, PERIODIC, useQuery, vms } from "../../client/store.ts";
 import { Action, DocsLink, type Shape, StatusBadge } from "../../components/basics.tsx";
 import { DeleteButton, FormButton, showForm } from "../../components/form/button.tsx";
@@ -15,10 +13,12 @@ import { TaskLine } from "../../components/tasks.tsx";
 import { formatNames, formatNumber } from "../../format/text.ts";
 import { navigate } from "../../router.ts";
 import { HoldNotice } from "../retention/hold-notice.tsx";
+import { FreezeFailure } from "../../components/freeze-failure.tsx";
 
 const BACKUP_ACTIONS: ReadonlySet<string> = new Set([
   "backup",
   "verify-backups",
+  "scrub-backups",
   "copy-backups",
   "scan-backups",
   "record-names",
@@ -178,12 +178,7 @@ function renderState({ state, freezeError }: Backup__Output): JSX.Element {
   return (
     <>
       <StatusBadge shape={BADGES[state][0]}>{BADGES[state][1]}</StatusBadge>
-      {freezeError !== "" && (
-        <span class="soft" title={capitalize(describeFreezeError(freezeError))}>
-          {" "}
-          freeze failed
-        </span>
-      )}
+      <FreezeFailure freezeError={freezeError} />
     </>
   );
 }

@@ -45,6 +45,11 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
           ))}
         </section>
       )}
+      {task.warnings.map((text) => (
+        <p key={text}>
+          <StatusBadge shape="wait">Warning: {text}</StatusBadge>
+        </p>
+      ))}
       {task.error !== null && (
         <section class="stack">
           <h2>Error</h2>
