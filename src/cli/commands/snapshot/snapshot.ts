@@ -70,7 +70,8 @@ export function listContentFields(definition: VmDefinition__Output | null, disks
 }
 
 function describeConsistency({ consistency, freezeError }: Snapshot__Output): string {
-  return freezeError === "" ? (CONSISTENCIES[consistency] ?? "") : describeFreezeError(freezeError);
+  if (freezeError !== "") return describeFreezeError(freezeError);
+  return consistency && `${consistency} (${CONSISTENCIES[consistency] ?? ""})`;
 }
 
 function formatSnapshot(row: Snapshot__Output): string {
@@ -79,7 +80,7 @@ function formatSnapshot(row: Snapshot__Output): string {
     ["ID", row.id],
     ["Source", formatSnapshotSource(row)],
     ["State", row.state],
-    ["Consistency", row.consistency && `${row.consistency} (${describeConsistency(row)})`],
+    ["Consistency", describeConsistency(row)],
     ["Description", row.description],
     ["VDC", row.vdc === "default" ? "" : row.vdc],
     ["Created", `${formatTime(row.createdAtMs)} by ${row.createdBy}`],
