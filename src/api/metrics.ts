@@ -27,6 +27,7 @@ import { withoutCanaries } from "../model/self-test/canaries.ts";
 import { finishSteps } from "../base/async/steps.ts";
 import type { HealthReport } from "../controllers/health/runner.ts";
 import { pick } from "../base/pick.ts";
+import { listOpenAlerts } from "../model/health/alert.ts";
 
 interface Sample {
   labels?: Record<string, string>;
@@ -47,7 +48,7 @@ export interface MetricsInput {
   nodeId: string;
   leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
   usage: Pick<UsageSource, "node" | "vms">;
-  health?: Pick<HealthReport, "problems" | "listGaps">;
+  health?: Pick<HealthReport, "problems" | "judge" | "listGaps">;
   controllers?: readonly ControllerStatus[];
   findLoad?: (serviceId: string, role: string) => RoleLoad | undefined;
   /** Wall clock. */
@@ -121,7 +122,7 @@ function collectMetrics(measured: MetricsInput): Metric[] {
       ? [
           ...clusterMetrics(view, measured.nowMs),
           ...resourceMetrics(measured.view, measured.nowMs),
-          ...checkMetrics(measured.health),
+          ...checkMetrics(view, measured.health),
           ...haMetrics(measured.view),
           ...storageMetrics(view, measured.nowMs),
           ...backupMetrics(view),
@@ -291,8 +292,10 @@ function resourceMetrics(view: View, nowMs: number): Metric[] {
   ];
 }
 
-function checkMetrics(report: MetricsInput["health"]): Metric[] {
-  const byKind = Map.groupBy(report?.problems ?? [], ({ code, severity }) => `${code} ${severity}`);
+function checkMetrics(view: View, report: MetricsInput["health"]): Metric[] {
+  // Only the leader inspects the nodes, so what it has found is known here as an alert.
+  const inspected = listOpenAlerts(view).filter((alert) => report?.judge(alert).is === "unknown");
+  const byKind = Map.groupBy([...(report?.problems ?? []), ...inspected], ({ code, severity }) => `${code} ${severity}`);
   return [
     gauge(
       "roost_checks_failed{code,severity}",

@@ -69,6 +69,8 @@ export class RuleWatch {
     for (const [, table = "", chains = ""] of text.matchAll(/^table (\S+ roost(?!_guard)\w*) \{\n(.*?)^\}/gms))
       for (const [, chain = "", rules = ""] of chains.matchAll(/^\tchain (\S+) \{\n(.*?)^\t\}/gms))
         listed.set(`${table} ${chain}`, hash("sha256", rules));
+    // A dormant table has its rules, but no hooks.
+    if (/^table \S+ roost\w* \{\n\tflags dormant/m.test(text)) return new Map();
     for (const [key, digest] of listed) this.#known.getOrInsert(key, digest);
     return listed;
   }

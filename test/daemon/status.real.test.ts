@@ -32,7 +32,7 @@ t.test("components and quorum", async (t) => {
   ])
     t.same(listNodes(name), ["n1", "n2"], name);
   for (const name of ["scheduler", "task-orchestrator", "ha-monitor", "alert-notifier"]) t.equal(listNodes(name).length, 1, name);
-  t.match(await n1.must("status"), /^Health: +ok\nQuorum: +yes, leader n\d/m);
+  t.match(await n1.must("status"), /^Health: +warning .*\nQuorum: +yes, leader n\d.*VMs on n1 cannot fail over automatically/ms);
 
   const keeperPid = Number(/pid (\d+)/.exec(all.find(({ name, node }) => name === "keeper" && node === "n2")?.detail ?? "")?.[1]);
   process.kill(keeperPid, "SIGSTOP");

@@ -9,6 +9,7 @@ import type { Leftovers } from "../capture/leftovers.ts";
 import type { Keeper } from "../keeper/client.ts";
 import { toEdgeId } from "../../model/edge/edge.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import type { PoolStatus } from "../../model/node/node.ts";
 
 export interface InspectDeps {
   nodeId: string;
@@ -27,15 +28,16 @@ export interface InspectDeps {
 
 /** For each part. */
 export const INSPECT_TIMEOUT_MS = 5_000;
+const POOL_TIMEOUT_MS = 4_500;
 
 /** @param onlyVmId check only this VM's disk files */
 export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = INSPECT_TIMEOUT_MS): Promise<Inspection> {
   const { nodeId, driver, silence = null, keeper, pools } = deps;
   const sessions = driver?.sessions() ?? 0;
   const unchecked: FailedCheck[] = [];
-  const check = async <T>(otherwise: T, what: string, work: () => Promise<T>): Promise<T> => {
+  const check = async <T>(otherwise: T, what: string, work: () => Promise<T>, part?: string): Promise<T> => {
     const { value, problem } = await tryInspect(otherwise, `checking ${what}`, work, timeoutMs);
-    if (problem !== "") unchecked.push({ what, problem });
+    if (problem !== "") unchecked.push({ what, problem, ...(part && { part }) });
     return value;
   };
   const unlessOneVm = <T>(otherwise: T, work: () => Promise<T>) => (onlyVmId === "" ? work : () => Promise.resolve(otherwise));
@@ -64,8 +66,8 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
       "the leftovers of captures",
       unlessOneVm([], async () => (await deps.leftovers?.list(unchecked)) ?? []),
     ),
-    check([], "the host", async () => (await deps.host?.hostFindings()) ?? []),
-    check([], "the firewalls and edges", async () => (await deps.host?.applied()) ?? []),
+    check([], "the host", async () => (await deps.host?.hostFindings()) ?? [], "host"),
+    check([], "the firewalls and edges", async () => (await deps.host?.applied()) ?? [], "applied"),
   ]);
   return {
     nodeId,
@@ -142,18 +144,32 @@ async function listVolumes(
   const listedPoolIds: string[] = [];
   const volumes: Inspection["volumes"] = [];
   const missingPools: Inspection["missingPools"] = [];
-  for (const storage of pools) {
-    const status = await storage.status();
-    if (!status.available) {
-      missingPools.push(status);
-      continue;
-    }
-    const listed = await tryInspect([], `listing pool ${storage.pool.name}`, () => storage.list());
-    if (listed.problem === "") listedPoolIds.push(storage.pool.id);
-    else missingPools.push({ ...status, available: false, problem: listed.problem });
-    const truncated = new Set(await findTruncated(storage, listed.value, unchecked));
-    for (const { name, allocatedBytes, sizeBytes, format, isTruncated = truncated.has(name) } of listed.value)
-      volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes, format, isTruncated });
+  // A pool that hangs must not hide the others.
+  const found = await Promise.all(pools.map((storage) => listPool(storage, unchecked)));
+  for (const { status, files } of found) {
+    if (status.available) listedPoolIds.push(status.poolId);
+    else missingPools.push(status);
+    for (const file of files) volumes.push(file);
   }
   return { listedPoolIds, volumes, missingPools };
+}
+
+async function listPool(storage: StoragePool, unchecked: FailedCheck[]): Promise<{ status: PoolStatus; files: Inspection["volumes"] }> {
+  const { id: poolId, name: pool } = storage.pool;
+  const read = async (): Promise<{ status: PoolStatus; listed: VolumeInfo[] }> => {
+    const status = await storage.status();
+    return { status, listed: status.available ? await storage.list() : [] };
+  };
+  const { value, problem } = await tryInspect(null, `listing pool ${pool}`, read, POOL_TIMEOUT_MS);
+  if (value === null) return { status: { poolId, available: false, problem, totalBytes: 0, freeBytes: 0 }, files: [] };
+  const truncated = new Set(value.status.available ? await findTruncated(storage, value.listed, unchecked) : []);
+  const files = value.listed.map(({ name, allocatedBytes, sizeBytes, format, isTruncated = truncated.has(name) }) => ({
+    poolId,
+    name,
+    allocatedBytes,
+    sizeBytes,
+    format,
+    isTruncated,
+  }));
+  return { status: value.status, files };
 }

@@ -31,6 +31,8 @@ import { nodeName } from "../../model/node/name.ts";
 import { getQuorumStatus } from "../../model/cluster/membership.ts";
 import { formatRef, type ObjectRef } from "../../model/object-ref.ts";
 import { checkHealth } from "./health.ts";
+import type { Gap } from "../../controllers/health/runner.ts";
+import { formatGap } from "../../model/health/finding.ts";
 
 const MAX_ROWS = 5;
 const MAX_NAMES = 3;
@@ -96,13 +98,15 @@ export const statusService: ApiHandlers<"StatusService"> = {
         const storage = vdcs === null && hasQuorum ? assessStorage(view, context.nowMs()) : null;
         // Pools and networks are counted by node. A tenant sees too little of the rest to judge it.
         const resources = judged.filter(({ kind, vdc }) => kind !== "pool" && kind !== "network" && (vdcs?.has(vdc) ?? true));
+        // The secrets are sealed again whenever a voter joins.
+        const isCertain = (one: Problem): boolean => !report?.unsteady.has(one) || (one.severity === "error" && one.code !== "secrets");
         const alerted = new Set(alerts.map(problemKey));
-        const found = dedupeFindings(report?.problems.filter((one) => !report.unsteady.has(one) && !alerted.has(problemKey(one))) ?? []);
+        const found = dedupeFindings(report?.problems.filter((one) => isCertain(one) && !alerted.has(problemKey(one))) ?? []);
         const gaps = report?.listGaps() ?? [];
         return {
           cluster: view.cluster?.name ?? "",
           node: nodeName(view, context.nodeId),
-          ...judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources, found }),
+          ...judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources, found, gaps }),
           findings: found.slice(0, MAX_ROWS).map((finding) => toFinding(view, finding)),
           findingCount: found.length,
           gaps,
@@ -197,10 +201,11 @@ interface HealthInput {
   resources: readonly ResourceHealth[];
   /** The failed checks that are not alerts yet. */
   found: readonly Problem[];
+  gaps: readonly Gap[];
 }
 
 /** Reads the state as well as the alerts, because alerts are debounced and are not raised at all without quorum. */
-function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources, found }: HealthInput): {
+function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources, found, gaps }: HealthInput): {
   health: "ok" | "warning" | "error";
   problems: string[];
 } {
@@ -238,6 +243,7 @@ function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage, resources,
   // These lines name the common causes. Whatever they miss must still count.
   if (errors.length === 0) errors.push(...count(found, "failed check", "", ({ severity }) => severity === "error"));
   if (errors.length + warnings.length === 0) warnings.push(...count(found, "failed check", "", () => true));
+  if (errors.length + warnings.length === 0) warnings.push(...gaps.slice(0, 1).map(formatGap));
   return { health: errors.length > 0 ? "error" : warnings.length > 0 ? "warning" : "ok", problems: [...errors, ...warnings] };
 }
 

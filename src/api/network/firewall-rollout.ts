@@ -33,7 +33,7 @@ export async function waitForRules(context: CallContext, vmIds: Iterable<string>
   return answers.flatMap(({ node, answer, why }) =>
     (answer?.revision ?? 0) >= revision
       ? []
-      : `the latest firewall rules are not in force on ${node.name} yet: ${why || "it has not loaded them"}`,
+      : `the latest firewall rules are not in force on ${node.name} yet: ${why === "" ? "it has not loaded them" : "it does not respond"}`,
   );
 }
 

@@ -13,7 +13,6 @@ import { listSingleNodePools } from "../../model/pool/backing.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { FindingCode } from "../../model/health/titles.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
-import type { RejectionCode } from "../../model/placement/constraints.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -36,8 +35,8 @@ export interface VmVerdict {
   code: (typeof VERDICT_CODES)[number];
   /** Why the VM is not HA-protected. If it is: what a failover would lose, if anything. */
   reason: string;
-  /** With `placement`: a node could run it, if that had more free memory or CPUs. */
-  lacksCapacity?: true;
+  /** With `placement`: the codes with which the other nodes have rejected it. */
+  rejections?: string[];
 }
 
 export interface ClusterVerdict {
@@ -52,8 +51,6 @@ export interface ClusterVerdict {
 /** Limits one call to tens of milliseconds in a large cluster. A plan costs its nodes and VMs; see `Work` for the unit of `CAPACITY_BUDGET`. */
 const PLAN_BUDGET = 30_000;
 const CAPACITY_BUDGET = 20_000_000;
-
-const CAPACITY_CODES: ReadonlySet<string> = new Set<RejectionCode>(["memory", "cpus", "pinning", "huge-pages", "host-device-in-use"]);
 
 const PROTECTED: VmVerdict = { code: "protected", reason: "" };
 const NOT_RUNNING: VmVerdict = { code: "not-running", reason: "it is not running" };
@@ -81,6 +78,7 @@ export function isLostDisk({ code }: Problem): boolean {
  */
 export function createHaEvaluator(view: View, problems: readonly Problem[] = listOpenAlerts(view)): (vm: Vm) => VmVerdict {
   const withLostDisks = new Set(problems.filter(isLostDisk).map(({ about }) => about?.name));
+  const unchecked = new Set(problems.filter(({ code }) => code === "unasked").map(({ where }) => where));
   const obstacles = new Map<string, (vm: Vm) => Obstacle | null>();
   const placements = new Map<string, (vm: Vm) => VmVerdict>();
   const work = { left: CAPACITY_BUDGET };
@@ -103,9 +101,8 @@ export function createHaEvaluator(view: View, problems: readonly Problem[] = lis
       const fate = fates.get(id);
       if (fate?.fate === "recovers") return view.diskReplicas.has(id) ? { code: "protected", reason: fate.why } : PROTECTED;
       const details = fate?.reasons.map(({ detail }) => detail).join("; ") ?? "";
-      const lacksCapacity = fate?.reasons.some(({ code }) => CAPACITY_CODES.has(code)) === true;
       const reason = `no other node can run it${details === "" ? "" : ` (${details})`}`;
-      return { code: "placement", reason, ...(lacksCapacity && { lacksCapacity }) };
+      return { code: "placement", reason, rejections: fate?.reasons.map(({ code }) => code) ?? [] };
     };
   };
 
@@ -123,6 +120,7 @@ export function createHaEvaluator(view: View, problems: readonly Problem[] = lis
     if (isNodeDown(node)) return { code: "unreachable", reason: `its node ${node.name} is ${node.state}` };
     const found = cached(obstacles, node.id, () => findObstacles([node.id]))(vm);
     if (found !== null) return { code: found.code, reason: found.why };
+    if (unchecked.has(node.name)) return { code: "unproven", reason: `its node ${node.name} could not be inspected` };
     return cached(placements, node.id, () => planFailure(node.id))(vm);
   };
 }

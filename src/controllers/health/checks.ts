@@ -36,7 +36,7 @@ import { ignoredLimitFindings } from "../../model/task/ignored-limits.ts";
 import type { View } from "../../model/view.ts";
 import type { Event } from "../../state/outcome.ts";
 import { secretsFindings } from "../cluster/secrets.ts";
-import { capacityProblems, failoverCapacityProblems, quorumProblems, recoveryProblems, unreachableProblems } from "./cluster-findings.ts";
+import { capacityProblems, failoverProblems, quorumProblems, recoveryProblems, unreachableProblems } from "./cluster-findings.ts";
 import { ALL_RESOURCE_CHECKS } from "./resources.ts";
 import {
   commandFindings,
@@ -114,7 +114,7 @@ export const STEADY_STATE_CHECKS: readonly StateCheck[] = [
   vmCrashFindings,
   guardianFindings,
   fenceDeviceFindings,
-  failoverCapacityProblems,
+  failoverProblems,
   unprotectedFindings,
   replicaFindings,
   clonedHostFindings,
@@ -133,6 +133,9 @@ export const STEADY_STATE_CHECKS: readonly StateCheck[] = [
 
 /** A node's report lags behind, so an inspection that was made just now has the last word. */
 function listPoolsMissingSinceInspection(view: View, nowMs: number, { inspection }: Observations): ScopedProblem[] {
-  const isInspected = (node: string): boolean => typeof inspection?.nodes.get(view.nodeIdByName.get(node) ?? "") === "object";
-  return reportedPoolFindings(view).filter(({ where }) => inspection?.atMs !== nowMs || !isInspected(where));
+  const isListed = ({ where, about }: ScopedProblem): boolean => {
+    const coverage = inspection?.atMs === nowMs ? inspection.nodes.get(view.nodeIdByName.get(where) ?? "") : undefined;
+    return typeof coverage === "object" && coverage.listedPoolIds?.includes(view.poolIdByName.get(about?.name ?? "") ?? "") === true;
+  };
+  return reportedPoolFindings(view).filter((problem) => !isListed(problem));
 }

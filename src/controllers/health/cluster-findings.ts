@@ -1,9 +1,9 @@
 /** Findings about the quorum, failed nodes, failovers and placement. Pure. */
 import { formatList } from "../../base/text/words.ts";
-import { type Problem } from "../../model/health/alert.ts";
+import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { Node } from "../../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../../model/placement/tolerance.ts";
-import { findLocalPool, getSettings } from "../../model/placement/constraints.ts";
+import { findLocalPool, getSettings, type RejectionCode } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import { describeNodeWait, describeVmWait } from "../../model/health/wait-reasons.ts";
@@ -16,8 +16,9 @@ import { MAX_BLOCKED_STARTS } from "../../model/health/vms.ts";
 import { isHardPolicy } from "../../model/placement/policy.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { findPolicyViolations } from "../../scheduler/policy-lint.ts";
-import { createHaEvaluator } from "../ha/verdict.ts";
+import { createHaEvaluator, type VmVerdict } from "../ha/verdict.ts";
 import type { ScopedProblem } from "../../model/protection/impact.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -113,24 +114,65 @@ export function capacityProblems(view: View): Problem[] {
   ];
 }
 
+/** A node could run the VM if it had more free memory, CPUs or devices. */
+const CAPACITY: readonly string[] = ["memory", "cpus", "pinning", "huge-pages", "host-device-in-use"] satisfies RejectionCode[];
+/** The hosts differ. Policies and requirements are not among these, because somebody has chosen them. */
+const DIFFERENCE: readonly string[] = ["bridge", "firmware", "cpu", "pool"] satisfies RejectionCode[];
+
+interface Stuck extends VmVerdict {
+  vm: Vm;
+}
+
 /** VMs that the failure of their node would leave without a place, whatever `ha.tolerate` is. */
-export function failoverCapacityProblems(view: View): ScopedProblem[] {
+export function failoverProblems(view: View): ScopedProblem[] {
   const judge = createHaEvaluator(view);
-  const vms = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null && judge(vm).lacksCapacity === true);
-  const [first] = vms.sort((a, b) => a.number - b.number);
-  if (first === undefined) return [];
+  const vms = [...view.vms.values()]
+    .filter((vm) => vm.underHa && vm.claim !== null && vm.nextDefinition?.ha.enabled !== false)
+    .sort((a, b) => a.number - b.number);
+  const stuck = vms.map((vm): Stuck => ({ vm, ...judge(vm) })).filter(({ code }) => code !== "protected");
+  const isRejected = ({ rejections = [] }: Stuck, codes: readonly string[]): boolean => rejections.some((code) => codes.includes(code));
+  // A problem does not end because something worse hides it.
+  const isHidden = (one: Stuck): boolean => ["unproven", "storage"].includes(one.code) || isRejected(one, ["node-not-ready"]);
+  const select = (code: string, matches: (one: Stuck) => boolean): Stuck[] => {
+    const found = stuck.filter(matches);
+    return found.length === 0 && isAlerted(view, code) ? stuck.filter(isHidden) : found;
+  };
+  return [
+    ...describeShortage(
+      view,
+      select("room", (one) => isRejected(one, CAPACITY)),
+    ),
+    ...describeDifference(select("no-other-host", (one) => isRejected(one, DIFFERENCE) && !isRejected(one, CAPACITY))),
+  ];
+}
+
+function isAlerted(view: View, code: string, subject?: string): boolean {
+  return listOpenAlerts(view).some((alert) => alert.code === code && (subject ?? alert.subject) === alert.subject);
+}
+
+function describeStuck(stuck: readonly Stuck[]): Pick<ScopedProblem, "where" | "what" | "scope"> {
+  const names = stuck.map(({ vm }) => vm.definition.name);
+  const what = `${formatList(names)} could not fail over${names.length > 1 ? `; for ${names[0]}` : ""}: ${stuck[0]?.reason}`;
+  return { where: "cluster", what, scope: toScope(stuck.map(({ vm }) => vm)) };
+}
+
+function describeDifference(stuck: readonly Stuck[]): ScopedProblem[] {
+  if (stuck[0] === undefined) return [];
+  const todo = `give another host what it lacks; or accept the risk with \`roost vm set ${stuck[0].vm.definition.name} --ha off\``;
+  return [{ code: "no-other-host", severity: "warning", subject: "failover targets", ...describeStuck(stuck), do: todo }];
+}
+
+function describeShortage(view: View, stuck: readonly Stuck[]): ScopedProblem[] {
+  if (stuck.length === 0) return [];
   const isReserved = getToleranceGoal(getSettings(view)).nodes > 0;
-  const names = formatList(vms.map(({ definition }) => definition.name));
   const reserve = isReserved ? "" : "; then keep the capacity free with `roost settings set ha.tolerate 1`";
   return [
     {
       code: "room",
       severity: isReserved ? "error" : "warning",
-      where: "cluster",
       subject: "failover capacity",
-      what: `${names} could not fail over${vms.length > 1 ? `; for ${first.definition.name}` : ""}: ${judge(first).reason}`,
+      ...describeStuck(stuck),
       do: `add a node, or stop or shrink some VMs${reserve}; \`roost ha show\` has the details`,
-      scope: toScope(vms),
     },
   ];
 }
@@ -140,7 +182,8 @@ export function policyFindings(view: View): Finding[] {
   return sortedRows(view.policies).flatMap((policy): Finding | [] => {
     const violations = policy.enabled && isHardPolicy(policy) ? findPolicyViolations(view, policy) : [];
     // The members of a group move one after another.
-    if (violations[0] === undefined || violations.some(({ vm }) => vm.state === "migrating")) return [];
+    const isMoving = violations.some(({ vm }) => vm.state === "migrating") && !isAlerted(view, "policy-violated", `policy ${policy.name}`);
+    if (violations[0] === undefined || isMoving) return [];
     return {
       code: "policy-violated",
       severity: "warning",

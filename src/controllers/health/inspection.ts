@@ -6,7 +6,7 @@ import { sleep } from "../../base/async/timeout.ts";
 import { pick } from "../../base/pick.ts";
 import { fanOut, type Dialing, type InspectionScope, listClusterNodes } from "../../cluster/node-calls.ts";
 import type { Store } from "../../cluster/store.ts";
-import { type Problem, problemKey } from "../../model/health/alert.ts";
+import { listOpenAlerts, type Problem, problemKey } from "../../model/health/alert.ts";
 import { medianOffsetMs, type NodeClock } from "../../model/health/clock-skew.ts";
 import type { Inspection } from "../../model/health/doctor.ts";
 import { findingSubject } from "../../model/health/finding.ts";
@@ -64,9 +64,13 @@ export async function diagnoseCluster(inspector: Inspector, isWanted?: (problem:
   for (let round = 1; ; round++) {
     const look = await inspectCluster(inspector, scope);
     const found = await runSlicedIfSlow(inspector, listUnsteadyProblems(look, inspector.nowMs()));
-    const confirmed = new Set([...found.ofNodes, ...found.ofState].filter(isSuspected).map(problemKey));
+    // An alert has been confirmed before. An earlier round may have missed it only because its node was slow.
+    const alerted = new Set(listOpenAlerts(look.view).map(problemKey));
+    const isConfirmed = (problem: Problem): boolean =>
+      isSuspected(problem) || (alerted.has(problemKey(problem)) && (isWanted?.(problem) ?? true));
+    const confirmed = new Set([...found.ofNodes, ...found.ofState].filter(isConfirmed).map(problemKey));
     isSuspected = (problem) => confirmed.has(problemKey(problem));
-    if (confirmed.size > 0 && round < MAX_ROUNDS) {
+    if (!confirmed.isSubsetOf(alerted) && round < MAX_ROUNDS) {
       await sleep(RECHECK_MS, inspector.signal);
       if (!inspector.signal.aborted) continue;
     }
@@ -125,7 +129,7 @@ export async function inspectCluster(inspector: Inspector, scope: InspectionScop
     const [clock, found] = await Promise.allSettled([readNodeClock(inspector, node), inspecting]);
     if (clock.status === "fulfilled") clocks.push(clock.value);
     if (found.status === "rejected") return void unasked.push({ node: node.name, why: asRoostError(found.reason).message });
-    const noClock = clock.status === "rejected" ? [{ what: "the clock", problem: asRoostError(clock.reason).message }] : [];
+    const noClock = clock.status === "rejected" ? [{ part: "clock", what: "the clock", problem: asRoostError(clock.reason).message }] : [];
     const { unchecked = [], detachedDisks = [] } = found.value;
     // A node speaks only for itself, for the VMs that it runs, and once for each pool.
     const ownDisks = detachedDisks.filter(({ vmId }) => view.claimsByNode.get(node.id)?.has(vmId) === true);

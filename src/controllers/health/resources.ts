@@ -23,7 +23,7 @@ import { RESOURCES, type ResourceTable } from "../../model/resources.ts";
 import { scheduleFindings } from "../../model/schedule/schedule.ts";
 import type { View } from "../../model/view.ts";
 import { backupFindings } from "../../model/health/backups.ts";
-import type { Problem } from "../../model/health/alert.ts";
+import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import { storeKeyFindings } from "../../model/health/keys.ts";
 import { type Finding, findingKey } from "../../model/health/finding.ts";
 import { listPastTicks } from "../schedule/cron.ts";
@@ -31,6 +31,7 @@ import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { formatRef, type ObjectRef } from "../../model/object-ref.ts";
 import { findRowGap } from "../../model/health/resource-gaps.ts";
 import { policyFindings } from "./cluster-findings.ts";
+import { needsInspection } from "../../model/health/needs.ts";
 
 /** A finding belongs to the resource that it is `about`. */
 type Check = (view: View, nowMs: number) => Finding[];
@@ -86,17 +87,23 @@ export interface ResourceHealth {
   /** Empty if it belongs to the whole cluster. */
   vdc: string;
   health: "ok" | "warning" | "error" | "unknown" | "unchecked";
-  findings: Finding[];
+  findings: Problem[];
 }
 
 /** @param nowMs wall clock */
 export function* listResourceHealth(view: View, nowMs: number): Steps<ResourceHealth[]> {
   const bySubject = Map.groupBy(yield* listResourceFindings(view, nowMs), (finding) => formatRef(finding.about));
+  // Only an inspection of the nodes sees these.
+  const alerts = Map.groupBy(listOpenAlerts(view).filter(needsInspection), ({ about }) => formatRef(about));
   const subjects = yield* mapSteps(CHECKED, ({ table }) => listSubjects(view, table));
   return subjects.flat().map(({ isKnown, ...resource }) => {
-    const findings = bySubject.get(formatRef(resource)) ?? [];
-    // A damaged backup is an error, but its store still works.
-    const isBroken = findings.some(({ severity, code }) => severity === "error" && code !== "backup-damaged");
+    const ofState = bySubject.get(formatRef(resource)) ?? [];
+    const inspected = (alerts.get(formatRef(resource)) ?? []).filter(({ code }) => code !== "pool");
+    const findings = [...ofState, ...inspected];
+    // A damaged backup or a lost file is an error, but its store or pool still works.
+    const isBroken =
+      ofState.some(({ severity, code }) => severity === "error" && code !== "backup-damaged") ||
+      inspected.some(({ code }) => code === "not-applied");
     if (findings.length > 0) return { ...resource, findings, health: isBroken ? "error" : "warning" };
     // Nothing contacts a receiver between alerts.
     if (resource.kind === "receiver") return { ...resource, findings, health: "unchecked" };

@@ -91,7 +91,8 @@ export function findGap(seen: Observations, sources: readonly Source[], subject:
 
 /** The subjects come from the state, never from what has responded. Without an inspection, only the sources in the state count. */
 function listGaps(seen: Observations): Gap[] {
-  const ofNodes: Source[] = seen.inspection === null ? ["report"] : ["report", "response", "hypervisor", "keeper", "node"];
+  const ofNodes: Source[] =
+    seen.inspection === null ? ["report"] : ["report", "response", "hypervisor", "keeper", "node", "clock", "host", "applied"];
   const places = [...listMembers(seen.view).map(({ name }) => [name, ofNodes] as const), ["storage", ["ceph"]] as const];
   return places.flatMap(([location, sources]) => {
     const subject = { where: location };

@@ -113,6 +113,11 @@ export function findDaemonProblem(node: Node, daemon: string): string | undefine
   return isResponsive(node) ? node.info?.ceph?.problems.find((problem) => problem.daemon === daemon)?.message : undefined;
 }
 
+/** Otherwise its daemons are expected to be down. */
+export function isStorageNodeChecked(view: View, node: Node): boolean {
+  return isResponsive(node) && !isPlannedAway(node) && !isIsolated(view, node.id);
+}
+
 function isPlannedAway({ drain, parkedMs, removing }: Node): boolean {
   return drain?.done === true || parkedMs > 0 || removing !== undefined;
 }
@@ -139,7 +144,7 @@ function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
   if (status === null || status.problem !== undefined) return [...links, describeSilence(view, ceph, nodes)];
   const active = sortedRows(view.cephDisks).filter(({ phase }) => phase === "active");
   const facts = { view, ceph, status, nodes, active, down: active.filter((disk) => !isDiskUp(status, disk)) };
-  const running = nodes.filter((node) => isResponsive(node) && !isPlannedAway(node) && !isIsolated(view, node.id));
+  const running = nodes.filter((node) => isStorageNodeChecked(view, node));
   const local = [...links, ...running.flatMap((node) => nodeFindings(facts, node))];
   const causes = [...spaceFindings(facts), ...dataFindings(facts, nowMs), ...local];
   const isTroubled = causes.length > 0 || facts.down.length > 0;

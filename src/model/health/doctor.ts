@@ -66,6 +66,8 @@ export interface FailedCheck {
   /** Such as `the bitmaps of VM web1`. */
   what: string;
   problem: string;
+  /** `clock`, `host` or `applied`. Absent or empty if it concerns VMs or their disks. */
+  part?: string;
 }
 
 /** Something that a node can clean up by itself (./repairs.ts). */
@@ -342,9 +344,13 @@ export interface OrphanedFile {
   finding: Finding;
 }
 
+export function mayHoldFiles({ detachedDisks = [], unchecked = [] }: Pick<Inspection, "detachedDisks" | "unchecked">): boolean {
+  return detachedDisks.length > 0 || unchecked.some(({ part }) => !part);
+}
+
 export function findOrphanedFiles(view: View, inspections: readonly Inspection[]): OrphanedFile[] {
   // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
-  if (inspections.some(({ detachedDisks = [], unchecked = [] }) => detachedDisks.length + unchecked.length > 0)) return [];
+  if (inspections.some(mayHoldFiles)) return [];
   if (inspections.every(({ volumes }) => volumes.length === 0)) return [];
   const known = locateKnownFiles(view);
   const found = new Map<string, OrphanedFile>();

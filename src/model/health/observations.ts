@@ -5,8 +5,8 @@ import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import { isStarting } from "./vms.ts";
 import type { Problem } from "./alert.ts";
-import { assessStorage } from "./ceph.ts";
-import type { Inspection } from "./doctor.ts";
+import { assessStorage, isStorageNodeChecked } from "./ceph.ts";
+import { type Inspection, mayHoldFiles } from "./doctor.ts";
 import { findResourceGap } from "./resource-gaps.ts";
 import { listNodes } from "../node/choose.ts";
 
@@ -54,15 +54,20 @@ const ofInspected = (find: (coverage: NodeCoverage, name: string) => string | nu
     return typeof coverage === "string" ? coverage : find(coverage, node.name);
   });
 
+const CEPH_FAILURE = /^storage-(?:blocked|degraded|daemon|disk-(?:down|full|out)|full|nearly-full|link|monitor|offline)$/;
+
 export const SOURCES = {
   /** The node's periodic report, which is current for as long as it sends heartbeats. */
   report: ofNode((_, node) => findReportGap(node)),
   /** The reports of all nodes. */
   reports: ({ view }) => findFirst(listMembers(view), findReportGap),
   inspection: findInspectionGap,
-  /** The node's response to the inspection, with all of its parts. */
+  /** What the node has found about its VMs and their disks. */
   node: ofInspected(describeUnchecked),
-  /** The same, for a finding that says that a part is missing. */
+  clock: ofInspected((coverage, name) => describeUnchecked(coverage, name, "clock")),
+  host: ofInspected((coverage, name) => describeUnchecked(coverage, name, "host")),
+  applied: ofInspected((coverage, name) => describeUnchecked(coverage, name, "applied")),
+  /** Any response to the inspection, for a finding that says that a part is missing. */
   response: ofInspected(() => null),
   hypervisor: ofInspected(({ hypervisorProblem }, name) =>
     hypervisorProblem === "" ? null : `the hypervisor on ${name} is not responding`,
@@ -72,8 +77,7 @@ export const SOURCES = {
   files: findListingGap,
   /** While QEMU may hold a file that was deleted or renamed, no file counts as an orphan (`findOrphanedFiles`). */
   "open-files": ({ inspection }) => {
-    const isHolding = (node: NodeCoverage | string): boolean =>
-      typeof node !== "string" && (node.unchecked ?? []).length + (node.detachedDisks ?? []).length > 0;
+    const isHolding = (node: NodeCoverage | string): boolean => typeof node !== "string" && mayHoldFiles(node);
     return inspection?.nodes.values().some(isHolding) === true ? "a guest may have a file open that is no longer in its pool" : null;
   },
   ceph: ({ view, nowMs }) => {
@@ -81,8 +85,20 @@ export const SOURCES = {
     const isSilent = findings.some(({ code, severity }) => code === "storage-unavailable" && severity === "error");
     return health === "unknown" || health === "forming" || isSilent ? summary.replace("The", "the") : null;
   },
+  /** Ceph is neither being set up or recovered, nor shut down. */
+  "ceph-started": ({ view, nowMs }) => {
+    const storage = assessStorage(view, nowMs);
+    return storage !== null && storage.health !== "ok" && storage.findings.length === 0 ? storage.summary.replace("The", "the") : null;
+  },
+  /** While a disk or daemon has failed, that hides what else Ceph would report. */
+  "ceph-intact": ({ view, nowMs }) =>
+    assessStorage(view, nowMs)?.findings.some(({ code }) => CEPH_FAILURE.test(code)) ? "a part of the cluster storage has failed" : null,
+  "ceph-node": ofNode(({ view }, node) => (isStorageNodeChecked(view, node) ? null : `${node.name} is away`)),
+  /** The node's report of the pool, or any node's if the finding is about none. */
+  pool: (seen, subject) =>
+    ofNode(({ view }, node) => findPoolReportGap(view, node, subject))(seen, subject) ?? findSubjectGap(seen, subject),
   /** What the node or cloud that serves a resource says about it. */
-  resource: ({ view }, { about }) => (about === undefined ? null : findResourceGap(view, about)),
+  resource: findSubjectGap,
   /** The outcome of a VM's start. Until then, nothing shows that what kept it down is gone. */
   start: ({ view }, { about }) => {
     const vm = about?.kind === "vm" ? view.vms.get(view.vmIdByName.get(about.name) ?? "") : undefined;
@@ -100,6 +116,15 @@ export type Source = keyof typeof SOURCES;
 /** In the order in which they joined. */
 export function listMembers(view: View): Node[] {
   return listNodes(view.nodes.values(), { state: "member", where: ({ state }) => state !== "joining" });
+}
+
+function findSubjectGap({ view }: Observations, { about }: Subject): string | null {
+  return about === undefined ? null : findResourceGap(view, about);
+}
+
+function findPoolReportGap(view: View, node: Node, { about }: Subject): string | null {
+  const isMissing = node.info?.pools.some(({ poolId, available }) => poolId === view.poolIdByName.get(about?.name ?? "") && !available);
+  return findReportGap(node) ?? (isMissing === true ? `the pool is unavailable on ${node.name}` : null);
 }
 
 function findFirst(nodes: readonly Node[], find: (node: Node) => string | null): string | null {
@@ -122,7 +147,8 @@ function findCoverage(seen: Observations, node: Node): NodeCoverage | string {
   return typeof coverage === "string" ? (findReportGap(node) ?? coverage) : coverage;
 }
 
-function describeUnchecked({ unchecked: [first] = [] }: NodeCoverage, name: string): string | null {
+function describeUnchecked({ unchecked = [] }: NodeCoverage, name: string, wanted = ""): string | null {
+  const first = unchecked.find(({ part = "" }) => part === wanted);
   return first === undefined ? null : `${name} could not check ${first.what}`;
 }
 

@@ -25,7 +25,7 @@ export function findResourceGap(view: View, { kind, name }: ObjectRef): string |
   if (vm !== undefined) return findCloudGap(view, vm.instance?.cloudId);
   const found = findKind(kind);
   const rows = found === undefined ? [] : listResources(found, view).filter((row) => row.name === name);
-  return rows.map((row) => findRowGap(view, kind, row)).find((gap) => gap !== null) ?? null;
+  return rows.map((row) => findRowGap(view, kind, row) ?? findSilentComplaint(view, kind, row)).find((gap) => gap !== null) ?? null;
 }
 
 export function findRowGap(view: View, kind: string, row: ResourceRow & { vpnId?: string }): string | null {
@@ -35,6 +35,17 @@ export function findRowGap(view: View, kind: string, row: ResourceRow & { vpnId?
   const isReported = IS_REPORTED[kind];
   if (isReported === undefined) return findCloudGap(view, row.id);
   return view.nodes.values().some((node) => isResponsive(node) && isReported(node, row, view)) ? null : "no node has reported on it";
+}
+
+/** What a node has reported as wrong is not put right by that node's failure. */
+function findSilentComplaint(view: View, kind: string, { id, name }: ResourceRow): string | null {
+  const hadProblem = (node: Node): boolean | undefined =>
+    kind === "host-device"
+      ? node.info?.deviceGroups?.some(({ problem }) => problem !== "") &&
+        describeDeviceGroups(view, node).some(({ hostDevice }) => hostDevice === name)
+      : node.info?.backupStores?.some(({ storeId, problem }) => storeId === id && problem !== "");
+  const silent = view.nodes.values().find((node) => node.state !== "removed" && !isResponsive(node) && hadProblem(node));
+  return silent === undefined ? null : `${silent.name} is not responding`;
 }
 
 function findCloudGap({ clouds }: View, id = ""): string | null {

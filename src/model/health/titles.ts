@@ -85,6 +85,7 @@ const TITLES = {
   "cpu-shares": ({ where }) => `CPU shares are not enforced on ${where}`,
   "controller-failing": ({ where, subject }) => `The ${subject} on ${where} keeps failing`,
   "unhandled-error": ({ where }) => `The agent on ${where} has hit a bug`,
+  "no-other-host": () => "Some VMs need something that only their own host has",
   "no-guardian": ({ where }) => `VMs on ${where} cannot fail over automatically`,
   "no-leader": () => "The cluster has lost quorum",
   node: ({ where, isFenced }) => `Node ${where} ${isFenced ? "was fenced" : "is unreachable"}`,

@@ -12,9 +12,7 @@ import { type Finding, findingSubject } from "./finding.ts";
 const START_LIMIT_MS = 120_000;
 /** About two minutes of attempts. An NFS server keeps the locks of a failed node for 90 s. */
 export const MAX_BLOCKED_STARTS = 25;
-/** So many crashes in this time are a loop, which has ended when the VM has run for `STABLE_MS`. */
 const LOOP = { crashes: 3, withinMs: 3_600_000 };
-const STABLE_MS = 900_000;
 
 const ON_THE_WAY: ReadonlySet<VmState> = new Set<VmState>(["pending", "prolog", "boot", "recovering", "unknown"]);
 
@@ -61,15 +59,13 @@ export function vmCrashFindings(view: View, nowMs: number): Finding[] {
     const about = { code: "vm-crashed", where: "cluster", ...findingSubject("vm", name) } as const;
     const read = `read its console log with \`roost vm logs ${name}\``;
     if (state === "stopped") {
-      const what = `it ${formatText(last.why)}, and its restart policy leaves it off`;
+      const what = `${formatText(last.why)}; its restart policy leaves it off`;
       return isCrash(last.why) ? { ...about, severity: "warning", what, do: `${read}; start it with \`roost vm start ${name}\`` } : [];
     }
-    const crashes = listCrashes(history);
+    const crashes = listCrashes(history).filter(({ atMs }) => nowMs - atMs <= LOOP.withinMs);
     const latest = crashes.at(-1);
-    if (latest === undefined || nowMs - latest.atMs > STABLE_MS) return [];
-    const { length } = crashes.filter(({ atMs }) => latest.atMs - atMs <= LOOP.withinMs);
-    if (length < LOOP.crashes) return [];
-    const what = `it has gone down ${formatCount(length, "time")} within an hour; the last time: ${formatText(latest.why)}`;
+    if (latest === undefined || crashes.length < LOOP.crashes) return [];
+    const what = `it has gone down ${formatCount(crashes.length, "time")} in the last hour; the last time: ${formatText(latest.why)}`;
     const todo = `${read}, and look for the OOM killer in its host's kernel log; if it may stay off, run \`roost vm stop ${name}\``;
     return { ...about, severity: "error", what, do: todo };
   });
@@ -81,5 +77,5 @@ function listCrashes(history: readonly HistoryEntry[]): HistoryEntry[] {
 }
 
 function isCrash(why: Text): boolean {
-  return isMessage(why, "ended-soon") || isMessage(why, "crashed") || isMessage(why, "terminated-by-host");
+  return (["ended-soon", "crashed", "destroyed", "terminated-by-host"] as const).some((code) => isMessage(why, code));
 }

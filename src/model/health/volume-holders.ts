@@ -36,7 +36,9 @@ export function describeHolder(view: View, volume: Volume): { subject: string; g
   const snapshot = view.snapshots.get(findOwnerId(volume, "snapshot") ?? "");
   if (snapshot !== undefined) {
     const command =
-      snapshot.inTrash === true ? "trash empty" : `${snapshot.kind === "template" ? "template" : "snapshot"} delete ${snapshot.id}`;
+      snapshot.inTrash === true
+        ? `trash delete ${snapshot.source.id}`
+        : `${snapshot.kind === "template" ? "template" : "snapshot"} delete ${snapshot.id}`;
     return { subject: `a disk of ${describeSnapshot(snapshot)}`, giveUp: `run \`roost ${command}\`` };
   }
   const sleeper = view.vms.get(findOwnerId(volume, "memory") ?? "")?.definition.name;

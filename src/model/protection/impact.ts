@@ -94,6 +94,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   network: NOT_DATA,
   "newer-data": disks("may be outdated"),
   "no-backup": backups("none"),
+  "no-other-host": IN_HA_VERDICT,
   "no-guardian": IN_HA_VERDICT,
   "no-leader": IN_HA_VERDICT,
   "no-recovery-key": CLUSTER_STATE,

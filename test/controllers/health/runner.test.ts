@@ -63,6 +63,9 @@ t.test("a check that finds nothing passes only if what it needs was observed", a
   t.equal(judge({ ...local, code: "newer-data" }, FINE, { n2: unchecked }), "unknown");
   t.equal(judge({ code: "orphan-domain" }, { ...FINE, hypervisorProblem: "hangs" }), "unknown");
   t.equal(judge({ code: "clock" }, { ...FINE, hypervisorProblem: "hangs" }), "pass");
+  t.equal(judge({ code: "clock" }, unchecked), "pass", "another part has failed");
+  t.equal(judge({ code: "pool", about: { kind: "pool", name: "local" } }, unlisted), "unknown");
+  t.equal(judge({ code: "storage-disk-smart" }, FINE, { isDown: true }), "unknown");
   t.equal(judge({ code: "network" }, "silent"), "pass", "its report is current");
   t.equal(judge({ code: "network" }, FINE, { isDown: true }), "unknown");
   t.equal(judge({ code: "clock", where: "gone" }, FINE), "pass", "its subject is gone");
@@ -95,12 +98,12 @@ t.test("a VM that stays down is reported, however often it is tried, until it ru
   t.same([judgeIn("boot"), judgeIn("running")], ["unknown", "pass"]);
 });
 
-t.test("a VM that keeps crashing is reported until it has run for a while, and one that stays off after a crash at once", async (t) => {
+t.test("a VM that keeps crashing is reported for an hour, and one that stays off after a crash at once", async (t) => {
   const why = msg("crashed", { detail: "" });
   const history = [0, 10, 20].flatMap((minute) => [entry("pending", minute, why), entry("running", minute)]);
   t.same(find(withVm({ state: "running", history: history.slice(2) }), "vm-crashed", 21 * MINUTE_MS), []);
   t.match(find(withVm({ state: "running", history }), "vm-crashed", 21 * MINUTE_MS), [{ what: "3 times" }]);
-  t.same(find(withVm({ state: "running", history }), "vm-crashed", 40 * MINUTE_MS), []);
+  t.same(find(withVm({ state: "running", history }), "vm-crashed", 61 * MINUTE_MS), []);
   t.match(find(withVm({ state: "stopped", history: [entry("stopped", 0, why)] }), "vm-crashed"), [{ do: "roost vm start web" }]);
 });
 
@@ -109,6 +112,14 @@ t.test("a VM that no other node has the memory for is reported, although no capa
   const withSpare = (memoryMib: number) => testView(createNodes({ memoryMib: 8_192 }, { memoryMib }, { memoryMib }), vms, POOLS);
   t.match(find(withSpare(2_048), "room"), [{ severity: "warning", what: "big could not fail over" }]);
   t.same(find(withSpare(8_192), "room"), []);
+  const full = withSpare(2_048);
+  const nodes = new Map([...full.nodes].map(([id, node]) => [id, id === "n1" ? node : { ...node, state: "disabled" as const }]));
+  const alerts = new Map([["a", { code: "room" }]]) as unknown as View["alerts"];
+  t.same(
+    [full.alerts, alerts].map((open) => find({ ...full, nodes, alerts: open }, "room").length),
+    [0, 1],
+    "disabling the others does not resolve it",
+  );
 });
 
 t.test("cloned hosts are reported, and no migration between those with one UUID is planned", async (t) => {

@@ -17,7 +17,7 @@ execFileSync(
 );
 
 t.test("it names its version, commit and Node", (t) => {
-  t.match(run("--version"), /^roost \d+\.\d+\.\d+ \(commit [0-9a-f]{7}(-dirty)?\) node v24\.\d+\.\d+\n$/);
+  t.match(run("--version"), /^roost \d+\.\d+\.\d+ \(commit [0-9a-f]{7}(-dirty)?\) node v26\.\d+\.\d+\n$/);
   t.end();
 });
 

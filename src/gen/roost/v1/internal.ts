@@ -334,6 +334,8 @@ export interface FailedCheck__Output {
   /** Such as "the disk files of VM web1". */
   what: string;
   problem: string;
+  /** `host` or `applied`. Empty if it concerns VMs or their disks. */
+  part: string;
 }
 export type FailedCheck = Sent<FailedCheck__Output>;
 
