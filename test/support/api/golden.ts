@@ -28,7 +28,9 @@ export async function transcript(host: CliHost, lines: (string | string[])[]): P
     .replace(/-----BEGIN [A-Z ]+-----[\s\S]*?-----END [A-Z ]+-----/g, "<pem>");
 }
 
-export function golden(test: Pick<Test, "equal">, name: string, text: string): void {
+export function golden(test: Pick<Test, "equal">, name: string, output: string): void {
+  // Each new check would change it.
+  const text = output.replaceAll(/\d+ checks could not run/g, "N checks could not run");
   const path = join(GOLDEN, `${name}.txt`);
   if (process.env["ROOST_GOLDEN"] === "write") {
     mkdirSync(GOLDEN, { recursive: true });
