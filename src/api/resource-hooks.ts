@@ -1,5 +1,5 @@
 /** What a resource kind needs from the API beyond its pure declaration: drivers, the scheduler, or a wait for the nodes. */
-import { precondition, type Violation } from "../base/errors.ts";
+import { precondition, type Violation, exhausted } from "../base/errors.ts";
 import { formatList } from "../base/text/words.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
 import type { Network } from "../model/network/network.ts";
@@ -25,6 +25,7 @@ import { generateAccount, parseUpload } from "../network/edge/certificates.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { describeOwnerChanges } from "../model/backup/retention.ts";
 import { confirmFirewall } from "./network/firewall-rollout.ts";
+import { checkSnapshotLimit } from "../model/health/limits-ahead.ts";
 
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */
@@ -130,6 +131,15 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   },
   schedules: {
     validate: validateActionTimes,
+    async admit(schedule, _before, view) {
+      const reason = checkSnapshotLimit(view, schedule);
+      if (reason === null) return [];
+      throw exhausted(
+        "too-many-snapshots",
+        reason,
+        "lower `--keep`, here or in another schedule, or delete snapshots with `roost snapshot delete`",
+      );
+    },
     complete: async (spec, before, _view, context) => armSchedule(spec, before, context.nowMs()),
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findActionDueTime(schedule, nowMs) ?? 0 }),
   },

@@ -12,6 +12,7 @@ import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
 import { formatBytes } from "../base/units.ts";
 import { ignore } from "../base/failures.ts";
+import { withSuggestions } from "./suggestions.ts";
 
 const BODY_TIMEOUT_MS = 30_000;
 /** How much a client can send before the server reads anything. */
@@ -143,7 +144,7 @@ export function sendJson(
     response.writeHead(status, { "content-type": type, "content-length": body.length, "cache-control": "no-store", ...encoding });
     response.end(body);
   };
-  const body = Buffer.from(JSON.stringify(value));
+  const body = Buffer.from(JSON.stringify(withSuggestions(request, value)));
   if (body.length > CALLER_QUOTA.call && signal?.aborted === false && share?.hold(response, body.length) === false)
     throw quotaExceededError();
   if (body.length < MIN_COMPRESS_BYTES || !/\bgzip\b/.test(String(request.headers["accept-encoding"]))) return send(body);

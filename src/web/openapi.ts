@@ -127,6 +127,16 @@ const PROBLEM: Schema = {
     violations: { type: "array", items: requireAll({ field: { type: "string" }, message: { type: "string" } }) },
     retryable: { type: "boolean", description: comments["ErrorDetail.retryable"] },
     allowedActions: { type: "array", items: { type: "string" }, description: comments["ErrorDetail.allowedActions"] },
+    suggestions: {
+      type: "array",
+      items: requireAll({
+        text: { type: "string" },
+        command: { type: "string" },
+        arguments: { type: "array", items: { type: "string" } },
+        options: { type: "object", additionalProperties: { type: "string" } },
+      }),
+      description: comments["ErrorDetail.suggestions"],
+    },
     acceptLoss: { type: "string", description: comments["ErrorDetail.acceptLoss"] },
   },
 };

@@ -66,7 +66,10 @@ t.test("each method has an access rule, and is open to the callers that it names
         const said = refusal(callers[how], path);
         t.equal(said === null, mayBy(rule, role, how), `${path} by ${role ?? "nobody"}, ${how}`);
         if (said === null || right === "self" || right === null) continue;
-        t.ok(said.includes(`requires the ${right} role in the cluster`) && said.includes(`roost user set ann --role ${right}`), said);
+        const isTenant = how === "vdc" && role !== undefined;
+        const clusterWide = isTenant || right === "admin" ? "to do this for you" : `roost user set ann --role ${right}`;
+        const hint = rule.inVdc === true ? `roost user set ann --vdc ${isTenant ? "web" : "VDC"}=${right}` : clusterWide;
+        t.ok(said.includes(`requires the ${right} role in `) && said.includes(hint), said);
       }
     }
   }

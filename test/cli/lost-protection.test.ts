@@ -3,7 +3,7 @@ import t from "tap";
 import { cliHost } from "../support/api/cli.ts";
 import { golden, transcript } from "../support/api/golden.ts";
 import { startBackups } from "../support/cluster/backups.ts";
-import { testVm } from "../support/cluster/builders.ts";
+import { definition } from "../state/log.ts";
 
 t.test("the dry run, the confirmation and the command name the same losses", async (t) => {
   const host = await cliHost(3);
@@ -55,16 +55,53 @@ t.test("the dry run, the confirmation and the command name the same losses", asy
 t.test("a cluster that is too large to simulate for each VM still reports the VM's own losses", async (t) => {
   const host = await cliHost();
   t.teardown(() => host.close());
-  const { state } = host.cluster.store;
   const { createVm } = await startBackups(t, host.cluster);
   await createVm("db", { labels: { tier: "gold" }, protected: true });
   await host.run("firewall create gold --selector tier=gold --allow tcp/22".split(" "));
   await host.run("firewall create own --vms db --default-inbound allow --deny tcp/23".split(" "));
-  for (let i = 0; i < 300; i++) state.write({ table: "vms", key: `v${i}`, row: testVm(`v${i}`, {}) });
+  const vms = Array.from({ length: 260 }, (_, i) => ({
+    id: `v${i}`,
+    definition: definition(`v${i}`),
+    hold: false,
+    nodeId: null,
+    power: "off" as const,
+  }));
+  await host.cluster.store.propose({ type: "vm.create", vms }, { actor: "test" });
   t.match((await host.run("vm unprotect db".split(" "))).err, "warning: db will lose deletion protection");
   t.notMatch((await host.run("vm rename db data".split(" "))).err, "warning");
   t.match(
     (await host.run("vm set data --label tier=none".split(" "))).err,
     "data will no longer have a firewall that blocks inbound traffic by default",
   );
+});
+
+t.test("schedules that together must reach a limit are refused, or reported once they apply to a VM", async (t) => {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  const { createVm, createStore } = await startBackups(t, host.cluster);
+  const run = (line: string) => host.run(line.split(" "));
+  const schedule = (name: string, keep: number, target: string) =>
+    run(`schedule create ${name} --action snapshot --cron @daily --keep ${keep} ${target}`);
+  await run("vdc create shop --max-disk 5GiB --max-backup 5GiB --pools default");
+  await createVm("db");
+  await createVm("till", { vdc: "shop" });
+  await createStore();
+  t.equal((await schedule("hourly", 40, "--vms db")).code, 0);
+  t.match(await schedule("daily", 24, "--vms db"), {
+    code: 4,
+    err: /VM db would stop getting scheduled snapshots: .* would keep 64 snapshots/,
+  });
+  t.equal((await schedule("daily", 24, "--selector tier=gold")).code, 0);
+  t.match(
+    (await run("vm set db --label tier=gold")).err,
+    "warning: db will stop getting scheduled snapshots: with schedules daily, hourly",
+  );
+  t.match((await run("doctor")).out, "Schedules will run into a limit: snapshots of VM db");
+  t.equal((await run("schedule set daily --keep 23")).code, 0);
+  t.notMatch((await run("doctor")).out, "run into a limit");
+
+  t.notMatch((await schedule("shop", 3, "--vdc shop --vms till")).err, "quota");
+  t.match((await run("schedule set shop --keep 4")).err, "vdc shop needs 6 GiB, but its disk quota is 5 GiB");
+  t.notMatch((await run("backup schedule create nightly --cron @daily --vms till --keep-daily 5")).err, "quota");
+  t.match((await run("vdc set shop --max-backup 4GiB")).err, "till will stop getting scheduled backups");
 });

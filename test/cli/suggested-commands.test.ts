@@ -6,6 +6,7 @@ import { retryCommand } from "../../src/api/messages/task-description.ts";
 import { TASK_DEFINITIONS } from "../../src/model/task/definitions.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { buildProgram } from "../../src/cli/program.ts";
+import { COMMAND_GROUPS, listSuggestions } from "../../src/base/text/suggestions.ts";
 
 const ROOT = join(import.meta.dirname, "../..");
 const OPTIONS = { io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] };
@@ -116,4 +117,16 @@ t.test("the parser accepts every command in the documentation's shell blocks", a
     }
   }
   t.equal(rejected.join("\n"), "");
+});
+
+t.test("the API splits a suggested command where the CLI does", async (t) => {
+  const listGroups = (parent: typeof program, path: string): string[] =>
+    parent.commands.flatMap((one) =>
+      one.commands.length === 0 ? [] : [path + one.name(), ...listGroups(one as typeof program, `${path}${one.name()} `)],
+    );
+  t.same([...COMMAND_GROUPS].toSorted(), listGroups(program, "").toSorted());
+  t.match(listSuggestions("see `roost explain web`, then `roost backup store scan nas --wait`"), [
+    { command: "explain", arguments: ["web"] },
+    { command: "backup store scan", arguments: ["nas"], options: { wait: "" } },
+  ]);
 });

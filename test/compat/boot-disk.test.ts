@@ -66,3 +66,25 @@ t.test("the disks of an OVA keep their names in the guest's /dev/disk/by-id", as
   t.has(planImport(vm, { available: { networks: [], bridges: [] } }).definition.disks, names);
   t.same(vm.unsupported, []);
 });
+
+t.test("dumpxml has secure boot, the TPM, serial numbers and limits, and an import keeps the disks' names", async (t) => {
+  const session = { call: async () => ({ volumes: [], nextPageToken: "" }) } as unknown as Session;
+  const names = [{ target: "vdb" }, { target: "vdd", serial: "007", limits: { iops: 500, readBandwidthBytes: 2 ** 20 } }];
+  const disks = names.map((one) => ({ ...one, pool: "p", bus: "virtio", device: "disk", format: "raw" }));
+  const nics = [{ network: "default", mac: "52:54:00:00:00:01", model: "virtio", limits: { inboundMbps: 100, outboundMbps: 7 } }];
+  for (const firmware of ["uefi", "uefi-secure"]) {
+    const vm = { name: "web", cpus: 1, memoryMib: 64, arch: "x86_64", machineType: "q35", firmware, tpm: true, disks, nics };
+    const xml = await formatDomainXml(session, "00000001-0000-4000-8000-000000000000", withDefaults("VmDefinition", vm));
+    t.has(readDomain(xml), { firmware, tpm: true, nics: [{ limits: nics[0]!.limits }] });
+    t.same(readDomain(xml).judgments, []);
+    const imported = planImport(readDescription(xml).vms[0]!, { available: { networks: ["default"], bridges: [] } }).definition;
+    t.has(imported.disks, names);
+    t.equal(imported.disks?.[0]?.serial, undefined);
+  }
+});
+
+t.test("UEFI has secure boot wherever libvirt would choose it", async (t) => {
+  const read = (machine: string, loader = "") =>
+    readDomain(`<domain><os firmware='efi'><type machine='${machine}'>hvm</type>${loader}</os></domain>`).firmware;
+  t.same([read("q35"), read("pc"), read("q35", "<loader secure='no'/>")], ["uefi-secure", "uefi", "uefi"]);
+});

@@ -162,7 +162,7 @@ t.test("a UEFI domain gets a disk for its state, and keeps it", { skip }, async 
   const xml = (await readFile(DESKTOP_XML_PATH, "utf8")).replace("<os>", "<os firmware='efi'>");
   t.equal(await virsh("define FILE", xml), "");
   const before = findVm("desktop")!.definition;
-  t.match(before, { firmware: "uefi", machineType: "q35", disks: [{ clone: false }, { target: "vdy", clone: true }] });
+  t.match(before, { firmware: "uefi-secure", machineType: "q35", disks: [{ clone: false }, { target: "vdy", clone: true }] });
   for (const again of [xml, await virsh("dumpxml desktop")]) t.equal(await virsh("define FILE", again), "");
   t.same(findVm("desktop")!.definition, before);
 });

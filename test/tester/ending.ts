@@ -311,6 +311,12 @@ async function deleteVmsWithoutSource(run: Run): Promise<void> {
   }
 }
 
+/** An earlier remedy may have done the same, so the doctor must still suggest it afterwards. */
+async function isUseless(run: Run, command: string): Promise<boolean> {
+  if (!isChange(command) || (await run.roost(`${command} --dry-run`)).out !== "Nothing would change\n") return false;
+  return (await listFindings(run)).some(({ hint }) => listHints(hint).includes(command));
+}
+
 /** Runs a command that each finding suggests, and in the next round another one, until none is left. One finding may wait for another. */
 async function followRemedies(run: Run): Promise<void> {
   const pick = new Picker(run.view, seededRandom(0), { user: "root", step: 0, focus: { isPinned: false, maxVms: 0 } });
@@ -319,6 +325,7 @@ async function followRemedies(run: Run): Promise<void> {
       .flatMap((hint) => tryFillHint(hint, pick))
       .filter((command) => isChange(command) || command.startsWith("doctor --fix"));
     for (const command of changes[turn % changes.length]?.split(" && roost ") ?? []) {
+      if (await isUseless(run, command)) run.fail(`hint: the doctor suggests roost ${command}, which would change nothing`);
       const { code } = await run.acceptAnyLoss(`${command} --yes`);
       await settle(run);
       if (code !== EXIT.ok) return false;

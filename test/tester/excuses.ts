@@ -41,8 +41,6 @@ export const EXCUSES = {
     "A self-test goes on in the name of the user who started it, so its commands would look like the dry run's.",
   "dry run with an outdated scan":
     "A restore may scan the stores first. Its dry run changes nothing, so it uses the last scan (docs/how-to/restore.md).",
-  "dry run that looks for a file":
-    "The dry run of `vm create` has a node look for the files that were put into pools by hand. The command accepts the VM, so that they can follow.",
   "unfinished clone": "It has no data yet, and is deleted if its copy fails. The command may only have let that copy begin.",
   "preview of the cluster storage": "These commands print a plan with a line for each disk, in place of a sentence.",
   "member that its service removes":

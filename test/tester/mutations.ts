@@ -175,6 +175,16 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "dry run",
     script: "remove-a-forwarded-nic.txt",
   },
+  "a response does not say what protection is lost": {
+    edits: [["api/context.ts", "await reportLosses?.();", "if (!MUTATED) $&"]],
+    causes: "dry run",
+    script: "lose-protection.txt",
+  },
+  "the scheduler breaks ties differently from its forecasts": {
+    edits: [["controllers/placement/controller.ts", "wanted, TIE_SEED,", "wanted, MUTATED ? rotation : TIE_SEED,"]],
+    causes: "dry run",
+    script: "create-on-equal-nodes.txt",
+  },
   "a snapshot is taken after a later start": {
     edits: [
       ["state/snapshot/captures.ts", "if (awaited?.id === vm.startsAfter) return;", "if (MUTATED) return; $&"],

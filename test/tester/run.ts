@@ -5,9 +5,7 @@ import { APPLY_FAILED_MESSAGE } from "../../src/cluster/errors.ts";
 import { formatText } from "../../src/model/messages/format.ts";
 import { isResponsive, type NodeState } from "../../src/model/node/node.ts";
 import type { Task } from "../../src/model/task/task.ts";
-import type { Vm } from "../../src/model/vm/vm.ts";
 import type { View } from "../../src/model/view.ts";
-import { createHaEvaluator } from "../../src/controllers/ha/verdict.ts";
 import { isStorageClean } from "./cluster-storage.ts";
 import { listBrokenPools, listLostFileUsers, listNeededIds } from "./damage.ts";
 import { DataModel } from "./data-model.ts";
@@ -41,6 +39,7 @@ import { RetentionModel } from "./retention.ts";
 import { asState } from "../../src/state/state.ts";
 import { checkHealth } from "./health.ts";
 import { SETTINGS, SETUP } from "./setup.ts";
+import { checkFailover, watchEffects } from "./forecasts.ts";
 
 const POLL_MS = 250;
 /** Controllers react within this time, so a cluster that has been idle for as long stays idle. */
@@ -405,6 +404,8 @@ export class Run {
       if (lossCode !== undefined) this.hints = [...this.hints, `${words.join(" ")} --accept-loss $LOSS`];
       this.#lossCode = lossCode ?? this.#lossCode;
       if (/error: unknown (command|option)/.test(err)) this.fail(`usage: roost ${words.join(" ")}: ${err}`);
+      if (isTenant(user) && /`roost user set \S+ --role /.test(err))
+        this.fail(`hint: tenant ${user} is told to ask for a role in the cluster`);
       const leak = isTenant(user) ? findLeak(this.view, user, words.join(" "), output) : undefined;
       if (leak !== undefined) this.fail(`tenants: ${user} was shown ${leak} by roost ${words.join(" ")}: ${output}`);
     });
@@ -427,6 +428,7 @@ export class Run {
     const isTesting = [...this.view.selfTests.values()].some(({ phase }) => phase !== "done");
     if (isExcused("dry run during a self-test", isTesting)) return void (await this.#finish(this.#start(command)));
     const before = takeInventory(this.view, this.testbed);
+    const judgeEffects = watchEffects(this.view);
     const earlierSteps = this.#memberSteps.length;
     const dry = await this.#finish(this.#start({ ...command, words: [...command.words, "--dry-run"] }));
     if (this.#userCommands !== userCommands) this.fail(`dry run: roost ${command.words.join(" ")} changed the state`);
@@ -449,7 +451,7 @@ export class Run {
       ? checkSentences(command.words, dry, [])
       : (compareRefusals(dry, real) ??
         checkSentences(command.words, dry, events) ??
-        (hasEnded ? findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed), replacedIds) : null));
+        (hasEnded ? (findUnnamedLoss(dry, before, takeInventory(this.view, this.testbed), replacedIds) ?? judgeEffects(dry, real)) : null));
     if (mismatch !== null) this.fail(`dry run: roost ${command.words.join(" ")}: ${mismatch}`);
   }
 
@@ -524,14 +526,8 @@ export class Run {
 
   /** Powers a node off. If nothing else is wrong, each VM that was called HA-protected must then run elsewhere. */
   async #checkFailover(nodeName: string): Promise<void> {
-    const { view } = this;
     if (!this.hasFaults) await this.waitUntilIdle(4 * IDLE_MS);
-    const evaluate = createHaEvaluator(view);
-    const isPromised = (vm: Vm): boolean => vm.claim?.nodeId === view.nodeIdByName.get(nodeName) && evaluate(vm).code === "protected";
-    const promised = this.isHealthy ? [...view.vms.values()].filter(isPromised).map(({ id }) => id) : [];
-    if (promised.length > 0) this.checked.add("failover");
-    await this.step(`power-off ${nodeName}`);
-    await this.requireRunning(promised, { mustFit: true });
+    await checkFailover(this, nodeName);
   }
 
   /** Waits until each VM is running, unless a schedule may have stopped it. */

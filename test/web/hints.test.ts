@@ -2,7 +2,9 @@
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { findHintLink, labelFieldPath, parseHint } from "../../src/ui/format/hints.ts";
+import { findHintLink, labelFieldPath, splitHint } from "../../src/ui/format/hints.ts";
+import { listSuggestions } from "../../src/base/text/suggestions.ts";
+import { withSuggestions } from "../../src/web/suggestions.ts";
 
 const SRC = join(import.meta.dirname, "../../src");
 
@@ -23,24 +25,26 @@ function listSuggestedCommands(): string[] {
   return [...new Set(hints.map(([, command]) => command!))].filter((command) => !/^(x|(vm|node|backup) x)\b/.test(command));
 }
 
+const findLink = (command: string) => findHintLink(listSuggestions(`\`roost ${command}\``)[0]!);
+
 t.test("every suggested command is a link to a page that exists, or is known to need a shell", async (t) => {
   const commands = listSuggestedCommands();
   t.ok(commands.length > 200);
   t.same(
-    commands.filter((command) => findHintLink(`roost ${command}`) === null && !NEEDS_SHELL.some((known) => known.test(command))),
+    commands.filter((command) => findLink(command) === null && !NEEDS_SHELL.some((known) => known.test(command))),
     [],
   );
   const routes = [...readFileSync(join(SRC, "ui/pages.tsx"), "utf8").matchAll(/\{ path: "([^"]+)"/g)];
   const isRoute = new RegExp(`^(/docs/.*|${routes.map(([, path]) => path!.replaceAll(/:\w+/g, "[^/]+")).join("|")})(\\?|$)`);
   t.same(
-    commands.flatMap((command) => findHintLink(`roost ${command}`)?.href ?? []).filter((href) => !isRoute.test(href)),
+    commands.flatMap((command) => findLink(command)?.href ?? []).filter((href) => !isRoute.test(href)),
     [],
   );
 });
 
 t.test("a link calls its page what the sidebar or its tab does", async (t) => {
   const routes = readFileSync(join(SRC, "ui/pages.tsx"), "utf8").split("\n");
-  const links = listSuggestedCommands().flatMap((command) => findHintLink(`roost ${command}`) ?? []);
+  const links = listSuggestedCommands().flatMap((command) => findLink(command) ?? []);
   const misnamed = links.filter(({ text, href }) => {
     const route = routes.find((line) => line.includes(`{ path: "${href}",`));
     // These two are parts of a VM's page.
@@ -51,7 +55,7 @@ t.test("a link calls its page what the sidebar or its tab does", async (t) => {
 
 t.test("hints read as instructions for the web UI", async (t) => {
   const render = (text: string): string =>
-    parseHint(text, { pool: "Storage pool" })
+    splitHint(text, { pool: "Storage pool" }, new Map(listSuggestions(text).map((one) => [one.text, one])))
       .map((part) => (typeof part === "string" ? part : "code" in part ? `\`${part.code}\`` : `[${part.text}](${part.href})`))
       .join("");
   for (const [hint, expected = hint] of [
@@ -67,4 +71,22 @@ t.test("hints read as instructions for the web UI", async (t) => {
   ])
     t.equal(render(hint!), expected);
   t.same(["definitions[0].disks[1].size_bytes", "nics[0].ip", "--max-loss"].map(labelFieldPath), ["Disk 2 size", "NIC 1 IP", "Max loss"]);
+});
+
+t.test("a command becomes a link only if the server has listed it, which it never does for what users have written", async (t) => {
+  const text = "run `roost vm delete web`";
+  t.same(splitHint(text, {}, new Map()), ["run ", { code: "roost vm delete web" }, ""]);
+  const body = { vms: [{ definition: { description: text }, warnings: ["run `roost vm set web --max-loss 5m --pool POOL`"] }] };
+  t.equal(withSuggestions({ headers: {} }, body), body);
+  t.same(withSuggestions({ headers: { "roost-suggestions": "true" } }, body), {
+    ...body,
+    suggestions: [
+      {
+        text: "roost vm set web --max-loss 5m --pool POOL",
+        command: "vm set",
+        arguments: ["web"],
+        options: { "max-loss": "5m", pool: "" },
+      },
+    ],
+  });
 });

@@ -68,8 +68,11 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   }
   if (hasRole(grants, right, null)) return;
   if (rule.inVdc === true && listVdcsWithRole(grants, right).length > 0) return;
-  throw permissionError(identity, view, { right, scope: null, what: method });
+  throw permissionError(identity, view, { right, scope: rule.inVdc === true ? ANY_VDC : null, what: method });
 }
+
+/** In place of a scope, for a method that a role in one vdc is enough for. No vdc can have this name. */
+const ANY_VDC = "VDC";
 
 /** Throws `denied` if the caller has only a session and the method requires more (src/api/methods.ts). */
 export function requireStrongAuth({ session, name }: UserIdentity, what: string, proof: "recent" | "certificate"): void {
@@ -99,16 +102,18 @@ export function requireRole(identity: Identity, view: View, needed: { right: Rol
 function permissionError(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
   if (identity.kind !== "user") return denied("user-role-required", `${what} requires a user with the ${right} role`);
   const { name, token, grants, limitedTo } = identity;
-  const place = formatScope(scope);
+  const place = scope === ANY_VDC ? "a vdc or in the cluster" : formatScope(scope);
   const user = findUserByName(view, name);
-  if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
+  const hasItself =
+    user !== undefined && (hasRole(user.grants, right, scope) || (scope === ANY_VDC && listVdcsWithRole(user.grants, right).length > 0));
+  if (token !== undefined && hasItself) {
     return denied(
       "token-role-required",
       `${what} requires the ${right} role in ${place}; token ${token} of ${name} grants ${formatGrants(grants)}`,
       `${name} has that role, so create a token that includes it, or omit \`--role\` and \`--vdc\` to include all of the user's roles`,
     );
   }
-  if (limitedTo !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
+  if (limitedTo !== undefined && hasItself) {
     const limit = limitedTo.length === 0 ? "a vdc that has been deleted" : `vdc ${formatList(limitedTo)}`;
     return denied(
       "delegated-role-required",
@@ -116,12 +121,21 @@ function permissionError(identity: Identity, view: View, { right, scope, what }:
       `ask an admin of the cluster to run \`roost user password ${name}\` or \`roost context create --user ${name}\``,
     );
   }
-  // The admins of another tenant are not the caller's to know, and nor is whether that vdc exists.
-  const who = formatList(listAdmins(view.users.values(), hasRole(grants, "viewer", scope) ? scope : null));
-  const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
   return denied(
     "role-required",
     `${what} requires the ${right} role in ${place}; ${name} has ${formatGrants(grants)}`,
-    `ask ${who === "" ? "root on a voter" : who} to run \`roost user set ${name} ${flags}\``,
+    suggestGrant(identity, view, right, scope),
   );
+}
+
+/** Suggests the smallest role that is enough. A role in the whole cluster is no way out for a tenant, nor is the admin role for one action. */
+function suggestGrant({ name, grants }: UserIdentity, view: View, right: Role, needed: Scope): string {
+  const ownVdcs = listVdcsWithRole(grants, "viewer");
+  const scope = needed === ANY_VDC && ownVdcs.length === 1 ? ownVdcs[0]! : needed;
+  // The admins of another tenant are not the caller's to know, and nor is whether that vdc exists.
+  const who =
+    formatList(listAdmins(view.users.values(), scope !== ANY_VDC && hasRole(grants, "viewer", scope) ? scope : null)) || "root on a voter";
+  if (scope !== null) return `ask ${who} to run \`roost user set ${name} --vdc ${scope}=${right}\``;
+  const isTenant = !hasRole(grants, "viewer", null) && ownVdcs.length > 0;
+  return isTenant || right === "admin" ? `ask ${who} to do this for you` : `ask ${who} to run \`roost user set ${name} --role ${right}\``;
 }

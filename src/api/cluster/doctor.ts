@@ -24,11 +24,23 @@ import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
 import { runChecks } from "../../controllers/health/runner.ts";
 import { rememberInspection } from "./health.ts";
 import { hostCheckHints } from "../../model/health/hosts.ts";
+import { listSuggestions } from "../../base/text/suggestions.ts";
 
 export function toFinding(view: View, problem: Problem): FindingMessage & Pick<Problem, "severity"> {
   const { code, severity, where, subject, what, do: hint, about } = problem;
   const title = formatProblemTitle(view, problem);
-  return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
+  return {
+    code,
+    severity,
+    location: where,
+    subject,
+    title,
+    message: what,
+    hint,
+    object: about,
+    remedies: listRemedies(view, problem),
+    suggestions: listSuggestions(what, hint),
+  };
 }
 
 export function toInspector(context: CallContext, consistency: Consistency = "CONSISTENCY_LINEARIZABLE"): Inspector {

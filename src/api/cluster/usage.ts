@@ -33,7 +33,7 @@ export const usageService: ApiHandlers<"UsageService"> = {
     return {
       nodes: seesNodes ? answers.flatMap(({ answer }) => answer?.node ?? []) : [],
       vms: answers.flatMap(({ node, answer }) => (answer?.vms ?? []).filter(({ vmId }) => isThere(node, vmId ?? ""))),
-      unreachableNodes: answers.flatMap(({ node, why }) => (why === "" ? [] : [{ node: node.name, reason: why }])),
+      unreachableNodes: listUnreachable(answers),
     };
   },
 
@@ -52,7 +52,11 @@ export const usageService: ApiHandlers<"UsageService"> = {
       return await client.call("InternalHostService", "GetNodeUsageHistory", query, callLimits(context));
     });
     const points = answers.flatMap(({ answer }) => (answer?.points ?? []) as UsagePoint__Output[]);
-    return { stepMs: resolutionMs(windowMs), points: points.toSorted((a, b) => a.atMs - b.atMs) };
+    return {
+      stepMs: resolutionMs(windowMs),
+      points: points.toSorted((a, b) => a.atMs - b.atMs),
+      unreachableNodes: listUnreachable(answers),
+    };
   },
 
   async GetMetrics(request, context) {
@@ -81,6 +85,10 @@ export const usageService: ApiHandlers<"UsageService"> = {
     };
   },
 };
+
+function listUnreachable(answers: readonly { node: Node; why: string }[]): { node: string; reason: string }[] {
+  return answers.flatMap(({ node, why }) => (why === "" ? [] : [{ node: node.name, reason: why }]));
+}
 
 export function readLocalHistory(
   { subsystems, nowMs }: CallContext,

@@ -60,7 +60,9 @@ function planComparison(
   identity: Identity,
 ): Steps<ProtectionLoss[]> {
   const isPartial = state.vms.size > MAX_SIMULATED_VMS && BULK_COMMAND.test(command.type);
-  if (state.vms.size === 0 || (isPartial && command.type === "vm.create")) return findNothing();
+  // Without schedules, the first VMs and those that are not compared with others have nothing to lose.
+  const hasSchedules = state.schedules.size + state.backupSchedules.size > 0;
+  if (!hasSchedules && (state.vms.size === 0 || (isPartial && command.type === "vm.create"))) return findNothing();
   const changes = previewChanges(state, { ...requester, command, requestId: "", term: state.term });
   if (changes.every(({ table }) => UNRELATED_TABLES.has(table))) return findNothing();
   if (isPartial) return diffProtection({ ...narrowToChanges(state, changes), isPartial }, isVmSeenBy(identity));
@@ -92,8 +94,14 @@ function narrowToChanges(state: State, changes: readonly RowChange[]): { before:
   const firewalls = new Map(state.firewalls);
   return {
     before: { ...view, vms: earlier, firewalls, backupSchedules: new Map(state.backupSchedules) },
-    // A rename also changes the firewalls that name the VM, and a disk move has new volumes.
-    after: { ...view, vms: changed, firewalls: written(firewalls, "firewalls"), volumes: written(state.volumes, "volumes") },
+    // A rename also changes the firewalls that name the VM, and a disk move or a restore has new volumes and a task.
+    after: {
+      ...view,
+      vms: changed,
+      firewalls: written(firewalls, "firewalls"),
+      volumes: written(state.volumes, "volumes"),
+      tasks: written(state.tasks, "tasks"),
+    },
   };
 }
 

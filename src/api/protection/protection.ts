@@ -48,9 +48,16 @@ function summarize(rows: readonly Row[]): string {
   return partial === 0 ? "All VMs are protected." : `No gaps were found. Some checks do not apply to ${formatCount(partial, "VM")}.`;
 }
 
+/** The other remedies need a role in the whole cluster. */
+function withTenantRemedies(check: Check): Check {
+  if (!("remedies" in check)) return check;
+  return { ...check, remedies: check.remedies.filter(({ command }) => /^(vm .*|backup (create|test))$/.test(command)) };
+}
+
 export const protectionService: ApiHandlers<"ProtectionService"> = {
   async ListProtection(request, context) {
-    const leastAgeMs = visibleVdcs(context.identity) === null ? 0 : TENANT_INSPECTION_AGE_MS;
+    const isTenant = visibleVdcs(context.identity) !== null;
+    const leastAgeMs = isTenant ? TENANT_INSPECTION_AGE_MS : 0;
     const { info } = await readState(context, request.consistency);
     const inspection = await inspectData(context, Math.max(request.maxInspectionAgeMs, leastAgeMs));
     return await withFrozenView(context, context.store.view(), async (view) => {
@@ -67,7 +74,10 @@ export const protectionService: ApiHandlers<"ProtectionService"> = {
       const { messages: vms, nextPageToken } = await buildPage(context, page, ({ vm: { definition }, checks }) => ({
         vm: definition.name,
         vdc: getVdcName(definition),
-        checks: (Object.keys(ASPECTS) as Aspect[]).map((aspect) => ({ aspect, ...checks[aspect] })),
+        checks: (Object.keys(ASPECTS) as Aspect[]).map((aspect) => ({
+          aspect,
+          ...(isTenant ? withTenantRemedies(checks[aspect]) : checks[aspect]),
+        })),
       }));
       return { summary: summarize(all), vms, nextPageToken, scheduleAll: suggest.scheduleAll, read: info };
     });

@@ -6,11 +6,18 @@ import { groupImageCopies } from "../../model/image/image.ts";
 import { volumeReference, type Volume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
-import type { State } from "../../state/state.ts";
+import { type State, asState } from "../../state/state.ts";
 import { type CallContext, timeLeftMs } from "../context.ts";
 import type { Command } from "../../state/commands.ts";
 import { nodeCaller } from "../../cluster/node-calls.ts";
 import { isResponsive } from "../../model/node/node.ts";
+import { parseImageName } from "../../model/image/catalog.ts";
+import { isLocalPool } from "../../model/volume/disk-transfer.ts";
+import { parsePoolName } from "../../model/placement/constraints.ts";
+import { requireInVdcs, unfiltered } from "../auth/vdc-scope.ts";
+import { actorName } from "../auth/authenticate.ts";
+import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
+import { simulateCommand } from "../../controllers/placement/what-if.ts";
 
 /** An unresponsive node must not hide the results of the others. */
 const NODE_TIMEOUT_MS = 5_000;
@@ -108,7 +115,40 @@ export async function precheckDisks(
   return definitions.map(({ boot, disks }) => violations.get(JSON.stringify([boot, disks])) ?? []);
 }
 
-function listDiskPools({ boot, disks }: VmDefinition): string[] {
-  const references = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].filter((one) => typeof one === "string");
-  return [...disks.map(({ pool }) => pool), ...references.map((reference) => reference.split("/")[0] ?? "")].filter((pool) => pool !== "");
+/** Like `precheckDisks`. A file that was put into a local pool by hand is looked for on the node that the scheduler is going to choose. */
+export async function precheckNewVms(
+  context: CallContext,
+  view: View,
+  command: Command<"vm.create">,
+  only: Node | null,
+): Promise<Violation[][]> {
+  const definitions = command.vms.map(({ definition }) => definition);
+  const isPlacedByHand = (reference: string): boolean => parseImageName(reference) === null && isLocalPool(view, parsePoolName(reference));
+  if (only !== null || !definitions.flatMap(listFiles).some(isPlacedByHand)) return await precheckDisks(context, view, definitions, only);
+  requireInVdcs(context.identity, view, { command, what: "CreateVm" });
+  const requester = { actor: actorName(context.identity), atMs: context.nowMs() };
+  const { state } = await runSlicedIfSlow(context, simulateCommand(asState(unfiltered(view)), command, requester));
+  const violations: Violation[][] = [];
+  const byNode = Map.groupBy(command.vms.entries(), ([, { id }]) => state.vms.get(id)?.claim?.nodeId ?? "");
+  await Promise.all(
+    [...byNode].map(async ([nodeId, vms]) => {
+      const found = await precheckDisks(
+        context,
+        view,
+        vms.map(([, { definition }]) => definition),
+        view.nodes.get(nodeId) ?? null,
+      );
+      for (const [at, [i]] of vms.entries()) violations[i] = found[at]!;
+    }),
+  );
+  return violations;
+}
+
+function listFiles({ boot, disks }: VmDefinition): string[] {
+  return [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].filter((one) => typeof one === "string");
+}
+
+function listDiskPools(definition: VmDefinition): string[] {
+  const sources = listFiles(definition).map((reference) => reference.split("/")[0] ?? "");
+  return [...definition.disks.map(({ pool }) => pool), ...sources].filter((pool) => pool !== "");
 }

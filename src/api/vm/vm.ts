@@ -17,7 +17,7 @@ import { serveActions } from "../actions.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { toHistory, toVm, toCloudInstance, toBriefVm } from "../messages/convert.ts";
-import { precheckDisks, planCreate } from "./create-dry-run.ts";
+import { precheckNewVms, planCreate } from "./create-dry-run.ts";
 import { findDeletion, findNode, findVm, paginate, type Purpose } from "../lookup.ts";
 import { trashMethods } from "./trash.ts";
 import { adoptMethods } from "./adopt.ts";
@@ -241,7 +241,7 @@ function rejectInvalidDefinitions(errors: readonly Violation[][]): void {
   throwIfInvalid(violations, "nothing was created");
 }
 
-/** Previews a create. Errors that only the nodes can detect are reported like any others. */
+/** Previews a create. The command would accept what only this closer look finds, so that is a warning. */
 async function dryRunCreate(
   context: CallContext,
   view: View,
@@ -249,7 +249,11 @@ async function dryRunCreate(
   request: CreateVmRequest__Output,
 ): Promise<CreateVmResponse> {
   const { vms, state, faults, unknown } = await planCreate(context, asState(context.store.view()), command);
-  rejectInvalidDefinitions(faults);
+  const warnings = faults.flatMap((own, i) =>
+    own.map(
+      ({ field, message }) => `${vms[i]!.definition.name} would be created, but cannot start until this is fixed: ${field}: ${message}`,
+    ),
+  );
   const judge = createHaEvaluator(state);
   // The real request gets other ids for its new volumes.
   const withoutPlannedId = ({ volumeId, ...disk }: DiskDefinition): DiskDefinition =>
@@ -267,7 +271,7 @@ async function dryRunCreate(
     warnings: vm.warnings.map(formatText),
     ha: judge(vm),
   }));
-  return { vms: planned, revision: view.index, skippedChecks: unknown };
+  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings };
 }
 
 export const vmService: ApiHandlers<"VmService"> = {
@@ -311,18 +315,18 @@ export const vmService: ApiHandlers<"VmService"> = {
       type: "vm.create",
       vms: candidates.map(({ id, definition }) => ({ id, definition, hold: request.hold, nodeId: only?.id ?? null, power })),
     };
-    if (context.isDryRun) {
-      // This commits nothing, but throws if the state machine would refuse the command.
-      await propose(context, command, "");
-      return { ...(await dryRunCreate(context, view, command, request)), warnings };
-    }
     // If the VMs are not started yet, their disk sources can still be added later.
     if (power === "on" && !request.hold) {
-      const definitions = candidates.map(({ definition }) => definition);
-      const violations = await precheckDisks(context, view, definitions, only);
+      const violations = await precheckNewVms(context, view, command, only);
       // Callers who may not use a file must not learn whether it exists.
       if (violations.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
       rejectInvalidDefinitions(violations);
+    }
+    if (context.isDryRun) {
+      // This commits nothing, but throws if the state machine would refuse the command.
+      await propose(context, command, "");
+      const planned = await dryRunCreate(context, view, command, request);
+      return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
     }
     const result = await propose(context, command, request.requestId);
     return { ...(await pauseIfSlow(() => toCreateResponse(context, context.store.view(), result))), warnings };

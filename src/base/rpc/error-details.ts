@@ -16,6 +16,7 @@ import {
   unavailable,
 } from "../errors.ts";
 import { messageType } from "./message-types.ts";
+import { listSuggestions } from "../text/suggestions.ts";
 
 export const ERROR_TRAILER = "roost-error-bin";
 /** Read by generic gRPC tools: https://cloud.google.com/apis/design/errors */
@@ -65,6 +66,9 @@ let googleRoot: protobuf.Root | undefined;
 const getGoogleType = (name: string): protobuf.Type => (googleRoot ??= protobuf.Root.fromJSON(GOOGLE_RPC)).lookupType(name);
 const getDetailType = (): protobuf.Type => messageType("roost.v1.ErrorDetail");
 
+const MAX_SUGGESTIONS = 6;
+const MAX_SUGGESTION_LENGTH = 160;
+
 export function toDetail(info: ErrorInfo, hint?: string): ErrorDetail {
   const code = getErrorCode(info);
   return {
@@ -73,6 +77,10 @@ export function toDetail(info: ErrorInfo, hint?: string): ErrorDetail {
     code: code === "unreachable" ? "peer-unreachable" : code,
     message: detailMessage(info),
     hint: hint ?? "",
+    // Trailers are small.
+    suggestions: listSuggestions(describeError(info), hint)
+      .filter(({ text }) => text.length <= MAX_SUGGESTION_LENGTH)
+      .slice(0, MAX_SUGGESTIONS),
     violations: info.kind === "invalid" ? info.violations : [],
     retryable: isRetryable(info),
     retryElsewhere: canTryOtherNode(info),

@@ -4,7 +4,7 @@ import { formatList } from "../text/words.ts";
 export interface ProtectionLoss {
   /** VM names. */
   vms: string[];
-  aspect: "failover" | "replica" | "backups" | "deletion-protection" | "firewall";
+  aspect: "failover" | "replica" | "backups" | "deletion-protection" | "firewall" | "limits";
   /** Worded to follow "will" or "would": `lose deletion protection`. */
   action: string;
   /** It takes effect at the VMs' next restart. */

@@ -8,13 +8,14 @@ import { listResources } from "../../cli/resource.ts";
 import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import type { Disk, Disk__Output, VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
-import { adaptDevices, type Domain, findImpliedBootOrder, readDomain } from "../../model/import/libvirt.ts";
+import { adaptDevices, type Domain, findImpliedBootOrder, readDomain, withoutDefaultSerial } from "../../model/import/libvirt.ts";
 import { toRoostName } from "../../model/opennebula/names.ts";
 import { describeJudgments } from "../../model/import/verdicts.ts";
 import { findKind } from "../../model/resources.ts";
 import { findBootDisk } from "../../model/vm/disk-order.ts";
 import { isQ35 } from "../../model/vm/machine-layout.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
+import { diskSerial } from "../../model/volume/disk.ts";
 
 const MAX_XML_LENGTH = 256 * 1024;
 /** UEFI and TPM state is stored with a disk that the VM owns. If it uses all of its disks in place, it gets this one. */
@@ -34,7 +35,8 @@ export async function toDefinition(session: Session, domain: Domain, present: Vm
   const { name, cpus, memoryMib, description, arch = present?.arch ?? "", bootOrder, sockets } = domain;
   const toReference = await createPathResolver(session);
   const volumes = await listObjects(session, "volume");
-  const disks = domain.disks.map(({ path, isBlock, settings }): Disk => {
+  const disks = domain.disks.map(({ path, isBlock, settings: given }): Disk => {
+    const settings = withoutDefaultSerial(given, given.target);
     const source = isBlock ? path : toReference(path);
     const before = present?.disks.find((disk) => formatDiskSource(disk, volumes) === source);
     if (before !== undefined && isOwnDiskMessage(before) && before.target !== settings.target)
@@ -63,7 +65,7 @@ export async function toDefinition(session: Session, domain: Domain, present: Vm
     return { ...(hasMoved ? { ...nic, slot: before.slot } : { ...before, model }), limits: limits ?? before.limits };
   });
   const boot = { ...domain.boot, kernel: toReference(domain.boot.kernel), initrd: toReference(domain.boot.initrd) };
-  const uefi = present?.firmware === "uefi-secure" ? "uefi-secure" : domain.firmware;
+  const uefi = !domain.statesSecureBoot && present?.firmware.startsWith("uefi") === true ? present.firmware : domain.firmware;
   return {
     ...present,
     ...domain.settings,
@@ -113,6 +115,26 @@ function listBootTargets({ boot, bootOrder, disks }: VmDefinition__Output): stri
   return [...new Set(named)].map(({ target }) => target);
 }
 
+function formatIoTune(limits: Disk__Output["limits"]): object | undefined {
+  const rates = Object.entries({
+    total_bytes_sec: limits?.bandwidthBytes,
+    read_bytes_sec: limits?.readBandwidthBytes,
+    write_bytes_sec: limits?.writeBandwidthBytes,
+    total_iops_sec: limits?.iops,
+    read_iops_sec: limits?.readIops,
+    write_iops_sec: limits?.writeIops,
+  }).filter(([, rate]) => rate);
+  return rates.length === 0 ? undefined : Object.fromEntries(rates);
+}
+
+/** In KiB/s, rounded down, because reading rounds up. */
+function formatBandwidth(limits: VmDefinition__Output["nics"][number]["limits"]): object | undefined {
+  const toAverage = (mbps = 0): object | undefined => (mbps === 0 ? undefined : { $average: Math.floor((mbps * 1e6) / 8 / 1_024) });
+  return limits?.inboundMbps || limits?.outboundMbps
+    ? { inbound: toAverage(limits.inboundMbps), outbound: toAverage(limits.outboundMbps) }
+    : undefined;
+}
+
 const builder = new XMLBuilder({ ignoreAttributes: false, attributeNamePrefix: "$", format: true, suppressEmptyNode: true });
 
 export async function formatDomainXml(session: Session, uuid: string, definition: VmDefinition__Output): Promise<string> {
@@ -128,9 +150,13 @@ export async function formatDomainXml(session: Session, uuid: string, definition
       source: pool === "" ? { $dev: one.source } : { $pool: pool, $volume: file.join("/") },
       target: { $dev: one.target, $bus: one.bus },
       boot: bootTargets.includes(one.target) ? { $order: bootTargets.indexOf(one.target) + 1 } : undefined,
+      serial: one.bus === "virtio" ? diskSerial(one) : one.serial || undefined,
+      iotune: formatIoTune(one.limits),
       readonly: one.readonly ? "" : undefined,
+      shareable: one.shareable ? "" : undefined,
     };
   });
+  const $enabled = firmware === "uefi-secure" ? "yes" : "no";
   const domain = {
     $type: "kvm",
     name,
@@ -141,6 +167,9 @@ export async function formatDomainXml(session: Session, uuid: string, definition
     os: {
       $firmware: firmware.startsWith("uefi") ? "efi" : undefined,
       type: { $arch: arch, $machine: isQ35(definition.machineType) ? definition.machineType : undefined, "#text": "hvm" },
+      firmware: firmware.startsWith("uefi")
+        ? { feature: ["enrolled-keys", "secure-boot"].map(($name) => ({ $enabled, $name })) }
+        : undefined,
       kernel: boot?.kernel || undefined,
       initrd: boot?.initrd || undefined,
       cmdline: boot?.cmdline || undefined,
@@ -149,12 +178,14 @@ export async function formatDomainXml(session: Session, uuid: string, definition
     devices: {
       disk,
       controller: disks.some(({ bus }) => bus === "scsi") ? { $type: "scsi", $model: "virtio-scsi" } : undefined,
-      interface: nics.map(({ network, bridge, mac, model }) => ({
+      interface: nics.map(({ network, bridge, mac, model, limits }) => ({
         $type: network === "" ? "bridge" : "network",
         mac: { $address: mac },
         source: network === "" ? { $bridge: bridge } : { $network: network },
         model: { $type: model },
+        bandwidth: formatBandwidth(limits),
       })),
+      tpm: definition.tpm ? { $model: "tpm-crb", backend: { $type: "emulator", $version: "2.0" } } : undefined,
     },
   };
   return builder.build({ domain });

@@ -32,6 +32,7 @@ import { formatRef, type ObjectRef } from "../../model/object-ref.ts";
 import { findRowGap } from "../../model/health/resource-gaps.ts";
 import { policyFindings } from "./cluster-findings.ts";
 import { needsInspection } from "../../model/health/needs.ts";
+import { limitFindings } from "../../model/health/limits-ahead.ts";
 
 /** A finding belongs to the resource that it is `about`. */
 type Check = (view: View, nowMs: number) => Finding[];
@@ -60,7 +61,7 @@ export const RESOURCE_CHECKS = {
     "An inspection compares their revisions (../../model/health/applied.ts), and a node that cannot load them reports that for its networks.",
   peerings: "A node that cannot load the rules reports that for its networks.",
   policies: [policyFindings],
-  vdcs: "It is only a name and quotas.",
+  vdcs: [limitFindings],
   subscriptions: "It is a cursor, and its consumer gets an error if it has missed events.",
 } as const satisfies Record<ResourceTable | "services", readonly [Check, ...Check[]] | string>;
 

@@ -21,6 +21,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { definitionObstacle } from "../ha/forecast.ts";
 import { createHaEvaluator } from "../ha/verdict.ts";
 import { withRestartDone, withTasksDone } from "./outlook.ts";
+import { listLimitsAhead } from "../../model/health/limits-ahead.ts";
 
 interface Change {
   before: View;
@@ -33,7 +34,7 @@ interface Change {
 type Comparison = (was: Vm, is: Vm) => string[];
 
 /** Each entry does the work that all VMs share. */
-const ASPECTS: Readonly<Record<ProtectionLoss["aspect"], (change: Change) => Comparison>> = {
+const ASPECTS: Readonly<Record<Exclude<ProtectionLoss["aspect"], "limits">, (change: Change) => Comparison>> = {
   failover: compareFailover,
   replica: compareReplica,
   backups: compareBackups,
@@ -71,7 +72,18 @@ export function* diffProtection({ before, after, isPartial }: Change, isSeen: (v
       });
     }),
   );
-  return mergeByAction(found.flat());
+  return mergeByAction([...found.flat(), ...diffLimits(before, restarted, isSeen)]);
+}
+
+/** Unlike the other aspects, this also concerns new VMs. */
+function diffLimits(before: View, after: View, isSeen: (vm: Vm) => boolean): ProtectionLoss[] {
+  const limits = listLimitsAhead(after);
+  if (limits.length === 0) return [];
+  const known = new Set(listLimitsAhead(before).flatMap(({ effect, vms }) => vms.map(({ id }) => `${id} ${effect}`)));
+  return limits.flatMap(({ vms, effect, cause }) => {
+    const names = vms.flatMap((vm) => (isSeen(vm) && !known.has(`${vm.id} ${effect}`) ? vm.definition.name : []));
+    return names.length === 0 ? [] : { vms: names, aspect: "limits", action: `${effect}: ${cause}`, pending: false };
+  });
 }
 
 function mapVms(before: View, after: View, advance: (view: View, was: Vm, vm: Vm) => Vm): View {

@@ -9,11 +9,11 @@ import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
 import type { DomainRef } from "../driver.ts";
-import { findProcesses } from "../process/kill.ts";
 import { findTpmState } from "../process/tpm.ts";
 import { processMark } from "./domain-mark.ts";
 import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarget, textContent } from "./xml/elements.ts";
 import { STATUS_DIRS } from "../process/last-status.ts";
+import { findProcessesOrRuleOut } from "../process/kill.ts";
 
 const RUN_OPTIONS = { privileges: PRIVILEGES.openFiles, timeoutMs: 4_000, okExitCodes: [0, 1] };
 
@@ -39,7 +39,7 @@ export interface DetachedDisksOptions {
 
 /** @throws RoostError if it cannot tell */
 export async function findDetachedDisks(ref: DomainRef, { tpmDir, readDefinition, probe }: DetachedDisksOptions): Promise<DetachedDisk[]> {
-  const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
+  const [qemu] = await findProcessesOrRuleOut({ uuid: ref.vmId, processMark: processMark(ref) });
   const command = qemu === undefined ? null : await nullIfGone(readFile(`/proc/${qemu.pid}/cmdline`, "utf8"));
   if (qemu === undefined || !command) return [];
   const status = await nullIfGone(readFile(`${STATUS_DIRS.live}/${/\0guest=([^,/\0]+)/.exec(command)?.[1] ?? ""}.xml`, "utf8"));

@@ -155,6 +155,11 @@ export async function findProcesses(mark: DomainMark): Promise<Emulator[]> {
   return known.length > 0 ? known : (await processes.scan()).find(mark);
 }
 
+/** Like `findProcesses`, but throws if it cannot be sure that there are none. */
+export function findProcessesOrRuleOut(mark: DomainMark): Promise<Emulator[]> {
+  return processes.findOrRuleOut(mark);
+}
+
 /** True if the domain's process was stopped by a signal. Throws if the processes could not be seen. */
 export async function isStopped(mark: DomainMark): Promise<boolean> {
   return (await findProcesses(mark)).some((process) => processes.isStopped(process));

@@ -4,7 +4,7 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
-import { damaged, isGone } from "../../base/errors.ts";
+import { damaged, isGone, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 
 /** Identifies a domain's emulator by its command line (src/hypervisor/libvirt/domain-mark.ts). */
@@ -42,6 +42,7 @@ interface Stat {
 
 /** Reading a command line takes the process's memory lock, so it can block forever on a hung process. */
 const ARGV_TIMEOUT_MS = 100;
+const MAX_SCANS = 10;
 const ARGV_CONCURRENCY = 32;
 /** /proc/PID/stat needs no such lock and is read synchronously, a few at a time, so that timers and sockets are not delayed. */
 const STAT_BATCH = 128;
@@ -72,6 +73,22 @@ export class ProcessTable {
   /** Processes of the recipe that earlier scans found, and that still exist. So they can be signalled without a scan. */
   known(recipe: DomainMark): Emulator[] {
     return [...this.#known.values()].filter((emulator) => matchesRecipe(emulator.argv, recipe) && !this.hasExited(emulator));
+  }
+
+  /**
+   * For a caller to whom "none" means that nothing can be lost. On an overloaded host, a first scan may not get a command line in time.
+   * @throws RoostError `unavailable` while an emulator that could be the recipe's stays unclear
+   */
+  async findOrRuleOut(recipe: DomainMark): Promise<Emulator[]> {
+    const known = this.known(recipe);
+    if (known.length > 0) return known;
+    for (let scans = 1; ; scans++) {
+      const scan = await this.scan();
+      const found = scan.find(recipe);
+      const unclear = scan.unclear.find((process) => !this.isExiting(process));
+      if (found.length > 0 || unclear === undefined) return found;
+      if (scans === MAX_SCANS) throw unavailable("process-unclear", `cannot tell which VM the emulator process ${unclear.pid} runs`);
+    }
   }
 
   isSame(process: Process): boolean {

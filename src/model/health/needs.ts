@@ -55,6 +55,7 @@ export const NEEDS: Readonly<Record<ProblemCode, readonly Source[]>> = {
   "job-waits": STATE,
   keeper: ["response"],
   "key-unconfirmed": STATE,
+  "limit-ahead": STATE,
   "lost-detached-volume": ["files"],
   "lost-domain": ["node", "hypervisor"],
   "lost-volume": ["files"],

@@ -6,6 +6,7 @@ import { listPoolWarnings } from "../pool/warnings.ts";
 import type { View } from "../view.ts";
 import { isStorageServing } from "./ceph.ts";
 import { type Finding, findingSubject } from "./finding.ts";
+import { listSuggestions, type Suggestion } from "../../base/text/suggestions.ts";
 
 export function missingPoolFindings(view: View, nodeId: string, missing: readonly PoolStatus[]): Finding[] {
   const where = view.nodes.get(nodeId)?.name ?? nodeId;
@@ -14,11 +15,28 @@ export function missingPoolFindings(view: View, nodeId: string, missing: readonl
     const { name = poolId, managed = false } = row ?? {};
     if (row !== undefined && getBackingPool(view, row).managed === true && !isStorageServing(view, nodeId)) return [];
     const isUsed = [...view.volumes.values()].some(({ pool }) => pool === name);
+    const takeOver = findTakeOver(problem);
+    const isNeeded = isUsed || isPoolAvailable(view, name);
     const todo = managed
       ? `check the storage network on ${where}; run \`roost doctor --host\` there to see what it lacks`
-      : `restore access to the pool on ${where}${isUsed ? "" : `; or, if it is no longer needed, run \`roost pool delete ${name}\``}`;
+      : takeOver !== undefined
+        ? `make sure that this is the right storage, and that nothing else uses it; then run \`${takeOver.text}\``
+        : `restore access to the pool on ${where}${isNeeded ? "" : `; or, if it is no longer needed, run \`roost pool delete ${name}\``}`;
     return { code: "pool", severity: "error", where, subject: `pool ${name}`, about: { kind: "pool", name }, what: problem, do: todo };
   });
+}
+
+/** The node that cannot open a pool knows whether a take-over would help. */
+export function findTakeOver(problem: string): Suggestion | undefined {
+  return listSuggestions(problem).find(({ command }) => command === "pool take-over");
+}
+
+/** True if some node can use it. Deleting it is then no way to fix another node. */
+export function isPoolAvailable(view: View, name: string): boolean {
+  const id = view.poolIdByName.get(name);
+  return [...view.nodes.values()].some(
+    (node) => isResponsive(node) && node.info?.pools.some(({ poolId, available }) => poolId === id && available),
+  );
 }
 
 /** The same from the nodes' periodic reports, instead of an inspection. */

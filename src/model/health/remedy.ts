@@ -13,6 +13,7 @@ import { canTakeOver } from "../volume/disk-move.ts";
 import { isLocalPool } from "../volume/disk-transfer.ts";
 import { findInPlaceFile } from "../volume/own-disk.ts";
 import type { ObjectRef } from "../object-ref.ts";
+import { findTakeOver, isPoolAvailable } from "./pools.ts";
 
 /** The web UI has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
@@ -46,7 +47,7 @@ export function remedy(command: RemedyCommand, words: string[], options: Record<
 const MAX_PER_VM_REMEDIES = 3;
 
 /** The least disruptive remedy comes first. */
-export function listRemedies(view: View, { code, where, about, item = "" }: Problem): Remedy[] {
+export function listRemedies(view: View, { code, where, what, about, item = "" }: Problem): Remedy[] {
   const name = about?.name ?? "";
   const vm = about?.kind === "vm" ? view.vms.get(view.vmIdByName.get(name) ?? "") : undefined;
   const node = view.nodes.get(view.nodeIdByName.get(where) ?? "");
@@ -72,6 +73,7 @@ export function listRemedies(view: View, { code, where, about, item = "" }: Prob
     case "retry-fails":
       return about?.kind === "task" ? [remedy("task cancel", [name])] : [];
     case "pool":
+      if (findTakeOver(what) !== undefined || isPoolAvailable(view, name)) return [];
       return about?.kind === "pool" && !isPoolInUse(view, name) ? [remedy("pool delete", [name])] : [];
     case "pool-room":
       return trashRemedies(view, name, node);

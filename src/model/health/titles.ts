@@ -36,6 +36,7 @@ const TITLES = {
   "stale-snapshots": ({ name }) => `Pool ${name} has snapshots of deleted backups`,
   "backup-unchecked": ({ subject }) => `${capitalize(subject)} has not been verified`,
   "backup-unscheduled": () => "VMs are no longer being backed up",
+  "limit-ahead": ({ subject }) => `Schedules will run into a limit: ${subject}`,
   "schedule-failed": ({ subject }) => `The last run of ${subject} did not succeed`,
   "backup-test": () => "Restore tests have failed",
   "restore-failed": ({ name }) => `The restore of VM ${name} cannot finish`,

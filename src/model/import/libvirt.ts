@@ -9,6 +9,7 @@ import { formatNicNameAdvice } from "./plan.ts";
 import { classifyOs, parseCount, parseMac, parseUuid, toNicModel } from "./values.ts";
 import { groupJudgments, type Judgment, judge, type Verdict } from "./verdicts.ts";
 import { getText, parseXmlTree, type XmlNode } from "./xml-tree.ts";
+import { diskSerial } from "../volume/disk.ts";
 
 export interface DomainDisk {
   /** An absolute path, or else POOL/FILE. */
@@ -22,6 +23,8 @@ export interface DomainDisk {
 export interface Domain extends Pick<ForeignVm, "name" | "description" | "cpus" | "sockets" | "memoryMib" | "firmware" | "tpm" | "os"> {
   uuid: string | null;
   arch: string | undefined;
+  /** False if the XML leaves it to libvirt whether UEFI has secure boot. */
+  statesSecureBoot: boolean;
   settings: NonNullable<ForeignVm["settings"]>;
   boot: { kernel: string; initrd: string; cmdline: string };
   /** Targets of disks, or `cdrom`. Undefined if the XML does not say. */
@@ -77,7 +80,7 @@ export function readDomain(text: string): Domain {
   const scsiModels = readScsiModels(devices);
   const disks = drives.map((disk) => readDisk(disk, scsiModels, note));
   const isOnQ35 = isQ35(read(os, "type", "machine") ?? "");
-  const firmware = readFirmware(os, note);
+  const { firmware, statesSecureBoot } = readFirmware(os, note);
   if (firmware !== "bios" && !isOnQ35 && read(os, "type", "machine") !== undefined)
     note("changed", "os/type/@machine", "a VM with UEFI gets the q35 chipset");
   if (getText(root, "description") !== undefined && getText(root, "title") !== undefined)
@@ -99,6 +102,7 @@ export function readDomain(text: string): Domain {
     // QEMU runs 32-bit guests on its 64-bit machine.
     arch: read(os, "type", "arch")?.replace("i686", "x86_64"),
     firmware,
+    statesSecureBoot,
     tpm: find(devices, "tpm") !== undefined,
     os: isWindows ? "windows" : classifyOs(read(root, "metadata/libosinfo/os", "id") ?? "").os,
     settings: {
@@ -135,18 +139,22 @@ function readMib(memory: XmlNode | undefined): number {
   return Math.ceil(bytes / 2 ** 20) || 0;
 }
 
-function readFirmware(os: XmlNode | undefined, note: AddJudgment): Domain["firmware"] {
-  if (os?.attributes.get("firmware") !== "efi" && !/OVMF|edk2/i.test(getText(os, "loader") ?? "")) return "bios";
+function readFirmware(os: XmlNode | undefined, note: AddJudgment): Pick<Domain, "firmware" | "statesSecureBoot"> {
+  if (os?.attributes.get("firmware") !== "efi" && !/OVMF|edk2/i.test(getText(os, "loader") ?? ""))
+    return { firmware: "bios", statesSecureBoot: true };
   const features = list(find(os, "firmware"), "feature");
   const getFeature = (name: string): string | undefined =>
     features.find(({ attributes }) => attributes.get("name") === name)?.attributes.get("enabled");
   const files = `${getText(os, "loader") ?? ""} ${read(os, "nvram", "template") ?? ""}`;
   // Without keys, a firmware that is capable of secure boot does not enforce it. libvirt prefers one with keys.
   const hasKeys = getFeature("enrolled-keys") ?? (/[.-]ms[.-]|VARS.*\.secboot\./.test(files) ? "yes" : getFeature("secure-boot"));
-  if (hasKeys === "yes") return "uefi-secure";
-  if (hasKeys === undefined && read(os, "loader", "secure") === "yes")
+  if (hasKeys !== undefined) return { firmware: hasKeys === "yes" ? "uefi-secure" : "uefi", statesSecureBoot: true };
+  // Secure boot needs SMM, which only q35 has.
+  if (files.trim() === "" && read(os, "loader", "secure") !== "no" && isQ35(read(os, "type", "machine") ?? ""))
+    return { firmware: "uefi-secure", statesSecureBoot: false };
+  if (read(os, "loader", "secure") === "yes")
     note("changed", "os/loader/@secure", "secure boot is off, because the XML names no keys; to enforce it, set `firmware: uefi-secure`");
-  return "uefi";
+  return { firmware: "uefi", statesSecureBoot: false };
 }
 
 function readBootOrder(os: XmlNode | undefined, drives: readonly XmlNode[], disks: readonly DomainDisk[]): string[] | undefined {
@@ -247,12 +255,32 @@ function findLinuxNicName(address: XmlNode | undefined, isOnQ35: boolean): strin
   return (bus === 0 && !isOnQ35 ? `ens${slot}` : `enp${bus}s${slot}`) + (pciFunction > 0 ? `f${pciFunction}` : "");
 }
 
+function hasDefaultSerial({ target, serial }: { target: string; serial?: string | null | undefined }): boolean {
+  return serial === diskSerial({ target });
+}
+
+/** roost's own XML spells out the serial number that follows from the target. */
+export function withoutDefaultSerial<T extends { serial?: string | null | undefined }>(settings: T, target: string): T {
+  const { serial, ...others } = settings;
+  return hasDefaultSerial({ target, serial }) ? (others as T) : settings;
+}
+
 /** An import copies the disks, and nothing else. */
-export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: drives, judgments, ...domain }: Domain): ForeignVm {
+export function toForeignVm({
+  uuid,
+  arch = "x86_64",
+  boot,
+  bootOrder,
+  disks: drives,
+  judgments,
+  statesSecureBoot: _,
+  ...domain
+}: Domain): ForeignVm {
   const all = [...judgments];
   if (arch !== "x86_64") all.push({ verdict: "refused", subject: "os/type/@arch", why: "only x86 VMs can be imported" });
   if (boot.kernel !== "") all.push({ verdict: "refused", subject: "os/kernel", why: "only disks are copied; use `virsh define` instead" });
-  // The plan names the disks by their positions.
+  // The plan names the disks by their positions, unless the XML is from roost. Its guest finds them by their targets, in /dev/disk/by-id.
+  const isFromRoost = drives.some(({ settings }) => hasDefaultSerial(settings));
   const sorted = sortByTarget(drives.map(({ settings, ...drive }) => ({ ...drive, ...settings })));
   const disks = sorted.flatMap(({ path, isBlock, scsiController, ...given }): ForeignDisk | [] => {
     const { format, target, bus, device, shareable, ...settings } = given;
@@ -271,7 +299,8 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
       sizeBytes: null,
       controller: controller ?? "sata",
       address: target,
-      settings,
+      ...(isFromRoost && { target }),
+      settings: withoutDefaultSerial(settings, target),
       ...(isBlock && { isHostPath: true }),
     };
   });

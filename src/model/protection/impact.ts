@@ -122,6 +122,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "role-unplaced": NOT_DATA,
   room: IN_HA_VERDICT,
   "same-mac": NOT_DATA,
+  "limit-ahead": "Nothing has failed yet. A backup that does is reported by itself.",
   "schedule-failed": "These schedules act on VMs and snapshots, and no check counts on them.",
   "scratch-files": HARMLESS,
   secrets: backups("keys unreadable"),

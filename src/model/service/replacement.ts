@@ -69,11 +69,11 @@ function checkQuota(view: View, service: Service, { definition }: Role, old: Mem
   return over.length === 0 ? null : `it would exceed the quota of vdc ${vdc.name} (${over.join("; ")})`;
 }
 
-function countAddresses({ nics }: VmDefinition): number {
+export function countAddresses({ nics }: VmDefinition): number {
   return nics.filter(({ network }) => network !== undefined).length;
 }
 
-function sumDiskBytes({ volumes }: View, { disks }: VmDefinition): number {
+export function sumDiskBytes({ volumes }: View, { disks }: VmDefinition): number {
   const findSourceBytes = (source: string | null): number =>
     source === null ? 0 : ([...volumes.values()].find((volume) => volumeReference(volume) === source)?.sizeBytes ?? 0);
   return disks.filter(isOwnDisk).reduce((sum, { sizeBytes, source }) => sum + (sizeBytes ?? findSourceBytes(source)), 0);

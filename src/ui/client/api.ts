@@ -5,6 +5,7 @@ import { inDatacenter } from "./datacenter.ts";
 import { noteStartedRun, noteStartedTasks } from "./started-tasks.ts";
 import { asksForOnePage, completeList } from "../../base/pagination.ts";
 import { noteLostProtection } from "./lost-protection.ts";
+import { noteSuggestions, SUGGESTIONS_HEADER } from "./suggestions.ts";
 
 const BASE = "/v1";
 
@@ -96,11 +97,13 @@ function readPage<T>(path: string, query: Record<string, string>, signal: AbortS
  */
 export async function send<T>(method: string, path: string, body?: object, signal: AbortSignal | null = null, acceptLoss = ""): Promise<T> {
   const headers = {
+    ...SUGGESTIONS_HEADER,
     ...(body !== undefined && { "content-type": "application/json" }),
     ...(acceptLoss !== "" && { "roost-accept-loss": acceptLoss }),
   };
   const answer = await request(path, { method, signal, headers, body: body === undefined ? null : JSON.stringify(body) });
   const response = (await answer.json().catch(throwUnreachable)) as T;
+  noteSuggestions(response);
   if (method === "GET" || isDryRun(path, body)) return response;
   noteStartedTasks(response);
   noteStartedRun(path, response);
@@ -119,6 +122,7 @@ export async function request(path: string, content: RequestInit): Promise<Respo
   noteStartedTasks({ task: answer.headers.get("roost-task") });
   if (answer.ok) return answer;
   const { detail = `The server responded with status ${answer.status}.`, ...more } = ((await settled(answer.json())) ?? {}) as Problem;
+  noteSuggestions(more);
   throw new ApiError(answer.status, detail, more);
 }
 

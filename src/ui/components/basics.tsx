@@ -6,9 +6,10 @@ import type { Role } from "../../model/access/rbac.ts";
 import type { ApiError } from "../client/api.ts";
 import { query } from "../router.ts";
 import { hasQuorum, hasRole, canViewCluster, nodes, vmsByName, shownErrors, useListed } from "../client/store.ts";
-import { type HintPart, labelFieldPath, parseHint } from "../format/hints.ts";
+import { type HintPart, labelFieldPath, splitHint } from "../format/hints.ts";
 import { formatAge } from "../format/text.ts";
 import { datacenter } from "../client/datacenter.ts";
+import { suggestions } from "../client/suggestions.ts";
 
 /** run: healthy. go: in progress. wait: pending or degraded. off: stopped or unused. bad: failed. */
 export type Shape = "run" | "go" | "wait" | "off" | "bad";
@@ -86,7 +87,7 @@ export function Prose({ text, period = true }: { text: string; period?: boolean 
   const labels = useContext(FlagLabels);
   return (
     <>
-      {parseHint(capitalize(text), labels).map(renderHintPart)}
+      {splitHint(capitalize(text), labels, suggestions).map(renderHintPart)}
       {period && /[^.?!]$/.test(text) && "."}
     </>
   );

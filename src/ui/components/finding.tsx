@@ -103,5 +103,6 @@ function describeGap(gap: CheckGap__Output): Finding__Output {
     hint: "",
     object: null,
     remedies: [],
+    suggestions: [],
   };
 }

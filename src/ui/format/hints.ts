@@ -1,8 +1,9 @@
 /**
- * The server words its errors and hints for the CLI. This turns each command into a link to the page that does the same, and each flag and field
+ * The server sends the commands that its messages name as data. This turns each into a link to the page that does the same, and each flag and field
  * path into a label. test/web/hints.test.ts fails for a suggested command that is neither here nor known to need a shell.
  */
 import { capitalize } from "../../base/text/words.ts";
+import type { Suggestion } from "../../base/text/suggestions.ts";
 
 /** `objectPath` is the page of one object, with `%` for its name. `verbs` are those beyond `STANDARD_VERBS`. */
 type Place = readonly [title: string, path: string, verbs?: string, objectPath?: string];
@@ -80,10 +81,10 @@ const PLACES: Readonly<Record<string, Place>> = {
   "docs": ["Documentation", "/docs/", "", "/docs/%"],
 };
 
-/** These have arguments instead of verbs. */
-const WITHOUT_VERBS = /^(explain|network paths|restore|docs|what-if|protection|vm \w+)$/;
 /** The pages have no equivalent for these options. */
-const NEEDS_SHELL = / (--(help|host|fix|components|stale|address|voter|include-held|skip-damaged)|-o)\b|^roost restore --all/;
+const SHELL_OPTIONS = ["help", "host", "fix", "components", "stale", "address", "voter", "include-held", "skip-damaged", "o"];
+/** They say how the CLI runs a command, and not what it does. */
+const CONTROL_OPTIONS = ["yes", "wait", "dry-run"];
 /** Options of a node's agent or of the CLI itself, and those that no form has. */
 const SHELL_FLAGS =
   /^--(advertise|backup-to|block-devices|boot-timeout|context|driver|from-cluster|guardian|listen|map-|no-voter|raft-|rerun|timeout|[\w-]+-file\b)/;
@@ -96,20 +97,20 @@ export interface HintLink {
 }
 
 /** Returns null if it takes a shell. A link only opens a page, so a hint that quotes a guest cannot make it do anything. */
-export function findHintLink(command: string): HintLink | null {
-  const [head = "", ...options] = command.split(/ --?(?=[a-z])/);
-  const [program, ...words] = head.split(" ");
-  const noun = [2, 1].map((count) => words.slice(0, count).join(" ")).find((key) => Object.hasOwn(PLACES, key));
-  if (program !== "roost" || noun === undefined || NEEDS_SHELL.test(command)) return null;
+export function findHintLink({ command, arguments: names, options }: Suggestion): HintLink | null {
+  const words = command.split(" ");
+  const verb = Object.hasOwn(PLACES, command) ? "" : words.pop()!;
+  const noun = words.join(" ");
+  const needsShell = SHELL_OPTIONS.some((name) => name in options) || (command === "restore" && "all" in options);
+  if (!Object.hasOwn(PLACES, noun) || needsShell) return null;
   const [title, path, verbs = "", objectPath] = PLACES[noun]!;
-  const rest = words.slice(noun.split(" ").length);
-  const verb = WITHOUT_VERBS.test(noun) ? "" : (rest.shift() ?? "");
   if (![...STANDARD_VERBS, ...verbs.split(" ")].includes(verb)) return null;
-  const names = rest.filter((word) => !isPlaceholder(word));
   const hasPage = objectPath !== undefined && names.length > 0 && verb !== "create";
   const href = hasPage ? objectPath.replace("%", encodeURIComponent(names[0]!)) : path;
   if (READ_VERBS.includes(verb)) return { text: hasPage ? `${title} › ${names[0]}` : title, href, isPage: true };
-  const values = options.filter((option) => !/^(yes|wait|dry-run)$/.test(option)).map((option) => describeOption(option));
+  const values = Object.entries(options).flatMap(([name, value]) =>
+    CONTROL_OPTIONS.includes(name) ? [] : describeOption(`${name} ${value}`.trim()),
+  );
   const action = capitalize([VERB_LABELS[verb] ?? verb.replaceAll("-", " "), ...names].join(" "));
   return { text: `${title} › ${action}${values.length === 0 ? "" : ` (${values.join(", ")})`}`, href, isPage: false };
 }
@@ -130,14 +131,20 @@ export type HintPart = string | HintLink | { code: string };
 /**
  * Splits a message at its `backticked` parts.
  * @param flagLabels the labels of the open form's fields, by their flags without dashes
+ * @param suggestions by their text. Any other command is shown as it is.
  */
-export function parseHint(text: string, flagLabels: Readonly<Record<string, string>>): HintPart[] {
+export function splitHint(
+  text: string,
+  flagLabels: Readonly<Record<string, string>>,
+  suggestions: ReadonlyMap<string, Suggestion>,
+): HintPart[] {
   const parts: HintPart[] = text.split(/`([^`]+)`/);
   let followsShellCommand = false;
   for (let i = 1; i < parts.length; i += 2) {
     const before = parts[i - 1] as string;
     const code = parts[i] as string;
-    const link = findHintLink(code);
+    const suggestion = suggestions.get(code);
+    const link = suggestion === undefined ? null : findHintLink(suggestion);
     const options = code.startsWith("--") ? code.slice(2).split(" --") : [];
     const labels = options.map((option) => flagLabels[option] ?? flagLabels[option.split(" ")[0]!]);
     if (link !== null) {
@@ -154,7 +161,7 @@ export function parseHint(text: string, flagLabels: Readonly<Record<string, stri
         )
         .join(" and ");
     } else {
-      followsShellCommand ||= code.startsWith("roost ");
+      followsShellCommand ||= suggestion !== undefined;
       parts[i] = { code };
     }
   }

@@ -39,7 +39,7 @@ tap.test("any certificate is an admin's until a user exists, and then the same c
     kind: "denied",
     code: "role-required",
     reason: mentions("CreateVm", "operator", "the cluster", "bob", "viewer"),
-    hint: "ask alice to run `roost user set bob --role operator`",
+    hint: "ask alice to run `roost user set bob --vdc VDC=operator`",
   });
 });
 

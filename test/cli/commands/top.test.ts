@@ -2,6 +2,7 @@
 import t from "tap";
 import type { DomainStats } from "../../../src/hypervisor/driver.ts";
 import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
+import { createClient } from "../../../src/base/rpc/client.ts";
 
 const totals = { cpus: 2, cpuTimeNs: 0, diskReadBytes: 0, diskWriteBytes: 0, netRxBytes: 0, netTxBytes: 0, atMs: 0, memoryBytes: 0 };
 const rates = { cpuPercent: 12.34, memoryBytes: 100 * 2 ** 20, diskReadRate: 1_536, diskWriteRate: 0, netRxRate: 2e6, netTxRate: 10 };
@@ -25,6 +26,9 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
   };
   const second = cluster.nodeIds[1]!;
   cluster.store.state.write({ table: "nodes", key: second, row: { ...cluster.store.state.nodes.get(second)!, state: "unreachable" } });
+  using client = createClient({ endpoints: [host.socket] });
+  const history = await client.call("UsageService", "GetUsageHistory", { vm: "busy", windowMs: 7 * 86_400_000 }, { timeoutMs: 10_000 });
+  t.match(history.unreachableNodes, [{ node: "n2" }], "a history says whose part is missing");
   const { out, code } = await host.run(["top"]);
   t.equal(code, 0);
   t.equal(

@@ -114,6 +114,7 @@ t.test("an emulator whose command line cannot be read in time is unclear, and is
   const table = new ProcessTable(proc.path);
   t.match((await table.scan()).unclear, [{ pid: 7 }]);
   t.match((await table.scan()).unclear, [{ pid: 7 }]);
+  await t.rejects(table.findOrRuleOut(recipe), /cannot tell which VM/, "it could be the one with a deleted disk");
   writeFileSync(pipe, `qemu\0${ARGV.join("\0")}\0`);
   await clearly(table);
   // The one read has it; a second would have waited for another writer.

@@ -25,8 +25,23 @@ export interface ErrorDetail__Output {
   acceptLoss: string;
   /** Stable and machine-readable, and more specific than `reason`, such as `vm-not-stopped`. See `roost docs error-codes`. */
   code: string;
+  /** The commands that `message` and `hint` name. */
+  suggestions: Suggestion__Output[];
 }
 export type ErrorDetail = Sent<ErrorDetail__Output>;
+
+/** A `roost` command that a message names, split into its parts. A message can quote a guest or a user, so never run one without asking. */
+export interface Suggestion__Output {
+  /** The command as it appears in the message, without the backticks around it. */
+  text: string;
+  /** The words after `roost`, such as `backup store create`. */
+  command: string;
+  /** Its arguments, without placeholders such as NAME. */
+  arguments: string[];
+  /** Its options, without the dashes. The value is empty for a flag or a placeholder. */
+  options: { [key: string]: string };
+}
+export type Suggestion = Sent<Suggestion__Output>;
 
 export interface FieldViolation__Output {
   /** The path in the request, such as `disks[0].size`. */

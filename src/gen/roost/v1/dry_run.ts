@@ -40,7 +40,7 @@ export type DryRunResponse = Sent<DryRunResponse__Output>;
 export interface ProtectionLoss__Output {
   /** VM names. */
   vms: string[];
-  /** One of failover, replica, backups, deletion-protection and firewall. */
+  /** One of failover, replica, backups, deletion-protection, firewall and limits. `limits`: their schedules will run into a limit. */
   aspect: string;
   /** What these VMs will do, such as "lose deletion protection". */
   action: string;

@@ -70,6 +70,8 @@ export interface GetUsageHistoryResponse__Output {
   stepMs: number;
   /** Periods without measurements have no points. */
   points: UsagePoint__Output[];
+  /** Each node stores its own measurements, so the time on these nodes is missing from `points`. */
+  unreachableNodes: UnreachableNode__Output[];
 }
 export type GetUsageHistoryResponse = Sent<GetUsageHistoryResponse__Output>;
 

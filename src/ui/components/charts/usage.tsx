@@ -7,6 +7,7 @@ import { query } from "../../router.ts";
 import { PERIODIC, useQuery } from "../../client/store.ts";
 import { formatClock, formatTime, formatDay } from "../../format/text.ts";
 import { activeTab, Tabs } from "../basics.tsx";
+import { formatList } from "../../../base/text/words.ts";
 
 const WIDTH = 300;
 const HEIGHT = 72;
@@ -57,13 +58,15 @@ export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: st
   // The charts share one cursor, so that you can correlate them.
   const cursorMs = useSignal<number | null>(null);
   const isEmpty = value === null || value.points.length < 2;
-  if (isEmpty && !query.value.has("last")) return null;
+  const unreachable = value?.unreachableNodes.map(({ node }) => node) ?? [];
+  if (isEmpty && unreachable.length === 0 && !query.value.has("last")) return null;
   return (
     <section class="stack">
       <div class="head">
         <h2>Usage in the last {last}</h2>
         <Tabs label="Time range" tabs={TABS} name="last" />
       </div>
+      {unreachable.length > 0 && <p class="st wait">The history is incomplete, because {formatList(unreachable)} did not respond.</p>}
       <div class="two">
         {!isEmpty && chartSeries(memoryMib).map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
         {isEmpty && value !== null && <p class="soft">Not enough data yet.</p>}

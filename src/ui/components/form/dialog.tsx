@@ -10,7 +10,7 @@ import type { Form, FormField } from "../../forms/form.ts";
 import { getInitialValues, listShownFields, mapFields, rejectLostInput, resolveValues, type Values } from "../../forms/values.ts";
 import { navigate } from "../../router.ts";
 import { formatCurl, toFlag, withInput } from "../../format/shell-commands.ts";
-import { parseHint } from "../../format/hints.ts";
+import { splitHint } from "../../format/hints.ts";
 import { formatNames } from "../../format/text.ts";
 import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand, FlagLabels, Prose, renderHintPart } from "../basics.tsx";
 import { FormInput } from "./input.tsx";
@@ -20,6 +20,7 @@ import { holdOpen } from "./hold-open.ts";
 import { useDryRun } from "./use-dry-run.ts";
 import { reportValidity } from "./validity.ts";
 import { formatProtectionLoss } from "../../../base/rpc/protection-losses.ts";
+import { suggestions } from "../../client/suggestions.ts";
 
 /** Longer lists of effects or events are truncated. */
 const MAX_LINES = 8;
@@ -131,7 +132,7 @@ function DryRunLines({ lines, warnings, blockers }: DryRunReport): JSX.Element {
   return (
     <>
       {lines.map((line) => (
-        <p key={line}>{parseHint(line, flagLabels).map(renderHintPart)}</p>
+        <p key={line}>{splitHint(line, flagLabels, suggestions).map(renderHintPart)}</p>
       ))}
       {blockers.map((blocker) => (
         <p key={blocker}>
