@@ -48,7 +48,7 @@ export interface MetricsInput {
   nodeId: string;
   leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
   usage: Pick<UsageSource, "node" | "vms">;
-  health?: Pick<HealthReport, "problems" | "judge" | "listGaps">;
+  health?: Pick<HealthReport, "problems" | "judge" | "listGaps"> | undefined;
   controllers?: readonly ControllerStatus[];
   findLoad?: (serviceId: string, role: string) => RoleLoad | undefined;
   /** Wall clock. */

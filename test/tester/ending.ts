@@ -29,6 +29,7 @@ import { DEFAULT_VDC } from "../../src/model/vm/vm.ts";
 import { REFUSED_CPUS } from "./platform/qemu.ts";
 import { RESERVE_NAME } from "../../src/storage/dir/reserve.ts";
 import { requireNoGaps } from "./health.ts";
+import { isNamedFile } from "./named-files.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -282,6 +283,8 @@ function listRemedies({ code, subject, message, hint }: Finding): string[] {
 }
 
 function isAboutOutside({ code, subject, message }: Finding): boolean {
+  const isSecondCopy = code === "orphan-volume" && isNamedFile(subject) && message.endsWith("expects it on another node");
+  if (isExcused("hand-placed file on two nodes", isSecondCopy)) return true;
   const isOutside = OUTSIDE_SUBJECT.test(subject) || message.startsWith("a firewall of ");
   return isExcused("finding about the outside world", (code === "degraded" || code === "not-serving") && isOutside);
 }

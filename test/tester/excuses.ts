@@ -100,6 +100,7 @@ export const EXCUSES = {
     "Ceph reports their average over the last 15 minutes, so the finding outlasts a partition, and no command clears it (docs/known-limitations.md).",
   "finding about the outside world":
     "Simulated networks carry no packets and hosts have no devices, so no command helps. It must clear with its subject.",
+  "hand-placed file on two nodes": "The remedy is to delete the file in a shell. It must clear with the VM that expects it elsewhere.",
   "leftover of a fault": "What a crash has left is the doctor's to find, and `roost doctor --fix` must then move it to the trash.",
   "service that fits nowhere": "Only its author can correct its definition, so the ending deletes it instead of following a remedy.",
   "resume that fits nowhere":

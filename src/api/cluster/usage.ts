@@ -69,7 +69,10 @@ export const usageService: ApiHandlers<"UsageService"> = {
       memoryBytes: process.memoryUsage.rss(),
       startedSeconds: Math.round((performance.timeOrigin / 1_000) * 100) / 100,
     };
-    const health = await withFrozenView(context, store.view(), (view) => runSlicedIfSlow(context, checkHealth(context, view)));
+    // Only the leader exports the metrics of the cluster.
+    const health = store.leadership().leading
+      ? await withFrozenView(context, store.view(), (view) => runSlicedIfSlow(context, checkHealth(context, view)))
+      : undefined;
     return {
       text: await renderMetrics({
         health,
