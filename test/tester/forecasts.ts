@@ -58,7 +58,8 @@ export function watchEffects(view: View): (dry: CommandResult, real: CommandResu
 function listNamedNodes(out: string): [vm: string, node: string][] {
   const sentences = [...out.matchAll(/^(.+) would (?:start on|be live-migrated to) (n\d+)$/gm)];
   const rows = out.startsWith("NAME ") ? [...out.matchAll(/^(\S+) .* (n\d+)$/gm)] : [];
-  return [...sentences, ...rows].flatMap(([, names, node]) => names!.split(", ").map((name): [string, string] => [name, node!]));
+  const steps = [...out.matchAll(/^(\S+) +migrate +(n\d+) /gm)];
+  return [...sentences, ...rows, ...steps].flatMap(([, names, node]) => names!.split(", ").map((name): [string, string] => [name, node!]));
 }
 
 /** The node of its first claim after this generation. A start that fails there may go on to another. */

@@ -53,7 +53,7 @@ export const RESOURCE_CHECKS = {
   services: [serviceFindings, scalingFindings],
   backupStores: [checkBackups, storeKeyFindings],
   backupSchedules: [checkBackups],
-  schedules: [scheduleFindings],
+  schedules: [scheduleFindings, limitFindings],
   clouds: [cloudFindings],
   receivers: [receiverFindings],
   hostDevices: [hostDeviceFindings],
@@ -61,7 +61,7 @@ export const RESOURCE_CHECKS = {
     "An inspection compares their revisions (../../model/health/applied.ts), and a node that cannot load them reports that for its networks.",
   peerings: "A node that cannot load the rules reports that for its networks.",
   policies: [policyFindings],
-  vdcs: [limitFindings],
+  vdcs: "It is only a name and quotas.",
   subscriptions: "It is a cursor, and its consumer gets an error if it has missed events.",
 } as const satisfies Record<ResourceTable | "services", readonly [Check, ...Check[]] | string>;
 

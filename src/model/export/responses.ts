@@ -27,6 +27,8 @@ const FINDING = {
   ...sentences("location", "subject", "message", "hint", "title"),
   object: REF,
   remedies: REMEDY,
+  // Apart from its sentence, a value could no longer be recognized as a secret.
+  suggestions: DROP,
 };
 const DISRUPTION_COST = { ...keep("cause", "status"), ...sentences("subject", "effect") };
 const ALERT = { ...FINDING, ...keep("id", "notified") };
