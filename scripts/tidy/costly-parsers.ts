@@ -45,6 +45,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "base/rpc/server-certificates.ts": 1,
     "cluster/certificates/signing.ts": 2,
   },
+  "Only `roost state restore` opens one, in its own process.": { "cluster/persistence/sealed-state-backup.ts": 1 },
   "A voter's state, which an agent receives before it serves anything.": { "daemon/upgrade/switch/peers.ts": 1 },
   "CA certificates of the host or of an admin, without private keys.": { "base/http.ts": 2 },
   "X25519 keys, which have one size.": { "base/crypto/hpke.ts": 2, "base/crypto/sealed-box.ts": 2 },

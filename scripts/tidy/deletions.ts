@@ -27,7 +27,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
   "expired snapshots": { "state/snapshot/retention.ts": 1 },
   "expired trash": { "state/retention/trash.ts": 3 },
   "expired snapshots that crowd out new ones": { "state/snapshot/retention.ts": 1 },
-  "expired state backups": { "cluster/persistence/state-backup-target.ts": 1 },
+  "expired state backups": { "cluster/persistence/state-backup-target.ts": 1, "storage/backup/state-backups.ts": 1 },
   "unreferenced chunks": { "storage/backup/collect.ts": 1 },
   "disks of deleted templates": { "state/snapshot/snapshots.ts": 1 },
   "disks of replaced service members": { "state/service/members.ts": 1 },

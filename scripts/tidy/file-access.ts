@@ -84,7 +84,9 @@ function listAccess(source: string): string[] {
     ([, clause = "", ...modules]) => {
       const module = modules.join("");
       const names = clause.startsWith("{") ? (clause.match(/(?<=[{,]\s*)(?!type |constants\b)\w+/g) ?? []) : ["*"];
-      return /^(?:node:)?fs(?:\/promises)?$|\/base\/files\/(?!no-follow|runtime-dirs|pending-writes|iso)/.test(module) ? names : [];
+      return /^(?:node:)?fs(?:\/promises)?$|\/base\/files\/(?!no-follow|runtime-dirs|pending-writes|iso|framed-file)/.test(module)
+        ? names
+        : [];
     },
   );
 }

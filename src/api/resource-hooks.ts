@@ -16,7 +16,7 @@ import { validatePoolSettings } from "../storage/drivers.ts";
 import { armSchedule, findActionDueTime, findDueTime, validateActionTimes, validateCrons } from "../controllers/schedule/cron.ts";
 import { authorizeNetwork } from "./auth/network-access.ts";
 import type { CallContext } from "./context.ts";
-import { openNewStore, revealKey, waitForStore } from "./backup/stores.ts";
+import { describeStoreKeys, openNewStore, revealKey, waitForStore } from "./backup/stores.ts";
 import { checkCloud, releaseCloud } from "./cloud/cloud.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./network/network.ts";
 import { checkAddedNodes, checkPoolSource } from "./pool/sources.ts";
@@ -57,7 +57,12 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     admit: async (schedule, before, view) => describeOwnerChanges(view, before, schedule),
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findDueTime(schedule, "backup", nowMs) ?? 0 }),
   },
-  backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
+  backupStores: {
+    admit: async (store, before, view) => describeStoreKeys(store, before, view),
+    complete: openNewStore,
+    settle: waitForStore,
+    reveal: revealKey,
+  },
   certificates: {
     authorize({ webUi, acme }, before, view, { identity }) {
       // The leader connects to the directory from the hosts' network.

@@ -49,7 +49,7 @@ export interface Subsystems {
   guests: Pick<GuestManager, "get"> | null;
   volumes: LocalVolumes;
   imports: Imports;
-  backupStores: Pick<BackupStores, "check" | "probe" | "readManifest">;
+  backupStores: Pick<BackupStores, "check" | "probe" | "readManifest" | "recoverKey">;
   /** Reads the files in backups and snapshots. */
   files: Pick<FileBrowser, "list" | "download">;
   usage: UsageSource;

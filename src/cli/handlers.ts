@@ -11,6 +11,7 @@ import type {
   RecoverReport,
   RejoinReport,
   RestoreReport,
+  RestoreSource,
 } from "../model/cluster/offline-reports.ts";
 import type { LocalUpgrade, PlannedUpgrade, Release } from "../model/upgrade/release.ts";
 import type { Io } from "./io.ts";
@@ -83,7 +84,7 @@ export interface Handlers {
   /** Requires a stopped agent. `addresses` is keyed by node name. */
   readdress: (options: { dataDir: string; addresses: ReadonlyMap<string, string> }) => Promise<ReaddressReport>;
   restore: (options: {
-    file: string;
+    source: RestoreSource;
     flags: DaemonOptions["flags"];
     as: string | null;
     off: readonly string[];

@@ -129,7 +129,8 @@ function addOptions(command: RoostCommand, field: NamedField): void {
   const help = capitalize(field.help);
   const add = (flags: string, description: string): RoostCommand => command.addOption(new FieldOption(name, flags, description));
   if (secret === true) add(`${flag} <file>`, `${help} (read from a file; - for standard input)`);
-  else if (type === "boolean") add(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial !== "true"));
+  else if (type === "boolean")
+    add(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial === undefined || initial === "false"));
   else add(`${flag} <${PLACEHOLDERS[type]}>`, [help, choices && `: ${choices.join(", ")}`, initial && ` (default: ${initial})`].join(""));
 }
 

@@ -166,7 +166,7 @@ export async function startDaemon(
   // Reactions to what the cluster decides about this node.
   completeSwitch(context, ready);
   startCertificateRenewal(context, store, ready);
-  startStateBackups(context, store, ready);
+  startStateBackups(context, store, agent.backupStores, ready);
   controllers.start(createNodeKeyController(context, store, () => agent.agent.requestReport()));
   controllers.start(createIdentityController(store, identity, (changes) => updateIdentity(config.data, changes)));
   controllers.start(createHostRebootController(store, { ...boots, host: getRebootHost(config) }));

@@ -157,7 +157,7 @@ const RULES = {
     ...duration("1d", { min: "0s", max: "30d" }),
     storedOnlyIfSet: true,
     about:
-      "How often nodes with `--backup-to` back up the cluster state. 0 disables backups. An alert is raised when the latest backup is older than twice this interval.",
+      "How often the cluster state is backed up to `--backup-to`, and into the first backup store even if nothing has changed. 0 disables all automatic state backups. An alert is raised when the latest backup is older than twice this interval.",
   },
   "usage.everyMs": {
     ...duration("5s", { min: "1s", max: "1m" }),

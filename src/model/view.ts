@@ -80,7 +80,7 @@ export interface View extends ResourceTables {
   readonly alerts: ReadonlyMap<string, Alert>;
   /** The range of revisions whose events are retained. */
   readonly events: { readonly from: number; readonly newest: number };
-  /** State backup reports, by node id. */
+  /** State backup reports, by node id or `STORE_ROW`. */
   readonly backups: ReadonlyMap<string, StateBackupStatus>;
   /** By id. */
   readonly scheduleRuns: ReadonlyMap<string, ScheduleRun>;

@@ -171,6 +171,8 @@ export interface NodeNetworks {
   underlay: { own: string; others: readonly string[] };
   /** An address in several groups counts as a node first, then as a pool server. This node's own addresses are restricted even if this is absent. */
   restricted?: readonly RestrictedHosts[];
+  /** The host may route IPv4 between its own networks, although it is roost that turned forwarding on. */
+  allowsTransit?: true;
   /** The IPv6 subnets that the host is attached to. The fabric finds them itself. */
   hostSubnets6?: readonly string[];
   natEdges?: readonly NatEdge[];

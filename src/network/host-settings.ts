@@ -2,7 +2,7 @@
  * Builds idempotent shell scripts that prepare a host for virtual networks: sysctls, and exceptions in other programs' rules that would drop
  * VM traffic. Pure.
  */
-import type { LocalNetwork } from "./fabric.ts";
+import type { NodeNetworks } from "./fabric.ts";
 import { interfaceNames } from "./interface-names.ts";
 
 const SYSCTL_DIR = "/proc/sys/net";
@@ -26,8 +26,33 @@ if command -v $tables > /dev/null; then
 fi
 `;
 
-/** The script prints the chain to which it had to add rules. @param notePath records the host's previous setting */
-export function hostSetupScript(networks: readonly LocalNetwork[], notePath: string): string {
+const NO_TRANSIT_TABLE = "ip roost_no_transit";
+const ALLOW_TRANSIT = `nft 'add table ${NO_TRANSIT_TABLE}; delete table ${NO_TRANSIT_TABLE}'\n`;
+
+/**
+ * Keeps the host from routing between its own networks. Docker or libvirt may start later, find forwarding on, and rely on it. Their traffic is
+ * told apart by its NAT, so the chain runs after that. Packets that the host sends itself, or that only cross a bridge, have no input interface.
+ */
+const BLOCK_TRANSIT = `nft -f - << 'END'
+add table ${NO_TRANSIT_TABLE}
+delete table ${NO_TRANSIT_TABLE}
+table ${NO_TRANSIT_TABLE} {
+  chain postrouting {
+    type filter hook postrouting priority 110; policy accept;
+    meta iif 0 accept
+    iifname "roost*" accept
+    oifname "roost*" accept
+    ct status snat,dnat accept
+    # A tunnel's packets keep the tunnel as their input interface.
+    fib saddr type local accept
+    drop
+  }
+}
+END
+`;
+
+/** The script prints the chain to which it had to add rules. @param notePath exists while forwarding is on only for roost's sake */
+export function hostSetupScript({ networks, allowsTransit }: Pick<NodeNetworks, "networks" | "allowsTransit">, notePath: string): string {
   const settings = networks.flatMap((network) => {
     const { bridge, own, ownPort, vxlan, hostPort, uplink } = interfaceNames(network);
     const withAddress = [bridge, own, uplink].flatMap((name) => [
@@ -48,7 +73,10 @@ export function hostSetupScript(networks: readonly LocalNetwork[], notePath: str
   const forLans = `if [ -e ${SYSCTL_DIR}/bridge ]; then\n${LAN_ACCEPT_RULES.map(ensureRule).join("")}fi\n`;
   const allow = [...ACCEPT_RULES.map(ensureRule), ...(networks.some(({ lan }) => lan !== undefined) ? [forLans] : [])];
   const allow6 = networks.some(({ subnet6 }) => subnet6 !== undefined) ? [findChain("ip6tables"), ...ACCEPT_RULES.map(ensureRule)] : [];
-  return `if [ "$(cat ${FORWARDING})" = 0 ]; then : > ${notePath}; echo 1 > ${FORWARDING}; fi
+  return `if [ "$(cat ${FORWARDING})" = 0 ]; then : > ${notePath}; fi
+if [ -e ${notePath} ]; then
+${allowsTransit === true ? ALLOW_TRANSIT : BLOCK_TRANSIT}[ "$(cat ${FORWARDING})" != 0 ] || echo 1 > ${FORWARDING}
+fi
 ${lines.join("")}${findChain("iptables")}${allow.join("")}${allow6.join("")}`;
 }
 
@@ -56,14 +84,15 @@ function ensureRule(rule: string): string {
   return `if [ -n "$chain" ] && ! $tables -w -C $chain ${rule} 2> /dev/null; then $tables -w -I $chain ${rule}; echo $chain; fi\n`;
 }
 
-/** Runs after the last network is removed. Forwarding stays on if the host has other bridges by now. */
+/** Runs after the last network is removed. Forwarding stays on if the host has other bridges by now, and so does the table that confines it. */
 export function hostRollbackScript(notePath: string): string {
   const forbid = [...ACCEPT_RULES, ...LAN_ACCEPT_RULES].map(
     (rule) => `[ -z "$chain" ] || $tables -w -D $chain ${rule} 2> /dev/null || :\n`,
   );
   return `${[findChain("iptables"), ...forbid, findChain("ip6tables"), ...forbid].join("")}if [ -e ${notePath} ]; then
-  rm ${notePath}
-  ls -d /sys/class/net/*/bridge > /dev/null 2>&1 || echo 0 > ${FORWARDING}
+  ! ls -d /sys/class/net/*/bridge > /dev/null 2>&1 || exit 0
+  echo 0 > ${FORWARDING}
+  ${ALLOW_TRANSIT}  rm ${notePath}
 fi
 `;
 }

@@ -322,7 +322,7 @@ export class LinuxFabric implements Fabric {
   async #setHost(wanted: NodeNetworks): Promise<void> {
     const { networks } = wanted;
     if (networks.length === 0) return void (await this.#runHostScript(hostRollbackScript(this.#savedSettingsPath)));
-    const allowed = await this.#runHostScript(hostSetupScript(networks, this.#savedSettingsPath) + reserveConnectionsScript(wanted));
+    const allowed = await this.#runHostScript(hostSetupScript(wanted, this.#savedSettingsPath) + reserveConnectionsScript(wanted));
     if (allowed !== "")
       this.#log.info("host firewall was dropping VM traffic; added rules to accept it", { chain: allowed.split("\n")[0] });
   }

@@ -9,14 +9,11 @@ import type { NodeConfig } from "../model/node/config.ts";
 import { asRoostError, damaged, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newId, newSecret } from "../base/ids.ts";
 import { formatList } from "../base/text/words.ts";
-import type { RestoreReport } from "../model/cluster/offline-reports.ts";
-import { readStateBackup, type StateBackup } from "../cluster/persistence/state-backup.ts";
+import type { RestoreReport, RestoreSource } from "../model/cluster/offline-reports.ts";
 import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../cluster/certificates/ca.ts";
 import { resolveNodeAttributes } from "../cluster/joining/bootstrap.ts";
 import { readIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
-import { loadNodeKey } from "../cluster/secrets/node-key.ts";
-import { parseRecoveryKey } from "../cluster/secrets/recovery-key.ts";
 import { PROGRAM_LEVEL } from "../state/feature-levels.ts";
 import { sliceRows } from "../cluster/persistence/state-rows.ts";
 import { readRecoveryKey, recoveryKeyRequiredError, unlockVault } from "./unlock-secrets.ts";
@@ -27,11 +24,12 @@ import { VOTER_NAME } from "../base/rpc/rpc.ts";
 import { identifyNode } from "../base/rpc/server-certificates.ts";
 import { forEachConcurrently } from "../base/async/concurrency.ts";
 import { removeTree } from "../base/files/runtime-dirs.ts";
+import { readBackup } from "./restore-source.ts";
 
 const PROBE_TIMEOUT_MS = 3_000;
 
 interface RestoreOptions {
-  file: string;
+  source: RestoreSource;
   config: NodeConfig;
   /** Continues as this node of the backup, on its own host; null: as a new node. */
   as: string | null;
@@ -44,9 +42,10 @@ interface RestoreOptions {
 }
 
 export async function restore(options: RestoreOptions): Promise<RestoreReport> {
-  const { config, file, off, yes } = options;
+  const { config, source, off, yes } = options;
+  const file = source.location;
   const recoveryKey = await readRecoveryKey(options.recoveryKeyFile);
-  const { head, state } = await readMigratedBackup(file, options.as, recoveryKey);
+  const { head, state, lastGeneration, warnings } = await readBackup(source, options.as, recoveryKey);
   const { cluster } = state;
   if (cluster === null) throw damaged(`backup ${file} (it contains no cluster)`);
   const named = (name: string): string => {
@@ -60,10 +59,11 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const old = asId === null ? undefined : state.nodes.get(asId);
   const place = resolveNodeAttributes(old === undefined ? config : { ...config, name: old.name });
   // Different each time, because nodes from an earlier restore on this host may still exist with another history.
-  const generation = options.generation ?? nextGeneration(cluster.generation, newId());
+  const generation = options.generation ?? nextGeneration(lastGeneration, newId());
   const nodeId = asId ?? newId();
   const report: RestoreReport = {
     done: yes,
+    warnings,
     node: place.name,
     clusterId: cluster.id,
     clusterName: cluster.name,
@@ -135,16 +135,6 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
     joining: null,
   });
   return report;
-}
-
-/** A migration may need a key to encrypt the secrets again, but only the backup says which node key is meant. */
-async function readMigratedBackup(file: string, node: string | null, recoveryKey: string | null): Promise<StateBackup> {
-  const backup = await readStateBackup(file);
-  if (backup.head.level === PROGRAM_LEVEL) return backup;
-  if (recoveryKey !== null) return await readStateBackup(file, [parseRecoveryKey(recoveryKey)]);
-  const nodeId = node === null ? undefined : (backup.state.nodeIdByName.get(node) ?? backup.state.nodes.get(node)?.id);
-  const nodeKey = nodeId === undefined ? null : await loadNodeKey(nodeId, process.env);
-  return nodeKey === null ? backup : await readStateBackup(file, [nodeKey]);
 }
 
 async function requireEmptyDataDir(dataDir: string): Promise<void> {

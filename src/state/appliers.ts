@@ -231,6 +231,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "alert.change": alert.change,
   "alert.sent": alert.markSent,
   "state-backup.report": backup.report,
+  "state-backup.report-store": backup.reportStore,
   "rebalance.queue": rebalance.queue,
   "rebalance.start": rebalance.start,
   "rebalance.skip": rebalance.skip,

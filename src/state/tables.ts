@@ -201,7 +201,7 @@ export const TABLES = {
   /** By revision. */
   audit: table({ prefix: "28", rows: () => new AuditRows(), bookkeeping: true, scheduler: "nothing" }),
   alerts: table({ prefix: "44", rows: () => new Table<Alert>(), scheduler: "nothing" }),
-  /** By the id of the node that makes them. */
+  /** By the id of the node that makes them, or `STORE_ROW`. */
   backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing" }),
   /** One row, `self`. */
   selfTests: table({ prefix: "91", rows: () => new Table<SelfTest>(), scheduler: "nothing" }),

@@ -7,6 +7,7 @@ import { AllDatacentersLink, Skeleton, ErrorMessage } from "./components/basics.
 import { interceptLinks } from "./router.ts";
 import { phase, problem, start } from "./client/store.ts";
 import { datacenter } from "./client/datacenter.ts";
+import { interceptDownloads } from "./client/downloads.ts";
 
 function App(): JSX.Element {
   if (phase.value === "ready") return <AppLayout />;
@@ -20,5 +21,6 @@ function App(): JSX.Element {
 }
 
 interceptLinks();
+interceptDownloads();
 render(<App />, document.body);
 runInBackground("starting", start());

@@ -5,7 +5,7 @@
  * version's message types. The only credential that is sent is the session that the user got by logging in there. This file cannot read a cloud's token.
  */
 import { createHash } from "node:crypto";
-import type { IncomingHttpHeaders } from "node:http";
+import type { IncomingMessage } from "node:http";
 import type { ApiDispatcher } from "../api/server.ts";
 import { asRoostError, denied, notFound } from "../base/errors.ts";
 import { newRequestId } from "../base/ids.ts";
@@ -17,7 +17,7 @@ import { VOTER_NAME } from "../base/rpc/rpc.ts";
 import type { DatacenterRef__Output, ListDatacentersResponse__Output } from "../gen/roost/v1/datacenter.ts";
 import { callMethod, type Exchange, toCallInfo } from "./exchange.ts";
 import { HttpError } from "./problem-details.ts";
-import { DATACENTER_COOKIE_PREFIX, readCookie } from "./session.ts";
+import { DATACENTER_COOKIE_PREFIX, readSession } from "./session.ts";
 
 export const DATACENTER_PARAM = "datacenter";
 
@@ -36,7 +36,7 @@ type Caller = Pick<Exchange, "token" | "from" | "signal">;
 export async function openDatacenter(
   local: ApiDispatcher,
   caller: Caller,
-  headers: IncomingHttpHeaders,
+  request: IncomingMessage,
   name: string,
 ): Promise<{ calls: ApiDispatcher; token: string | null; sessionCookie: string }> {
   const user = local.identifyUser(toCallInfo(caller, ""));
@@ -47,7 +47,7 @@ export async function openDatacenter(
   if (datacenter === undefined) throw notFound("datacenter", name, "list datacenters with `roost datacenter list`");
   // A session is never sent to another CA than the one that issued it, nor used by the next user of this browser.
   const sessionCookie = DATACENTER_COOKIE_PREFIX + createHash("sha256").update(`${datacenter.caFingerprint} ${user}`).digest("base64url");
-  const token = readCookie(headers.cookie, sessionCookie);
+  const token = readSession(request, sessionCookie);
   const key = [datacenter.caFingerprint, ...datacenter.endpoints].join();
   const ca = certificates.get(key) ?? (await fetchPinnedCa(datacenter, CA_TIMEOUT_MS));
   certificates.set(key, ca);

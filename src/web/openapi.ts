@@ -9,6 +9,7 @@ import { isFileStream, OCTET_STREAM } from "./exchange.ts";
 import { FIELDS_PARAM, shortNames, getMethodTypes } from "../base/rpc/json.ts";
 import { hasBody, API_PREFIX, type Route, ROUTES } from "./routes.ts";
 import { TUS_CONTENT_TYPE, TUS_VERSION } from "./tus.ts";
+import { SESSION_KEY_HEADER } from "../model/access/session-key.ts";
 
 type Schema = Record<string, unknown>;
 
@@ -33,7 +34,7 @@ export function buildOpenApi(): object {
       description: "The REST API of a roost cluster. Every operation is also available over gRPC, under the name in its operationId.",
     },
     servers: [{ url: API_PREFIX }],
-    security: [{ token: [] }, { session: [] }],
+    security: [{ token: [] }, { session: [], sessionKey: [] }],
     paths: { ...paths, "/session": SESSION_PATH, ...UPLOAD_PATHS },
     components: {
       schemas: { ...Object.fromEntries([...schemas].toSorted(([a], [b]) => (a < b ? -1 : 1))), Problem: PROBLEM },
@@ -54,6 +55,12 @@ export function buildOpenApi(): object {
           in: "cookie",
           name: "__Host-roost",
           description: "The session cookie that a browser receives at login.",
+        },
+        sessionKey: {
+          type: "apiKey",
+          in: "header",
+          name: SESSION_KEY_HEADER,
+          description: "The key of the session cookie, from the same header of the response to the login.",
         },
       },
     },

@@ -23,10 +23,20 @@ import { sendUiAsset } from "./ui-assets.ts";
 import { type ProblemDetails, toProblemDetails, MethodNotAllowedError } from "./problem-details.ts";
 import { handleRest } from "./rest.ts";
 import { API_PREFIX } from "./routes.ts";
-import { handleLogin, handleSession, LOGIN_PREFIX, PROVIDER_PATH, SESSION_PATH, extractToken } from "./session.ts";
+import {
+  handleLogin,
+  handleSession,
+  handleSessionTicket,
+  LOGIN_PREFIX,
+  PROVIDER_PATH,
+  SESSION_PATH,
+  SESSION_TICKETS_PATH,
+  extractToken,
+} from "./session.ts";
 import { handleUpload, UPLOADS_PATH } from "./tus.ts";
 import { acceptXmlRpcCall, sendXml, XMLRPC_PATH, type XmlRpcGateway } from "./xmlrpc.ts";
 import { parseAddress } from "../base/host-port.ts";
+import { SESSION_TICKET_PARAM } from "../model/access/session-key.ts";
 
 /** Concurrent streams per connection. */
 const MAX_STREAMS = 128;
@@ -159,7 +169,7 @@ async function serve(calls: ApiDispatcher, request: IncomingMessage, response: S
   response.once("close", () => gone.abort());
   response.on("error", () => {});
   for (const [name, value] of Object.entries(HEADERS)) response.setHeader(name, value);
-  const token = extractToken(request.headers);
+  const token = extractToken(request);
   const from = socket.remoteAddress ?? "";
   const user = token === null ? null : calls.identifyUser(toCallInfo({ token, from, signal: gone.signal }, ""));
   const isKnown = user !== null;
@@ -171,6 +181,7 @@ async function serve(calls: ApiDispatcher, request: IncomingMessage, response: S
   try {
     if (isKnown && !isAdmitted) throw quotaExceededError();
     const url = parseTarget(request, origin);
+    if (url.searchParams.has(SESSION_TICKET_PARAM)) url.searchParams.delete(SESSION_TICKET_PARAM);
     const exchange: Exchange = { request, response, url, from, isKnown, token, signal: gone.signal, memory: shared.memory, share };
     await dispatch(calls, exchange, shared);
   } catch (thrown) {
@@ -228,14 +239,14 @@ async function upgrade(
   const url = parseTarget(request, `https://${request.headers.host}`);
   rejectCrossOrigin({ request, url });
   if (url.pathname !== CONSOLE_PATH) throw notFound("address", url.pathname);
-  const token = extractToken(request.headers);
+  const token = extractToken(request);
   const info = toCallInfo({ token, from: socket.remoteAddress ?? "", signal: new AbortController().signal }, "");
   const user = calls.identifyUser(info);
   if (user === null) throw denied("unauthenticated", "log in first");
   if (!shares.get(user).hold(socket, CALLER_QUOTA.pipe)) throw quotaExceededError();
   limits.markAuthenticated(socket);
   const name = url.searchParams.get(DATACENTER_PARAM);
-  const target = name === null ? { calls, token } : await openDatacenter(calls, info, request.headers, name);
+  const target = name === null ? { calls, token } : await openDatacenter(calls, info, request, name);
   await serveConsole(target.calls, request, { socket, head, token: target.token, ticket: url.searchParams.get("ticket") ?? "" });
 }
 
@@ -244,6 +255,7 @@ type Handler = (calls: ApiDispatcher, exchange: Exchange) => Promise<void>;
 /** Null for paths of the web UI. */
 function findHandler(pathname: string): Handler | null {
   if (pathname === SESSION_PATH) return handleSession;
+  if (pathname === SESSION_TICKETS_PATH) return handleSessionTicket;
   if (pathname === UPLOADS_PATH || pathname.startsWith(`${UPLOADS_PATH}/`)) return handleUpload;
   if (pathname.startsWith(`${API_PREFIX}/`)) return handleRest;
   if (pathname === METRICS_PATH || pathname.startsWith(`${METRICS_PATH}/`)) return handleMetrics;
@@ -268,7 +280,7 @@ async function dispatch(calls: ApiDispatcher, exchange: Exchange, shared: Server
   if (name === null) return await limitAnonymous(exchange, shared, () => answering(calls, exchange));
   if (!pathname.startsWith(`${API_PREFIX}/`)) throw notFound("address", pathname, "only the API is forwarded to other datacenters");
   exchange.url.searchParams.delete(DATACENTER_PARAM);
-  const { calls: remote, ...credentials } = await openDatacenter(calls, exchange, exchange.request.headers, name);
+  const { calls: remote, ...credentials } = await openDatacenter(calls, exchange, exchange.request, name);
   await answering(remote, { ...exchange, ...credentials });
 }
 

@@ -6,7 +6,7 @@ import { MAX_CALLS_PER_USER, UserConcurrencyLimiter } from "../../src/api/auth/u
 import { CALLER_QUOTA } from "../../src/base/rpc/caller-memory-quota.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { create, catchError, LIMITS, openTestApi, vm } from "../support/api/users.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 tap.setTimeout(120_000);
 
@@ -51,7 +51,7 @@ tap.test("a user with too many open calls is refused until they end, and other u
 
 tap.test("the same limit applies to streams of the web UI", async (t) => {
   const { port, ca, login } = await startTestWeb(t, await testCluster(1));
-  const headers = { ":path": "/v1/events", cookie: await login() };
+  const headers = withSessionKey({ ":path": "/v1/events", cookie: await login() });
   const statuses = new Set<unknown>();
   for (let i = 0; i < 8; i++) {
     const session = http2.connect(`https://127.0.0.1:${port}`, { ca }).on("error", () => {});

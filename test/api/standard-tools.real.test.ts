@@ -10,7 +10,7 @@ import { METHODS } from "../../src/api/methods.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { serveWithVdc } from "../support/api/tls-server.ts";
 import { listReleases, RELEASE_FILES } from "../support/releases/files.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 // Inside the tools' directory, so that the generated client finds its packages.
 const directory = await mkdtemp(join(TOOLS_DIR, "run-"));
@@ -69,7 +69,7 @@ import createClient from "openapi-fetch";
 import type { components, paths } from "./api.js";
 
 declare const process: { env: Record<string, string> };
-const api = createClient<paths>({ baseUrl: process.env.BASE_URL, headers: { cookie: process.env.COOKIE } });
+const api = createClient<paths>({ baseUrl: process.env.BASE_URL, headers: JSON.parse(process.env.HEADERS!) });
 
 const created = await api.POST("/vms", { body: { definitions: [{ name: "typed", cpus: 1, memoryMib: 64, labels: { a: "b" } }] } });
 const listed = await api.GET("/vms", { params: { query: { labels: ["a=b"] } } });
@@ -94,7 +94,11 @@ t.test("a client generated from the OpenAPI document compiles and manages a VM",
   const flags = ["--strict", "--noEmit", "--skipLibCheck", "--module", "nodenext", "--typeRoots", join(directory, "none")];
   t.match(await tryRun([tool("tsc"), ...flags, client], options), { code: 0, stdout: /^$/ });
 
-  const env = { BASE_URL: `https://127.0.0.1:${port}/v1`, COOKIE: cookie, NODE_EXTRA_CA_CERTS: await writeTempFile("web-ca.pem", ca) };
+  const env = {
+    BASE_URL: `https://127.0.0.1:${port}/v1`,
+    HEADERS: JSON.stringify(withSessionKey({ cookie })),
+    NODE_EXTRA_CA_CERTS: await writeTempFile("web-ca.pem", ca),
+  };
   const output = await run([process.execPath, client], { ...options, env });
   t.same(JSON.parse(output), { statuses: [200, 200, 400], names: ["TYPED"], reason: "NOT_FOUND" });
 });

@@ -16,23 +16,25 @@ const PASSWORD = "correct horse battery";
 
 interface WebRequest {
   ca?: string;
-  cookie?: string;
+  /** The headers that a login has yielded. */
+  session?: Record<string, string>;
   body?: object;
 }
 
 /** Like a browser on a new connection. With `ca`, it checks that the certificate is valid for the host. */
-function fetchWeb(host: string, path: string, { ca, cookie = "", body }: WebRequest = {}) {
+function fetchWeb(host: string, path: string, { ca, session, body }: WebRequest = {}) {
   const origin = `https://${host}:7712`;
-  const headers = { origin, cookie, "content-type": "application/json" };
+  const headers = { origin, ...session, "content-type": "application/json" };
   const options = { method: body === undefined ? "GET" : "POST", headers, ca, rejectUnauthorized: ca !== undefined, agent: false };
-  return new Promise<{ status: number; text: string; cookie: string }>((resolve) => {
+  return new Promise<{ status: number; text: string; session: Record<string, string> }>((resolve) => {
     const sent = request(origin + path, { ...options, signal: AbortSignal.timeout(10_000) }, (response) => {
       const chunks: Buffer[] = [];
-      const [session = ""] = response.headers["set-cookie"]?.[0]?.split(";") ?? [];
+      const [cookie = ""] = response.headers["set-cookie"]?.[0]?.split(";") ?? [];
+      const issued = { cookie, "roost-session-key": String(response.headers["roost-session-key"]) };
       response.on("data", (chunk: Buffer) => chunks.push(chunk));
-      response.on("close", () => resolve({ status: response.statusCode ?? 0, text: Buffer.concat(chunks).toString(), cookie: session }));
+      response.on("close", () => resolve({ status: response.statusCode ?? 0, text: Buffer.concat(chunks).toString(), session: issued }));
     });
-    sent.on("error", ({ message }) => resolve({ status: 0, text: message, cookie: "" })).end(JSON.stringify(body));
+    sent.on("error", ({ message }) => resolve({ status: 0, text: message, session: {} })).end(JSON.stringify(body));
   });
 }
 
@@ -91,7 +93,7 @@ t.test("the cluster address and the network devices", { skip: await labSkipReaso
     await roost("user create admin --role admin");
     await cluster.must(["user", "password", "admin"], { input: `${PASSWORD}\n` });
     await waitForWeb(ip, "/", { ca });
-    const { cookie, status, text } = await fetchWeb(ip, "/v1/session", { ca, body: { user: "admin", password: PASSWORD } });
+    const { session, status, text } = await fetchWeb(ip, "/v1/session", { ca, body: { user: "admin", password: PASSWORD } });
     t.equal(status, 200, text);
     const asUser = (words: string[]) =>
       tryRun([...roostCommand(), ...words], {
@@ -104,7 +106,7 @@ t.test("the cluster address and the network devices", { skip: await labSkipReaso
 
     await first.pause("agent");
     await waitFor("the keeper to withdraw the address", async () => !(await holds(first)), SOON_MS);
-    await waitForWeb(ip, "/v1/nodes", { ca, cookie });
+    await waitForWeb(ip, "/v1/nodes", { ca, session });
     await first.resume("agent");
     const second = await waitForHolder(first);
     t.same(
@@ -117,7 +119,7 @@ t.test("the cluster address and the network devices", { skip: await labSkipReaso
     await waitFor("the address to be withdrawn without a quorum", async () => !(await holds(second)), SOON_MS);
     await waitForWeb(second.ip, "/", { ca });
     await Promise.all(lab.nodes.map((node) => node.heal()));
-    await waitForWeb(ip, "/v1/nodes", { ca, cookie });
+    await waitForWeb(ip, "/v1/nodes", { ca, session });
 
     await roost("cluster address delete main --yes");
     await waitFor("no node to have it", async () => !(await Promise.all(lab.nodes.map(holds))).includes(true), SOON_MS);

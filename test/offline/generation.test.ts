@@ -122,6 +122,6 @@ t.test("a witness that is restored from a backup is still a witness", async (t) 
   const file = `${dataDir}.backup`;
   await writeFile(file, Buffer.concat([...encodeStateBackup(head, snapshotTables(state))]));
   const config = { ...resolveConfig({ env: {}, flags: {} }).values, data: `${dataDir}.restored` };
-  await restore({ file, config, as: "n2", off: [], recoveryKeyFile, generation: null, yes: true });
+  await restore({ source: { location: file }, config, as: "n2", off: [], recoveryKeyFile, generation: null, yes: true });
   t.equal((await loadIdentity(config.data))?.witness, true);
 });

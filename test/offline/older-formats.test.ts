@@ -31,7 +31,7 @@ for (const format of listRecordedFormats())
       process.env["ROOST_ETC"] = keys.etc ?? join(root, `${name}-etc`);
       const config = { ...resolveConfig({ env: {}, flags: {} }).values, data: join(root, name) };
       return restore({
-        file: paths.stateBackup,
+        source: { location: paths.stateBackup },
         config,
         as: "h1",
         off: [],

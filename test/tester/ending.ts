@@ -249,9 +249,10 @@ interface Finding {
 
 async function listFindings(run: Run): Promise<Finding[]> {
   const { findings } = JSON.parse((await run.roost("doctor -o json")).out) as { findings: Finding[] };
+  const hasNoKey = run.view.cluster?.keyring?.recovery === undefined;
   return findings.filter(
     ({ code, subject }) =>
-      !isExcused("unconfirmed key", code === "key-unconfirmed") &&
+      !isExcused("unconfirmed key", code === "key-unconfirmed" || (hasNoKey && ["no-recovery-key", "no-state-backup"].includes(code))) &&
       !isExcused("slow storage heartbeats", subject.startsWith("Ceph check OSD_SLOW_PING_TIME_")),
   );
 }

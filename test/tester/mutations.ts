@@ -57,6 +57,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "data loss|backup|wrong data",
     script: "backup-of-disks-in-place.txt",
   },
+  "no change leads to a state backup": {
+    edits: [["controllers/cluster/state-backups.ts", "if (!matters(change)) return;", "if (MUTATED) return; $&"]],
+    causes: "data loss",
+    script: "state-from-the-first-store.txt",
+  },
   "a backup keeps the name that its VM had": {
     edits: [["state/backup/names.ts", "if (own.length === 0) return;", "if (MUTATED) return; $&"]],
     causes: "wrong backup",

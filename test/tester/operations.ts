@@ -372,7 +372,7 @@ const CLUSTER_OPERATIONS: Operations = {
   UpgradeNode: [4, upgrade],
   ReaddressNode: [2, (pick) => `readdress ${pick.node()}`],
   Readmit: [1, (pick) => `expire-certificate ${pick.node()}`],
-  UseRecoveryKey: [2, (pick) => `${pick.oneOf("lose-keys", "restore-with-key")} ${pick.node()}`],
+  UseRecoveryKey: [2, (pick) => `${pick.oneOf("lose-keys", "restore-with-key", "restore-from-store")} ${pick.node()}`],
   EnableTotp: [1, (pick) => `use-two-factor ${pick.node()}`],
   ApplyProfile: [1, (pick) => `apply-profile ${pick.node()}`],
   DrainNode: [6, (pick) => `node drain ${pick.node()} ${pickConsents(pick)}`],

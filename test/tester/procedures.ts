@@ -18,8 +18,10 @@ import { UPGRADE_PROCEDURES } from "./procedures/upgrades.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 import { type Volume, volumeNodeId } from "../../src/model/volume/volume.ts";
+import { findStateBackupStore, findStoreStatus } from "../../src/model/cluster/state-backup.ts";
 
 const IDLE_LIMIT_MS = 10_000;
+const STATE_BACKUP_LIMIT_MS = 300_000;
 
 const SAVED_STATES = new WeakMap<Run, { file: string; disks: string }>();
 
@@ -47,6 +49,28 @@ const PROCEDURES = {
       hosts.deleteKeys(node);
       return `state restore ${file} --node ${node} --recovery-key-file ${key}`;
     });
+    await checkSecrets();
+  },
+
+  /** Nobody asks for a backup. Five minutes after a change, the first store and the recovery key bring it back. */
+  async "restore-from-store"(run, hosts, node) {
+    const address = findStateBackupStore(run.view)?.address;
+    if (address?.kind !== "dir") return "skipped";
+    const key = await createRecoveryKey(run);
+    const checkSecrets = await expectSecretsBack(run);
+    await run.step("wait 35000");
+    const user = `late${run.view.index}`;
+    await run.require(`user create ${user} --vdc default=viewer`);
+    const { index } = run.view;
+    const isSaved = (): boolean => (findStoreStatus(run.view)?.last?.index ?? 0) >= index;
+    if (!(await run.waitUntil(isSaved, STATE_BACKUP_LIMIT_MS)))
+      return run.fail("data loss: a change is in no state backup after five minutes");
+    await rebuildFrom(run, hosts, node, () => {
+      hosts.deleteDataDirectory(node);
+      hosts.deleteKeys(node);
+      return `state restore ${address.path} --node ${node} --recovery-key-file ${key}`;
+    });
+    if (!run.view.userIdByName.has(user)) run.fail(`data loss: the restored state lacks the user ${user}`);
     await checkSecrets();
   },
 

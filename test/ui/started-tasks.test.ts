@@ -1,4 +1,5 @@
 /** The REST client hands every task that a request starts to the task panel. */
+import "./location.ts";
 import t from "tap";
 import { descriptor } from "../../src/gen/descriptor.ts";
 import { request, send } from "../../src/ui/client/api.ts";

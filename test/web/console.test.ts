@@ -7,7 +7,7 @@ import t from "tap";
 import type { ApiDispatcher } from "../../src/api/server.ts";
 import { serveConsole } from "../../src/web/console.ts";
 import { testCluster } from "../support/api/cluster.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 // Node's WebSocket has no other way to trust the test's certificate.
 process.env["NODE_TLS_REJECT_UNAUTHORIZED"] = "0";
@@ -21,7 +21,7 @@ interface Browser {
 }
 
 function browser(url: string, headers: Record<string, string>): Browser {
-  const socket = new WebSocket(url, { headers } as never);
+  const socket = new WebSocket(url, { headers: withSessionKey(headers) } as never);
   socket.binaryType = "arraybuffer";
   let got = "";
   let heard = (): void => {};

@@ -6,7 +6,7 @@ import { scopeStore } from "../../src/api/auth/vdc-scope.ts";
 import { datacenterService } from "../../src/api/cluster/datacenter.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { addDatacenter, ANN } from "../support/web/other-datacenter.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 const home = await autoCluster(1, 2_048);
 const web = await startTestWeb(t, home);
@@ -53,7 +53,7 @@ t.test("calls, dry runs, events and consoles have the user's permissions there",
   const { ticket } = (await call("POST", "/vms/db1/console-tickets", cookie, { kind: "serial" })).body as { ticket: string };
   const socket = new WebSocket(`wss://127.0.0.1:${web.port}/v1/console?ticket=${ticket}&datacenter=west`, {
     ca: web.ca,
-    headers: { cookie },
+    headers: withSessionKey({ cookie }),
   });
   await new Promise<void>((resolve) =>
     socket.on("message", (data: Buffer) => {

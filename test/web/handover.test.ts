@@ -4,7 +4,7 @@ import tap from "tap";
 import { userService } from "../../src/api/access/user.ts";
 import type { CreateHandoverLinksResponse__Output } from "../../src/gen/roost/v1/user.ts";
 import { testCluster } from "../support/api/cluster.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, openCookie } from "../support/web/server.ts";
 
 tap.setTimeout(120_000);
 
@@ -43,7 +43,7 @@ tap.test("a ticket yields the same session, once, and only on its voter", async 
   for (const node of ["n1", "n3", "n4"]) t.equal(await startSession(node, body), null, node);
   t.equal(await startSession("n2", body, { origin: "https://evil.example" }), null);
   t.equal((await on("n2")("GET", "/v1/caller", { authorization: `Bearer ${body.ticket}` })).status, 401, "a ticket is not a session");
-  t.equal(await startSession("n2", body), cookie);
+  t.equal(openCookie(await startSession("n2", body)), openCookie(cookie));
   t.equal(await startSession("n2", body), null);
   t.equal((await on("n1")("POST", "/v1/handover-links", {}, {})).status, 401);
 });
@@ -55,7 +55,7 @@ tap.test("a ticket cannot be altered", async (t) => {
   const fields = JSON.parse(Buffer.from(payload, "base64url").toString()) as object;
   const forRoot = { ...fields, sessionId: `root@${cluster.nodeIds[0]}.1.${Date.now() + MINUTE_MS}` };
   const forged = [prefix, Buffer.from(JSON.stringify(forRoot)).toString("base64url"), ...rest].join(".");
-  for (const text of [forged, "", cookie.split("=")[1]]) t.equal(await startSession("n2", { ticket: text }), null);
+  for (const text of [forged, "", openCookie(cookie)]) t.equal(await startSession("n2", { ticket: text }), null);
 });
 
 tap.test("a ticket expires, and does not outlive the record of its use", async (t) => {
@@ -106,5 +106,5 @@ tap.test("one user cannot use up the tickets of all others", async (t) => {
       await userService.UseHandoverTicket({ ticket: links![0]!.ticket! }, { ...eve, nodeId: n2 });
     }
   }, /no longer valid/);
-  t.equal(await startSession("n2", await ticketForN2()), cookie);
+  t.equal(openCookie(await startSession("n2", await ticketForN2())), openCookie(cookie));
 });

@@ -33,7 +33,7 @@ await t.test("the key of a backup store", async (t) => {
   server.subsystems.backupStores = { ...server.subsystems.backupStores, check };
   await page.goto(`${web.origin}/backup-stores`);
   await press("Create backup store");
-  await fillForm(page, { name: "nas", path: "/mnt/nas", encrypt: "true" });
+  await fillForm(page, { name: "nas", path: "/mnt/nas", "ask-encryption": "With a new key that you save" });
   await page.click("dialog button.main");
   await arrived.promise;
   await page.keyboard.press("Escape");

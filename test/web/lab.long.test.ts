@@ -215,11 +215,11 @@ await t.test(
     const { name, node } = vm!;
     const ticket = () =>
       page.evaluate<string>(
-        `fetch("/v1/vms/${name}/console-tickets", { method: "POST", body: '{"kind":"vnc"}' }).then((a) => a.json()).then((a) => a.ticket)`,
+        `fetch("/v1/vms/${name}/console-tickets", { method: "POST", headers: { "roost-session-key": localStorage["roost-session-key"] }, body: '{"kind":"vnc"}' }).then((a) => a.json()).then((a) => a.ticket)`,
       );
     const opens = (one: string) =>
       page.evaluate<boolean>(`new Promise((done) => {
-      const socket = new WebSocket("wss://${n1.ip}:7712/v1/console?ticket=${one}");
+      const socket = new WebSocket("wss://${n1.ip}:7712/v1/console?ticket=${one}", "roost-session-key." + localStorage["roost-session-key"]);
       socket.onmessage = ({ data }) => typeof data === "string" || (done(true), socket.close());
       socket.onclose = () => done(false);
     })`);

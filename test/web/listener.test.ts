@@ -10,7 +10,7 @@ import { UNAUTHENTICATED } from "../../src/base/rpc/connection-limits.ts";
 import { createWebServer } from "../../src/web/server.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { serveWithVdc } from "../support/api/tls-server.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 t.test("a non-voting node forwards browser connections, and never sees their content", async (t) => {
   const { cluster, port, ca, login } = await startTestWeb(t, await testCluster(2));
@@ -26,7 +26,7 @@ t.test("a non-voting node forwards browser connections, and never sees their con
   t.teardown(() => web.close());
   const there = await web.listenAt(["127.0.0.1:0"]);
   const status = await new Promise((resolve, reject) => {
-    const headers = { cookie };
+    const headers = withSessionKey({ cookie });
     request({ host: "127.0.0.1", port: there, path: "/v1/vms", headers, ca, agent: false }, (answer) => resolve(answer.statusCode))
       .on("error", reject)
       .end();
@@ -93,7 +93,8 @@ t.test("two nodes that each believe the other to be a voter do not forward a con
 t.test("a refused WebSocket upgrade frees its socket and the user's quota", async (t) => {
   const { port, ca, call, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
-  const head = `GET /v1/console HTTP/1.1\r\nhost: a\r\ncookie: ${cookie}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n`;
+  const credentials = Object.entries(withSessionKey({ cookie })).map(([name, value]) => `${name}: ${value}\r\n`);
+  const head = `GET /v1/console HTTP/1.1\r\nhost: a\r\n${credentials.join("")}connection: upgrade\r\nupgrade: websocket\r\n\r\n`;
   for (let i = 0; i < 100; i++) {
     const socket = connectTls({ host: "127.0.0.1", port, ca }).on("error", () => {});
     socket.resume().write(head, () => socket.end("x"));

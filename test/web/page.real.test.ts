@@ -251,7 +251,10 @@ t.test("a VM is created by the form, whose YAML is its export; the command and t
       await tab.page.waitForSelector("h1:text-is('web9')");
     },
     command: () => shell(command!),
-    call: () => tab.page.evaluate(`fetch("/v1/vms", { method: "POST", body: ${JSON.stringify(body)} }).then(({ ok }) => ok)`),
+    call: () =>
+      tab.page.evaluate(
+        `fetch("/v1/vms", { method: "POST", headers: { "roost-session-key": localStorage["roost-session-key"] }, body: ${JSON.stringify(body)} }).then(({ ok }) => ok)`,
+      ),
     yaml: () => shell("roost vm create --file -", yaml),
   };
   for (const [way, create] of Object.entries(ways)) {
@@ -327,7 +330,9 @@ t.test("a viewer sees no button that changes anything, and the API refuses the s
   await tab.page.waitForSelector("button:has-text('Account: vera')");
   await goTo(tab, "/vms/web1");
   t.equal(await tab.page.locator("main button").count(), 0);
-  const answer = await tab.page.evaluate(`fetch("/v1/vms/web1", { method: "DELETE" }).then((answer) => answer.text())`);
+  const answer = await tab.page.evaluate(
+    `fetch("/v1/vms/web1", { method: "DELETE", headers: { "roost-session-key": localStorage["roost-session-key"] } }).then((answer) => answer.text())`,
+  );
   t.match(answer, /"status":403.*operator/);
   t.ok([...store.state.vms.values()].some((vm) => vm.definition.name === "web1"));
 });

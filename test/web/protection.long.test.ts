@@ -41,7 +41,9 @@ await t.test("backups", async (t) => {
   await press(cell("app", "Last backup"), "Add a store", { name: "nas", path: "/mnt/nas" });
   await press(cell("app", "Last backup"), "Schedule all VMs", { "ask-applies-to": "Some VMs", name: "nightly", vms: "app" });
   // The second button is then from before the first change.
-  const stale = await page.evaluate<string>('fetch("/v1/protection").then((response) => response.text())');
+  const stale = await page.evaluate<string>(
+    'fetch("/v1/protection", { headers: { "roost-session-key": localStorage["roost-session-key"] } }).then((response) => response.text())',
+  );
   await page.route("**/v1/protection*", (route) => route.fulfill({ contentType: "application/json", body: stale }));
   for (const vm of ["db", "web"]) {
     await cell(vm, "Last backup").getByRole("button", { name: "Add to nightly" }).click();

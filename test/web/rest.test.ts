@@ -7,7 +7,7 @@ import { newRequestId } from "../../src/base/ids.ts";
 import { ROUTES } from "../../src/web/routes.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { identityProvider } from "../support/fakes/identity-provider.ts";
-import { startTestWeb } from "../support/web/server.ts";
+import { startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 t.test("no two methods have the same address", (t) => {
   const addresses = ROUTES.map(({ verb, segments }) => `${verb} /${segments.join("/")}`);
@@ -27,7 +27,7 @@ t.test("a link logs a browser in once", async (t) => {
   const { origin, pathname } = new URL(url!);
   t.equal(origin, "https://10.0.0.1:7712");
   const entered = await call("GET", pathname);
-  t.match(entered, { status: 303, headers: { location: "/" } });
+  t.match(entered, { status: 200, body: `data-key="${String(entered.headers["roost-session-key"])}"` });
   t.match(entered.headers["set-cookie"]?.[0], /^__Host-roost=.*; Path=\/; Secure; HttpOnly; SameSite=Strict$/);
   t.match(await call("GET", pathname), { status: 401, body: { detail: /already used/ } });
   t.match(await call("GET", "/login/guess", { accept: "text/html" }), {
@@ -78,7 +78,7 @@ t.test("a browser logs in at the identity provider", async (t) => {
   const there = back.pathname + back.search;
   t.match(await call("GET", there, { "sec-fetch-site": "cross-site" }), { status: 401 }, "only in the browser that began it");
   const ended = await call("GET", there, { "sec-fetch-site": "cross-site", cookie: ticket });
-  t.match(ended, { status: 303, headers: { location: "/" } });
+  t.equal(ended.status, 200);
   const session = ended.headers["set-cookie"]![0]!.split(";")[0]!;
   t.match(await call("GET", "/v1/caller", { cookie: session }), { body: { name: "olga", grants: { role: "operator" } } });
 });
@@ -168,7 +168,7 @@ t.test("the API also works over HTTP/2", async (t) => {
   t.teardown(() => client.close());
   const get = async (path: string): Promise<string> => {
     const parts: Buffer[] = [];
-    const stream = client.request({ ":path": path, cookie, origin: `https://127.0.0.1:${port}` });
+    const stream = client.request(withSessionKey({ ":path": path, cookie, origin: `https://127.0.0.1:${port}` }));
     for await (const part of stream as AsyncIterable<Buffer>) parts.push(part);
     return Buffer.concat(parts).toString("utf8");
   };

@@ -6,7 +6,7 @@ import { unavailable } from "../../src/base/errors.ts";
 import { groupImageCopies } from "../../src/model/image/image.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import { acceptUploads } from "../support/api/uploads.ts";
-import { type WebResponse, startTestWeb } from "../support/web/server.ts";
+import { type WebResponse, startTestWeb, withSessionKey } from "../support/web/server.ts";
 
 t.setTimeout(120_000);
 const IMAGE = Buffer.alloc(9 * 2 ** 20 + 7, "an image that is longer than any other request may be, ");
@@ -28,7 +28,14 @@ const begin = async (...asked: Parameters<typeof create>): Promise<string> => ne
 t.test("an upload in one request resumes after a disconnect, and its last byte creates the image", async (t) => {
   t.match(await call("OPTIONS", UPLOADS), { status: 204, headers: { "tus-version": "1.0.0", "tus-extension": "creation" } });
   const path = await begin({ filename: "Debian 13.qcow2", filetype: "" });
-  const cut = request({ host: "127.0.0.1", port, ca, path, method: "PATCH", headers: { ...at(0), "content-length": IMAGE.length } });
+  const cut = request({
+    host: "127.0.0.1",
+    port,
+    ca,
+    path,
+    method: "PATCH",
+    headers: withSessionKey({ ...at(0), "content-length": IMAGE.length }),
+  });
   cut.on("error", () => {});
   await new Promise<void>((arrived) => {
     node.after = () => void (node.offsets.length > 0 && arrived());

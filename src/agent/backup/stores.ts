@@ -2,7 +2,7 @@
 import { asRoostError, denied, notFound, precondition, unavailable } from "../../base/errors.ts";
 import { type BackupStoreSpec, formatStoreAddress, type StoreSecrets } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
-import type { BackupManifest, BackupStore, OpenBackupStore, VerifyResult } from "../../storage/backup/contract.ts";
+import type { BackupManifest, BackupStore, OpenBackupStore, StoreLocation, VerifyResult } from "../../storage/backup/contract.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import { allowPathHint, checkResolvedPath, type HostDirs } from "../../storage/dir/allowed-paths.ts";
 import type { Logger } from "../../base/log.ts";
@@ -11,6 +11,7 @@ import { resolveLinks } from "../../base/files/no-follow.ts";
 import { ensureNfsMount, MOUNT_TIMEOUT_MS, unmountNfs } from "../../storage/dir/nfs.ts";
 import { logFailure } from "../../base/failures.ts";
 import { reportNewDamage } from "./damage.ts";
+import type { KeyPair } from "../../base/crypto/sealed-box.ts";
 
 export interface BackupStoresOptions {
   nodeId: string;
@@ -119,8 +120,25 @@ export class BackupStores {
       if (spec.markerId === "") await unmountStore(spec).catch(logFailure(this.#options.log, "failed to unmount a backup store"));
       throw error;
     });
-    await store.close();
+    try {
+      // For any other store this can wait, and must not keep a read-only one from being added.
+      const recoveryKey = this.#options.view().cluster?.keyring?.recovery?.publicKey;
+      if (spec.encryptionChoice === "default" && recoveryKey !== undefined) await store.writeKeyCopy(recoveryKey);
+    } finally {
+      await store.close();
+    }
     return store.id;
+  }
+
+  /** Returns the key of the store at this address, or null unless this recovery key opens it. */
+  async recoverKey(spec: BackupStoreSpec, secrets: StoreSecrets, recoveryKey: KeyPair): Promise<string | null> {
+    const { readKeyCopy } = await import("../../storage/backup/key-copies.ts");
+    return await readKeyCopy(await this.#locate(spec, secrets), recoveryKey);
+  }
+
+  async #locate({ address }: BackupStoreSpec, { secretAccessKey = "" }: StoreSecrets): Promise<StoreLocation> {
+    if (address.kind === "s3") return { ...address, secretAccessKey };
+    return { ...address, path: await prepareDirectory(address, this.#options.hostDirs) };
   }
 
   /** Like `check`, but leaves an empty location as it is, and mounts nothing. */
@@ -163,15 +181,11 @@ export class BackupStores {
     );
   }
 
-  async #open(
-    { name, address, markerId }: BackupStoreSpec,
-    { key, secretAccessKey = "" }: StoreSecrets,
-    mayWrite = true,
-  ): Promise<BackupStore> {
-    const { nodeId, open, hostDirs } = this.#options;
-    const location =
-      address.kind === "dir" ? { ...address, path: await prepareDirectory(address, hostDirs) } : { ...address, secretAccessKey };
-    const store = await open({ location, key: key ?? null }, { nodeId, mayInitialize: mayWrite && markerId === "" });
+  async #open(spec: BackupStoreSpec, secrets: StoreSecrets, mayWrite = true): Promise<BackupStore> {
+    const { name, address, markerId } = spec;
+    const { nodeId, open } = this.#options;
+    const access = { location: await this.#locate(spec, secrets), key: secrets.key ?? null };
+    const store = await open(access, { nodeId, mayInitialize: mayWrite && markerId === "" });
     if (markerId === "" || store.id === markerId) return store;
     await store.close();
     const hint = "check that the same file system is mounted there on every node";

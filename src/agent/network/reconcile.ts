@@ -62,6 +62,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
         ? []
         : withIp6([...listGuestNics(view, nodeId, networks, hosts, resolver), ...listEdgePorts(view, nodeId)], networks),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view, resolver) }),
+    ...(networks.length > 0 && settings["network.transit"] === "allow" && { allowsTransit: true }),
     ...(natEdges.length > 0 && { natEdges }),
     ...(networks.length > 0 && connectionsPerNic > 0 && { connectionsPerNic }),
     ...(networks.length === 0 || view.firewalls.size === 0

@@ -155,6 +155,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "backup-store.scrub": CLUSTER,
   "backup.repair": CLUSTER,
   "state-backup.report": CLUSTER,
+  "state-backup.report-store": CLUSTER,
   "bench.put": CLUSTER,
   "ca.end": CLUSTER,
   "ca.issue": CLUSTER,

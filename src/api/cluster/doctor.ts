@@ -25,6 +25,7 @@ import { runChecks } from "../../controllers/health/runner.ts";
 import { rememberInspection } from "./health.ts";
 import { hostCheckHints } from "../../model/health/hosts.ts";
 import { listSuggestions } from "../../base/text/suggestions.ts";
+import { exposureHints } from "../../model/health/exposure.ts";
 
 export function toFinding(view: View, problem: Problem): FindingMessage & Pick<Problem, "severity"> {
   const { code, severity, where, subject, what, do: hint, about } = problem;
@@ -67,6 +68,7 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
         ...backupHints(look.view, findings),
         ...reflinkHints(look.view),
         ...keyHints(look.view),
+        ...exposureHints(look.view),
         ...performanceHints(look.view),
         ...quotaHints(look.view),
         ...oldKeeperHints(look.view),

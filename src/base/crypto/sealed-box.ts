@@ -1,5 +1,5 @@
 /**
- * Seals short texts to a public key, so that only the holder of the private key can read them. This is libsodium's sealed box (X25519 and
+ * Seals data to a public key, so that only the holder of the private key can read them. This is libsodium's sealed box (X25519 and
  * XSalsa20-Poly1305). Keys are 32 bytes as base64url.
  *
  * The libraries for HPKE are all asynchronous, but authentication and the login throttles open secrets between a check and its effect.
@@ -34,22 +34,35 @@ export interface SealContext {
 
 /** Returns base64url. @throws Error if the key is not valid. */
 export function sealTo(publicKey: string, text: string, about: SealContext): string {
-  const message = Buffer.concat([hashContext(about), Buffer.from(text)]);
-  const box = Buffer.alloc(message.length + sodium.crypto_box_SEALBYTES);
-  sodium.crypto_box_seal(box, message, decode(publicKey));
-  return box.toString("base64url");
+  return sealBytes(publicKey, Buffer.from(text), about).toString("base64url");
 }
 
 /** @throws Error if it was sealed to another key or context, or was tampered with. */
-export function openSealed({ publicKey, privateKey }: KeyPair, sealed: string, about: SealContext): string {
-  const box = decode(sealed);
+export function openSealed(holder: KeyPair, sealed: string, about: SealContext): string {
+  return openSealedBytes(holder, decode(sealed), about).toString();
+}
+
+export function sealBytes(publicKey: string, data: Buffer, about: SealContext): Buffer {
+  const message = Buffer.concat([hashContext(about), data]);
+  const box = Buffer.alloc(message.length + sodium.crypto_box_SEALBYTES);
+  sodium.crypto_box_seal(box, message, decode(publicKey));
+  return box;
+}
+
+/** @throws Error as `openSealed` */
+export function openSealedBytes({ publicKey, privateKey }: KeyPair, box: Buffer, about: SealContext): Buffer {
   if (box.length < sodium.crypto_box_SEALBYTES) throw new Error("the secret is truncated");
   const message = Buffer.alloc(box.length - sodium.crypto_box_SEALBYTES);
   if (!sodium.crypto_box_seal_open(message, box, decode(publicKey), decode(privateKey)))
     throw new Error("the secret is damaged, or was encrypted with another key");
   const context = hashContext(about);
   if (!message.subarray(0, context.length).equals(context)) throw new Error("the secret was encrypted for another purpose");
-  return message.subarray(context.length).toString();
+  return message.subarray(context.length);
+}
+
+/** Names a key in public places. Anyone who knew the public key itself could seal something to it. */
+export function computeKeyId(publicKey: string): string {
+  return hash("sha256", `roost key id ${publicKey}`).slice(0, 16);
 }
 
 /** A sealed box has no associated data, so its message starts with this. */

@@ -116,3 +116,5 @@ export class FrameReader {
 
 /** First line of a backup (`roost state backup`). */
 export const STATE_BACKUP_MAGIC = "roost backup 1";
+/** First line of a state backup that is encrypted as a whole. */
+export const SEALED_STATE_BACKUP_MAGIC = "roost sealed backup 1";

@@ -9,16 +9,8 @@ import { runProgram } from "../../base/process/run.ts";
 import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
 import { removeTree } from "../../base/files/runtime-dirs.ts";
+import { formatBackupTime, listExpiredBackups } from "../../storage/backup/state-backup-names.ts";
 
-/**
- * The retention policy for a directory: keep the newest backups, then the last one of each recent day and each recent month. Days without a
- * backup do not count, so nothing is deleted while no new backups arrive. `period` is the length of the `2026-12-23T…` prefix that names it.
- */
-const RETENTION = [
-  { count: 24, period: Infinity },
-  { count: 30, period: "2026-12-23".length },
-  { count: 12, period: "2026-12".length },
-] as const;
 /** A partial file of this age cannot still be in use by any node. */
 const ABANDONED_MS = 24 * 3_600_000;
 const COMMAND_TIMEOUT_MS = 15 * 60_000;
@@ -90,21 +82,6 @@ async function writeToDir(
   return bytes;
 }
 
-/** Those that no rule keeps. @param times texts that begin with an ISO time */
-export function listExpiredBackups(times: readonly string[]): string[] {
-  const newestFirst = times.toSorted().toReversed();
-  const kept = new Set<string>();
-  for (const { count, period } of RETENTION) {
-    const seen = new Set<string>();
-    for (const time of newestFirst) {
-      const part = time.slice(0, period);
-      if (seen.size < count && !seen.has(part)) kept.add(time);
-      seen.add(part);
-    }
-  }
-  return newestFirst.filter((time) => !kept.has(time));
-}
-
 /** An unmounted share still has its directory, on the very disk that the backup is meant to outlive. */
 async function requireMount(dir: string, data: string): Promise<void> {
   const [place, ...here] = await Promise.all([dir, "/", data].map((path) => stat(path))).catch((thrown: Error) => {
@@ -134,7 +111,7 @@ async function writeBackupFile(path: string, head: StateBackupHeader, tables: re
 
 /** Names sort chronologically. */
 function backupFileName(head: StateBackupHeader): string {
-  return `${backupFilePrefix(head)}${new Date(head.createdAtMs).toISOString().slice(0, 19).replaceAll(":", "")}Z-${head.index}.backup`;
+  return `${backupFilePrefix(head)}${formatBackupTime(head.createdAtMs)}-${head.index}.backup`;
 }
 
 function backupFilePrefix({ name, clusterId }: StateBackupHeader): string {

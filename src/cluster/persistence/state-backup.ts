@@ -11,6 +11,8 @@ import { type AppliedRequest, packResult } from "../../state/requests/deduplicat
 import type { State } from "../../state/state.ts";
 import type { TableSnapshot } from "./digest.ts";
 import { buildMigratedState, StoredRows } from "./migrate.ts";
+import { VERSION } from "../../base/version.ts";
+import type { Cluster } from "../../model/cluster/cluster.ts";
 
 const FRAME_BYTES = 256 * 1024;
 const READ_BYTES = 1 << 20;
@@ -25,6 +27,11 @@ export interface StateBackupHeader {
   term: number;
   createdAtMs: number;
   version: string;
+}
+
+export function describeState(cluster: Cluster, { index, term }: { index: number; term: number }, createdAtMs: number): StateBackupHeader {
+  const { id: clusterId, name, generation, level } = cluster;
+  return { clusterId, name, generation, level, index, term, createdAtMs, version: VERSION };
 }
 
 /** Yields the file's bytes piece by piece, as fast as the caller writes them. */

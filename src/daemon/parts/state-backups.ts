@@ -1,6 +1,5 @@
-/** Backs up the cluster state off this host, if the node has a backup target. */
+/** Backs up the cluster state into the first backup store, and to this node's own destination if it has one. */
 import { asRoostError } from "../../base/errors.ts";
-import { VERSION } from "../../base/version.ts";
 import { logFailure } from "../../base/failures.ts";
 import { HOUR_MS } from "../../base/units.ts";
 import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persistence/state-backup-target.ts";
@@ -9,6 +8,10 @@ import type { Requeue } from "../../cluster/controller.ts";
 import { isStateBackupDue } from "../../model/cluster/state-backup.ts";
 import type { PartContext } from "./context.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
+import type { BackupStores } from "../../agent/backup/stores.ts";
+import { describeState } from "../../cluster/persistence/state-backup.ts";
+import { createStoreBackupController } from "../../controllers/cluster/state-backups.ts";
+import { createKeyCopyController } from "../../controllers/backup/key-copies.ts";
 
 const CHECK_INTERVAL_MS = 60_000;
 /** After a failure. */
@@ -17,6 +20,7 @@ const RETRY_MS = 600_000;
 export function startStateBackups(
   { config, identity, controllers, clock, log }: PartContext,
   store: RaftStore,
+  backupStores: Pick<BackupStores, "use">,
   ready: Promise<void>,
 ): void {
   const { nodeId } = identity;
@@ -26,10 +30,9 @@ export function startStateBackups(
     // Both are at the same index, because nothing is applied in between.
     const view = store.view();
     const tables = store.snapshotTables();
-    const { cluster, index, term } = view;
+    const { cluster, index } = view;
     if (cluster === null) return;
-    const { id: clusterId, name, generation, level } = cluster;
-    const head = { clusterId, name, generation, level, index, term, createdAtMs: clock.wallMs(), version: VERSION };
+    const head = describeState(cluster, view, clock.wallMs());
     const bytes = await place.put(head, tables, { mayExpire: mayDelete(cluster, "expired state backups") });
     log.info("backed up the cluster state", { to: place.name, bytes, revision: index });
     await store.propose(
@@ -63,4 +66,7 @@ export function startStateBackups(
     deadlineMs: HOUR_MS,
     reconcile,
   });
+  const deps = { nodeId, store, clock, snapshotTables: () => store.snapshotTables(), useStore: backupStores.use.bind(backupStores) };
+  controllers.start({ ...createStoreBackupController(deps), startsAfter: ready });
+  controllers.start({ ...createKeyCopyController(store, deps), startsAfter: ready });
 }

@@ -428,7 +428,7 @@ function formatRecoveryKey(key: string): string {
   return [
     "Cluster recovery key (shown only once). Store it on paper or in a password manager, not on these hosts:",
     `  ${key}`,
-    "If all voters are lost, you need this key to decrypt the secrets in a backup.",
+    "If all voters are lost, you need this key to restore the cluster from its backups.",
     "Once you have saved it, run `roost cluster recovery-key confirm`. To replace it, run `roost cluster recovery-key create`.",
     "\n",
   ].join("\n");

@@ -43,6 +43,8 @@ export interface BackupStoreSpec {
   secrets: StoreSecrets;
   /** roost generated the key, and nobody has entered it since. */
   keyUnconfirmed?: true;
+  /** `default`: nobody asked for encryption or was shown the key, because the recovery key opens the store. `none`: encryption was declined. */
+  encryptionChoice?: "default" | "none";
   /** The vdcs whose own operators may create and delete backups here. */
   vdcs: string[];
   /** The id that is recorded in the store itself. It tells the store from another directory at the same path. Empty in a dry run. */
@@ -103,6 +105,16 @@ export function isStoreReadable({ backupStores, nodes }: Pick<View, "backupStore
 export function isStoreReachable({ nodes }: Pick<View, "nodes">, store: BackupStoreSpec): boolean {
   for (const node of nodes.values()) if (isResponsive(node) && node.witness !== true && checkStoreOnNode(store, node) === null) return true;
   return false;
+}
+
+/** True if the store is known to be on another machine. A plain directory may or may not be. */
+export function isRemoteAddress(address: StoreAddress): boolean {
+  return address.kind === "s3" || address.nfs !== undefined;
+}
+
+/** Whoever runs its server can read the backups, and nobody has decided that they may. */
+export function isExposedStore({ address, secrets, encryptionChoice }: BackupStoreSpec): boolean {
+  return isRemoteAddress(address) && secrets.key === undefined && encryptionChoice !== "none";
 }
 
 /** The directory, or the URL of the bucket. */

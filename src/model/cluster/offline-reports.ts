@@ -55,7 +55,19 @@ export interface ReaddressReport {
   nodes: { name: string; from: string; to: string }[];
 }
 
+/** Where `roost state restore` finds the backup. */
+export interface RestoreSource {
+  /** A file, or a backup store: its directory, NFS export or S3 URL. */
+  location: string;
+  /** The credentials for a bucket. */
+  s3?: { region: string; accessKeyId: string; secretAccessKey: string };
+  /** Only a backup from before this time is taken from a store. */
+  beforeMs?: number;
+}
+
 export interface RestoreReport {
+  /** Why newer backups in the store were not used. */
+  warnings: string[];
   done: boolean;
   node: string;
   clusterId: string;

@@ -108,7 +108,14 @@ export const NETWORK = keep("id", "name", "gateway", "dns", "vdc", "sharedWith",
 
 export const SETTINGS: Exported<Settings> = {
   ...keep("ha.onQuorumLoss", "ha.fence", "scheduler.enabled", "scheduler.scoring", "rebalance.mode", "transfer.network", "host.onShutdown"),
-  ...keep("network.encryption", "network.allowToNodes", "network.allowToPoolServers", "network.allowToPowerDevices", "network.tenantRange"),
+  ...keep(
+    "network.encryption",
+    "network.transit",
+    "network.allowToNodes",
+    "network.allowToPoolServers",
+    "network.allowToPowerDevices",
+    "network.tenantRange",
+  ),
   ...keep("opennebula.xmlrpc", "bench.enabled", "price.currency", "price.poolGibMonth"),
   ...keep("openSession.byvdc", "device.openSession.byvdc", "backup.openSession.byvdc", "openSession.faststatechanges"),
   "scheduler.rank": EXPRESSION,

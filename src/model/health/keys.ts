@@ -8,6 +8,7 @@ import type { Finding } from "./finding.ts";
 import { isRecoveryKeyConfirmed } from "../cluster/cluster.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
+import { hasStateBackupDestination } from "../cluster/state-backup.ts";
 
 const CREATE_RECOVERY_KEY = "run `roost cluster recovery-key create` as root on a voter";
 
@@ -17,7 +18,7 @@ function report(code: Finding["code"], subject: string, what: string, todo: stri
 
 export function recoveryKeyFindings(view: View): Finding[] {
   const { cluster } = view;
-  if (cluster?.keyring?.recovery === undefined) return view.backups.size > 0 ? missingKeyFindings(view) : [];
+  if (cluster?.keyring?.recovery === undefined) return hasStateBackupDestination(view) ? missingKeyFindings(view) : [];
   if (isRecoveryKeyConfirmed(cluster)) return [];
   const what = "nobody has proved that they saved it; without it, a state backup cannot be restored on new hosts";
   const todo = `enter your saved copy with \`roost cluster recovery-key confirm\`; if you have none, ${CREATE_RECOVERY_KEY}`;
@@ -35,7 +36,8 @@ function missingKeyFindings({ cluster }: View): Finding[] {
 export function storeKeyFindings(view: View): Finding[] {
   return sortedRows(view.backupStores).flatMap(({ name, keyUnconfirmed }): Finding | [] => {
     if (keyUnconfirmed !== true) return [];
-    const what = "nobody has proved that they saved it; without it, the backups cannot be restored if the cluster is lost";
+    const what =
+      "nobody has proved that they saved it; without it or the recovery key, the backups cannot be restored if the cluster is lost";
     const todo = `enter your saved copy with \`roost backup store confirm-key ${name}\`; if you have none, get it with \`roost backup store show-key ${name}\``;
     return { ...report("key-unconfirmed", `key of backup store ${name}`, what, todo), about: { kind: "backup-store", name } };
   });
@@ -43,7 +45,7 @@ export function storeKeyFindings(view: View): Finding[] {
 
 /** Keys whose loss destroys nothing yet. They raise no alert. */
 export function keyHints(view: View): Finding[] {
-  return [...(view.backups.size === 0 ? missingKeyFindings(view) : []), ...peerKeyFindings(view)];
+  return [...(hasStateBackupDestination(view) ? [] : missingKeyFindings(view)), ...peerKeyFindings(view)];
 }
 
 /** A handshake proves that a peer has its key. */

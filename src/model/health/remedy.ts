@@ -96,6 +96,8 @@ export function listRemedies(view: View, { code, where, what, about, item = "" }
       return view.cluster?.deletionHold === undefined ? [] : [remedy("retention release", [])];
     case "key-unconfirmed":
       return item === "vpn-peer" ? [] : keyRemedies(view, about);
+    case "no-state-backup":
+      return view.backupStores.size === 0 ? [remedy("backup store create", [])] : [];
     case "room":
       return [remedy("token create", [])];
     default:

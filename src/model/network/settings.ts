@@ -12,6 +12,12 @@ export const NETWORK_SETTING_RULES = {
     storedOnlyIfSet: true,
     about: "Set to wireguard to encrypt VM traffic between nodes, except on LANs. All nodes need wireguard-tools and UDP port 7713.",
   },
+  "network.transit": {
+    ...choice("block", ["block", "allow"]),
+    storedOnlyIfSet: true,
+    about:
+      "Whether a host routes IPv4 between its own networks, such as the office LAN and the storage network, after roost has turned on forwarding for the VMs. It does not apply where forwarding was already on.",
+  },
   "network.allowToNodes": defineAllowSetting("the nodes (DHCP and DNS are always allowed)", "tcp/7712@app=monitoring"),
   "network.allowToPoolServers": defineAllowSetting("storage pool servers", "tcp/445"),
   "network.allowToPowerDevices": defineAllowSetting("fence devices (BMCs)", "tcp/443@10.200.0.5"),

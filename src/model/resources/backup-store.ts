@@ -15,6 +15,7 @@ import {
   forecastFull,
   formatStoreAddress,
   getLockMs,
+  isRemoteAddress,
   isStoreTask,
   listStoreFailures,
   MIN_KEY_LENGTH,
@@ -31,6 +32,7 @@ import { validateExport } from "../pool/nfs.ts";
 import { isCanary } from "../self-test/canaries.ts";
 import { listBackupDependencies } from "../backup/dependencies.ts";
 import { findStoreCheckedAtMs, isSampled } from "../backup/scrub.ts";
+import { isRecoveryKeyConfirmed } from "../cluster/cluster.ts";
 
 const DEFAULT_REGION = "us-east-1";
 /** Apart from the mount points of pools, which may have the same names. */
@@ -78,8 +80,19 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
     accessKeyId: { type: "text", label: "S3 access key ID", help: "access key ID for the bucket" },
     secretAccessKey: { type: "text", label: "S3 secret access key", help: "secret access key for the bucket", secret: true },
     lockMs: { type: "duration", label: "S3 object lock", help: "how long nobody can delete a new backup, not even you", example: "30d" },
-    encrypt: { type: "boolean", label: "Encrypt", help: "encrypt the backups with a new key, which you must save", immutable: true },
-    key: { type: "text", label: "Encryption key", help: "key of an existing store, or your own key for a new one", secret: true },
+    encrypt: {
+      type: "boolean",
+      label: "Encrypt",
+      help: "encrypt the backups with a new key, which you must save (default: encrypt on NFS and S3 if the recovery key is confirmed)",
+      default: "",
+      immutable: true,
+    },
+    key: {
+      type: "text",
+      label: "Encryption key",
+      help: "key of an existing store or its cluster's recovery key, or your own key for a new store",
+      secret: true,
+    },
     vdcs: { type: "list", picks: "vdcs", label: "Tenants", help: "vdcs whose own operators can create and delete backups in this store" },
   },
   advancedFields: ["region", "key", "vdcs"],
@@ -88,6 +101,11 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       Directory: { needs: ["path"] },
       "NFS export": { needs: ["nfs"], allows: ["path"] },
       "S3 bucket": { needs: ["s3", "accessKeyId", "secretAccessKey"], allows: ["region", "lockMs"] },
+    },
+    Encryption: {
+      "On NFS and S3, with the recovery key": {},
+      "With a new key that you save": { sets: { encrypt: "true" } },
+      None: { sets: { encrypt: "false" } },
     },
   },
   columns: [
@@ -116,21 +134,30 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
     }),
     secrets: objectSchema<StoreSecrets>({ key: optional(text), secretAccessKey: optional(text) }),
     keyUnconfirmed: optional(oneOf(true)),
+    encryptionChoice: optional(oneOf("default", "none")),
     vdcs: list(text),
     markerId: text,
   }),
-  toSpec(input, { before, newId }) {
+  toSpec(input, { before, newId, unfilteredView: { cluster } }) {
     const given = input.key.trim();
     if (given !== "" && given.length < MIN_KEY_LENGTH) throw invalid("key", `expected at least ${MIN_KEY_LENGTH} characters`);
+    const address = readAddress(input);
+    // Only a key that is known to be saved may stand between the operator and their backups.
+    const isDefault = input.encrypt === undefined && isRemoteAddress(address) && cluster !== null && isRecoveryKeyConfirmed(cluster);
+    const choice = given !== "" ? undefined : isDefault ? "default" : input.encrypt === false ? "none" : undefined;
+    const encryptionChoice = before === undefined ? choice : before.encryptionChoice;
+    const isGenerated = input.encrypt === true || encryptionChoice === "default";
     // Two random UUIDs have 244 random bits.
-    const key = given || before?.secrets.key || (input.encrypt ? `roost-backup-key-${(newId() + newId()).replaceAll("-", "")}` : "");
+    const key = given || before?.secrets.key || (isGenerated ? `roost-backup-key-${(newId() + newId()).replaceAll("-", "")}` : "");
     const secretAccessKey = input.secretAccessKey.trim() || before?.secrets.secretAccessKey;
     return {
       id: before?.id ?? newId(),
       name: input.name,
-      address: readAddress(input),
+      address,
+      ...(encryptionChoice !== undefined && { encryptionChoice }),
       secrets: { ...(key !== "" && { key }), ...(secretAccessKey !== undefined && { secretAccessKey }) },
-      ...(given === "" && (before === undefined ? input.encrypt : before.keyUnconfirmed === true) && { keyUnconfirmed: true as const }),
+      ...(given === "" &&
+        (before === undefined ? input.encrypt === true : before.keyUnconfirmed === true) && { keyUnconfirmed: true as const }),
       vdcs: [...new Set(input.vdcs)].toSorted(),
       markerId: before?.markerId ?? "",
     };
@@ -178,7 +205,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       : {
           label: "Encryption key",
           value: key,
-          warning: `Save the encryption key outside the cluster now, then run \`roost backup store confirm-key ${name}\`. If the cluster is lost, the backups cannot be restored without it.`,
+          warning: `Save the encryption key outside the cluster now, then run \`roost backup store confirm-key ${name}\`. If the cluster is lost, you need it or the recovery key to restore the backups.`,
         },
   validate: (store, view, before) => [
     ...validateAddress(store),
@@ -239,6 +266,12 @@ function readAddress({ name, path: given, nfs, s3, region, accessKeyId, lockMs }
   if ((path === "") === (s3 === "")) throw invalid("path", "expected either a directory, an NFS export or the URL of an S3 bucket");
   if (s3 === "" && lockMs !== 0) throw invalid("lockMs", "applies only to an S3 bucket");
   if (path !== "") return { kind: "dir", path: path.replace(/(?<=.)\/$/, ""), ...(nfs !== "" && { nfs }) };
+  return readBucketAddress({ s3, region, accessKeyId, lockMs });
+}
+
+type BucketFields = Pick<BackupStore__Output, "s3" | "region" | "accessKeyId" | "lockMs">;
+
+export function readBucketAddress({ s3, region, accessKeyId, lockMs }: BucketFields): StoreAddress & { kind: "s3" } {
   const url = URL.parse(s3);
   const [bucket, ...prefix] = url?.pathname.split("/").filter((part) => part !== "") ?? [];
   // The error does not quote the URL, which may contain credentials.

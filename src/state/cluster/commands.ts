@@ -170,6 +170,14 @@ export const BACKUP_COMMANDS = {
     made: nullable(object({ bytes: wholeNumber, index: wholeNumber })),
     problem: nullable(text),
   }),
+  /** The same for a backup store. `lost`: the name of a backup that is missing from it, or damaged. */
+  "state-backup.report-store": command({
+    nodeId: text,
+    storeId: text,
+    made: nullable(object({ bytes: wholeNumber, index: wholeNumber, name: text })),
+    problem: nullable(text),
+    lost: optional(text),
+  }),
 };
 
 export const BENCH_COMMANDS = {

@@ -6,6 +6,7 @@ import { assignIds } from "./from-4-identity.ts";
 import { bindSources } from "./from-4-sources.ts";
 import { namePolicyVdcs } from "./from-4-policy-vdcs.ts";
 import { moveContentToVolumes } from "./from-4-content.ts";
+import { keepTransit } from "./from-4-transit.ts";
 
 const PREFIXES = {
   cluster: "10",
@@ -76,5 +77,13 @@ export const FROM_4_TO_8: Migration = {
   from: 4,
   to: 8,
   prefixes: PREFIXES,
-  migrateTables: chainSteps(followRenamesInBackups, assignIds, bindSources, moveContentToVolumes, recordKnownLengths, namePolicyVdcs),
+  migrateTables: chainSteps(
+    followRenamesInBackups,
+    assignIds,
+    bindSources,
+    moveContentToVolumes,
+    recordKnownLengths,
+    namePolicyVdcs,
+    keepTransit,
+  ),
 };

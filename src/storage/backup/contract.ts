@@ -7,6 +7,7 @@ import type { CallOptions } from "../pool.ts";
 import type { ByteRange } from "../pool.ts";
 import type { NameRecord } from "../../model/backup/names.ts";
 import type { ScrubSlice, StoreAddress } from "../../model/backup/store.ts";
+import type { StoredStateBackup } from "./state-backup-names.ts";
 
 export type StoreLocation = { kind: "dir"; path: string } | (StoreAddress & { kind: "s3"; secretAccessKey: string });
 
@@ -123,6 +124,12 @@ export interface BackupStore {
   readNames(call: CallOptions): Promise<NameRecord[]>;
   /** Replaces the records of these VMs. */
   writeNames(records: readonly NameRecord[]): Promise<void>;
+  /** Stores an encrypted backup of the cluster state, and reads it back. With `mayExpire`, it then deletes those that are no longer kept. */
+  writeStateBackup(backup: StoredStateBackup, data: Uint8Array, options: { mayExpire: boolean }): Promise<void>;
+  /** False if it is missing. With `mayRead`, also if it is damaged. */
+  hasStateBackup(name: string, options: { mayRead: boolean }): Promise<boolean>;
+  /** Lets the recovery key with this public half open the store. Does nothing in a store without encryption. */
+  writeKeyCopy(recoveryKey: string): Promise<void>;
   /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
   verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
   /** Like `verify`, for one part of the chunks of these backups. In a bucket, it compares the server's checksums and reads only a sample. */

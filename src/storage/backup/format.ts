@@ -22,6 +22,8 @@ export const PREFIX = {
   deleting: "deleting/",
   tombstones: "tombstones/",
   names: "names/",
+  state: "state/",
+  keys: "keys/",
 } as const;
 /** Changes whenever a collector has deleted chunks. */
 export const COLLECTED_KEY = "collected";

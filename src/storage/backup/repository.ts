@@ -45,7 +45,7 @@ export class Repository {
       if (keyCheck === null)
         throw denied("store-not-encrypted", `${backend.description} is not encrypted`, "add it without a key, or use an empty location");
       const reason = key === null ? `${backend.description} is encrypted` : `wrong key for ${backend.description}`;
-      throw denied("wrong-store-key", reason, "use the key that was shown when the store was created");
+      throw denied("wrong-store-key", reason, "use the key that was shown when the store was created, or the recovery key of its cluster");
     }
     const repository = new Repository(id, backend, codec, options.nodeId);
     if (isNew) await repository.fillReserve();

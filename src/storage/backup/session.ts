@@ -2,10 +2,10 @@
 import { type ErrorInfo, precondition } from "../../base/errors.ts";
 import type { NameRecord } from "../../model/backup/names.ts";
 import type { Backend } from "./backends/backend.ts";
-import { DirBackend } from "./backends/dir.ts";
+import { openBackend } from "./backends/open.ts";
 import { readManifests, spotCheck, traceDamage, traceMarks, verifyBackups } from "./verify.ts";
 import { collectGarbage } from "./collect.ts";
-import type { BackupManifest, DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation, WriteOptions } from "./contract.ts";
+import type { BackupManifest, DiskToStore, OpenBackupStore, PendingBackup, StoreCall, WriteOptions } from "./contract.ts";
 import { toBackupManifest } from "./format.ts";
 import { readNames, writeNames } from "./names.ts";
 import { nullIfDamaged, Repository, toManifestKey } from "./repository.ts";
@@ -15,19 +15,14 @@ import { listChangedRanges } from "./disk-index.ts";
 import { deleteBackup, listDeleted, removeTombstone } from "./tombstones.ts";
 import type { ScrubSlice } from "../../model/backup/store.ts";
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
+import type { StoredStateBackup } from "./state-backup-names.ts";
+import { isStateBackupIntact, writeStateBackup } from "./state-backups.ts";
+import { writeKeyCopy } from "./key-copies.ts";
 
 /** A RoostError loses its fields when it is posted. */
 export interface PostedError {
   fault: ErrorInfo;
   hint: string | undefined;
-}
-
-async function openBackend(location: StoreLocation): Promise<Backend> {
-  if (location.kind === "dir") return new DirBackend(location.path);
-  const { S3Backend } = await import("./backends/s3.ts");
-  if (location.lockMs === undefined) return new S3Backend(location);
-  const { LockedS3Backend } = await import("./backends/locked-s3.ts");
-  return new LockedS3Backend(location, location.lockMs);
 }
 
 export class Session {
@@ -36,8 +31,10 @@ export class Session {
   readonly #pending = new Map<number, PendingBackup>();
   readonly #exports = new Map<number, DiskExport>();
   #nextHandle = 1;
+  #key: string | null = null;
 
   async open(_call: StoreCall, ...[{ location, key }, options]: Parameters<OpenBackupStore>) {
+    this.#key = key;
     this.#backend = await openBackend(location);
     await this.#backend.locks?.requireSupport();
     this.#repository = await Repository.open(this.#backend, key, options);
@@ -135,6 +132,18 @@ export class Session {
 
   async writeNames(_call: StoreCall, records: readonly NameRecord[]) {
     await writeNames(await this.#connect(), records);
+  }
+
+  async writeStateBackup(_call: StoreCall, backup: StoredStateBackup, data: Uint8Array, options: { mayExpire: boolean }) {
+    await writeStateBackup((await this.#connect()).backend, backup, Buffer.from(data.buffer, data.byteOffset, data.length), options);
+  }
+
+  async hasStateBackup(_call: StoreCall, name: string, options: { mayRead: boolean }) {
+    return await isStateBackupIntact((await this.#connect()).backend, name, options);
+  }
+
+  async writeKeyCopy(_call: StoreCall, recoveryKey: string) {
+    if (this.#key !== null) await writeKeyCopy((await this.#connect()).backend, this.#key, recoveryKey);
   }
 
   async verify(call: StoreCall, backupIds: readonly string[] | null) {

@@ -1,7 +1,7 @@
 /** The REST client. The web UI uses no other API (docs/reference/rest.md). */
 import { RoostError } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
-import { inDatacenter } from "./datacenter.ts";
+import { fetchWithSession } from "./session-key.ts";
 import { noteStartedRun, noteStartedTasks } from "./started-tasks.ts";
 import { asksForOnePage, completeList } from "../../base/pagination.ts";
 import { noteLostProtection } from "./lost-protection.ts";
@@ -117,7 +117,7 @@ function isDryRun(path: string, { dryRun, validateOnly }: { dryRun?: boolean; va
 
 /** For bodies that are not JSON. Throws like `send`. */
 export async function request(path: string, content: RequestInit): Promise<Response> {
-  const answer = await fetch(inDatacenter(BASE + path), content).catch(throwUnreachable);
+  const answer = await fetchWithSession(BASE + path, content).catch(throwUnreachable);
   // The last response of an upload names the task that imports the file.
   noteStartedTasks({ task: answer.headers.get("roost-task") });
   if (answer.ok) return answer;

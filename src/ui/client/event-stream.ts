@@ -2,7 +2,7 @@
 import { computed, signal } from "@preact/signals";
 import { sleep } from "./sleep.ts";
 import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
-import { inDatacenter } from "./datacenter.ts";
+import { fetchWithSession } from "./session-key.ts";
 
 export type Event = Event__Output;
 
@@ -48,7 +48,7 @@ export async function followEvents(revision: number, { onEvent, onLogout, resync
     const silence = new AbortController();
     let timer = setTimeout(() => silence.abort(), IDLE_TIMEOUT_MS);
     try {
-      const answer = await fetch(inDatacenter(`/v1/events?fromRevision=${lastRevision + 1}&consistency=stale`), { signal: silence.signal });
+      const answer = await fetchWithSession(`/v1/events?fromRevision=${lastRevision + 1}&consistency=stale`, { signal: silence.signal });
       if (answer.status === 401) return onLogout();
       if (answer.status >= 400 && answer.status < 500) lastRevision = await resync();
       else if (answer.ok && answer.body !== null)

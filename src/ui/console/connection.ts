@@ -3,7 +3,7 @@ import { signal } from "@preact/signals";
 import { sleep } from "../client/sleep.ts";
 import type { CreateConsoleTicketResponse__Output } from "../../gen/roost/v1/console.ts";
 import { ApiError, send } from "../client/api.ts";
-import { inDatacenter } from "../client/datacenter.ts";
+import { openConsoleSocket } from "../client/session-key.ts";
 
 /** The interface shared by the serial and VNC consoles. */
 export interface ConsoleView {
@@ -51,7 +51,7 @@ export async function keepConnected(
     try {
       const path = `/vms/${encodeURIComponent(vm)}/console-tickets`;
       const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", path, { kind, resumeAfter: after() });
-      const { code, reason } = await closed(new WebSocket(inDatacenter(`wss://${location.host}/v1/console?ticket=${ticket}`)));
+      const { code, reason } = await closed(openConsoleSocket(ticket));
       if (code === CLOSE_REJECTED) return { message: reason, isOver: true };
       // A serial console follows migrations, so it only closes when the VM stops. VNC also closes on a migration.
       if (code === CLOSE_NORMAL) return { message: "", isOver: kind === "serial" };

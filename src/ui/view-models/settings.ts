@@ -101,6 +101,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "vm.migrateTimeoutMs": { ...migration, advanced, label: "Migration timeout" },
   "host.shutdownLimitMs": { ...migration, advanced, label: "Host shutdown timeout" },
 
+  "network.transit": { ...networking, label: "Routing between a host's networks", choices: { block: "Block", allow: "Allow" } },
   "network.encryption": { ...networking, label: "Encryption between nodes", choices: { none: "None", wireguard: "WireGuard" } },
   "network.allowToNodes": { ...networking, advanced, label: "VM access to nodes" },
   "network.allowToPoolServers": { ...networking, advanced, label: "VM access to storage servers" },

@@ -32,7 +32,7 @@ await t.test("a generated key is returned once, and is stored encrypted", async 
   const request = { name: "nas", path: "/mnt/nas", encrypt: true, requestId: `nas@${Date.now()}` };
   const { backupStore, warnings } = await root.call("ResourceService", "CreateBackupStore", request, LIMITS);
   const key = backupStore?.key ?? "";
-  t.same([/^roost-backup-key-\w{64}$/.test(key), warnings], [true, []]);
+  t.match([key, warnings], [/^roost-backup-key-\w{64}$/, { length: 1, 0: /only with the recovery key/ }]);
   t.equal(
     (await root.call("ResourceService", "CreateBackupStore", request, LIMITS)).backupStore?.key,
     key,

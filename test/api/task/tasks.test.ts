@@ -159,8 +159,8 @@ t.test("the doctor names all VMs whose disks are on one node only, in one findin
   );
   await vmService.CreateVm({ ...CREATE, definitions, hold: true } as never, cluster.as());
   const { findings } = await doctorService.Diagnose({}, cluster.as());
-  t.match(findings, [{ code: "not-protected", subject: "web-a, web-b", severity: "warning" }]);
-  t.equal(findings?.length, 1);
+  t.match(findings, [{ code: "not-protected", subject: "web-a, web-b", severity: "warning" }, { code: "no-state-backup" }]);
+  t.equal(findings?.length, 2);
 });
 
 t.test("the doctor reports only findings that persist, and the nodes that it could not ask", async (t) => {

@@ -1,10 +1,11 @@
 /** Ways from this machine into a guest. `roost vm ssh` finds out who logs in and which host keys are right, and calls ssh through `roost vm tunnel`. */
 import { connect, createServer } from "node:net";
-import { Duplex } from "node:stream";
 import t from "tap";
 import { parseGuestLogin, readKnownHost, updateKnownHosts } from "../../../src/cli/commands/vm/ssh-host-keys.ts";
 import { cliHost } from "../../support/api/cli.ts";
 import { quote } from "../../../src/model/messages/message.ts";
+import { once } from "node:events";
+import { redScreen } from "../../support/fakes/vnc-server.ts";
 
 const KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAdCgbu2aekNLLNam/i7a2Oei3HhHvaFX0KPUj/2L9d0";
 const RSA = `ssh-rsa ${"AAAAB3NzaC1yc2EAAAADAQABAAABgQ".repeat(4)}==`;
@@ -118,14 +119,32 @@ t.test("ssh is called through the cluster, and checks these keys", { skip: isRoo
   t.same([waited.code, calls], [130, []], "a signal ends the wait for the guest, and no ssh is started");
 });
 
-/** Of a VNC server that says nothing more. */
-function greeting(): Duplex {
-  const screen = new Duplex({ read: () => {}, write: (_bytes, _encoding, done) => done() });
-  screen.push("RFB 003.008\n");
-  return screen;
+const { DESECBCipher } = (await import(new URL("crypto/des.js", import.meta.resolve("@novnc/novnc")).href)) as {
+  DESECBCipher: { importKey(key: Buffer, ...options: unknown[]): { encrypt(algorithm: object, data: Buffer): Uint8Array } };
+};
+
+/** Logs in as RFC 6143 says, with the DES of another implementation. Returns the result, and what follows if the server lets it in. */
+async function logIn(port: number, password: string, version: "003" | "008"): Promise<{ result: number; width?: number }> {
+  await using viewer = connect(port, "127.0.0.1");
+  const take = async (length: number): Promise<Buffer> => {
+    for (;;) {
+      const bytes = viewer.read(length) as Buffer | null;
+      if (bytes !== null) return bytes;
+      await once(viewer, "readable");
+    }
+  };
+  await take(12);
+  viewer.write(`RFB 003.${version}\n`);
+  t.same([...(await take(version === "003" ? 4 : 2))], version === "003" ? [0, 0, 0, 2] : [1, 2], "it offers only a password");
+  if (version === "008") viewer.write(Buffer.of(2));
+  viewer.write(DESECBCipher.importKey(Buffer.from(password), { name: "DES-ECB" }, false, ["encrypt"]).encrypt({}, await take(16)));
+  const result = (await take(4)).readUInt32BE();
+  if (result !== 0) return { result };
+  viewer.write(Buffer.of(1));
+  return { result, width: (await take(24)).readUInt16BE() };
 }
 
-t.test("a local VNC viewer reaches the screen", async (t) => {
+t.test("a local VNC viewer reaches the screen, but only with the password", async (t) => {
   const host = await cliHost(1);
   t.teardown(() => host.close());
   const { cluster } = host;
@@ -135,17 +154,22 @@ t.test("a local VNC viewer reaches the screen", async (t) => {
   const claim = { nodeId: cluster.nodeIds[0]!, generation: 1, deadline: null } as never;
   t.match((await host.run(["vm", "vnc", "web"])).err, /error: VM web is pending\nhint: start it with `roost vm start web`/);
   state.write({ table: "vms", key: vm!.id, row: { ...vm!, state: "running", claim } });
-  cluster.server.subsystems.consoles = { ...cluster.server.subsystems.consoles, screen: async () => greeting() };
+  cluster.server.subsystems.consoles = { ...cluster.server.subsystems.consoles, screen: async () => redScreen([]) };
   const interrupt = new AbortController();
   let said = (_text: string): void => {};
   const told = new Promise<string>((resolve) => (said = resolve));
   const running = host.run(["vm", "vnc", "web"], { signal: interrupt.signal, out: (text) => said(text) });
-  const [, port] = /127\.0\.0\.1:(\d+)/.exec(await told) ?? [];
-  const viewer = connect(Number(port), "127.0.0.1");
-  t.equal(String(await new Promise((resolve) => void viewer.once("data", resolve))), "RFB 003.008\n");
-  const closed = new Promise<void>((resolve) => void viewer.once("close", resolve));
+  const [, port, password = ""] = /127\.0\.0\.1:(\d+) .* password is (\S+)/.exec(await told) ?? [];
+  for (const version of ["003", "008"] as const) {
+    t.same(await logIn(Number(port), "guessing", version), { result: 1 });
+    t.same(await logIn(Number(port), password, version), { result: 0, width: 64 });
+  }
+  const idle = connect(Number(port), "127.0.0.1");
+  await once(idle, "data");
+  const closed = once(idle, "close");
   interrupt.abort();
-  await Promise.all([closed, running]);
+  await closed;
+  t.match(await running, { err: /^$/ });
   const opened: string[][] = [];
   const run = async (command: readonly string[]): Promise<number> => {
     opened.push([...command]);
@@ -154,7 +178,7 @@ t.test("a local VNC viewer reaches the screen", async (t) => {
   };
   await host.run(["vm", "vnc", "web"], { run, env: { ...host.io.env, DISPLAY: ":0" } });
   t.match(opened, [
-    ["remote-viewer", /^vnc:/],
-    ["vncviewer", /^127\.0\.0\.1::\d+$/],
+    ["remote-viewer", /\.vv$/],
+    ["vncviewer", "-passwd", String, /^127\.0\.0\.1::\d+$/],
   ]);
 });

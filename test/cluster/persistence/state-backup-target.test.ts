@@ -3,12 +3,13 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { join } from "node:path";
 import t from "tap";
 import { readStateBackup } from "../../../src/cluster/persistence/state-backup.ts";
-import { openStateBackupTarget, deleteStagedBackup, listExpiredBackups } from "../../../src/cluster/persistence/state-backup-target.ts";
+import { openStateBackupTarget, deleteStagedBackup } from "../../../src/cluster/persistence/state-backup-target.ts";
 import { snapshotTables } from "../../../src/cluster/persistence/digest.ts";
 import { stateBackupProblems, isStateBackupDue } from "../../../src/model/cluster/state-backup.ts";
 import { errorWith } from "../../support/messages.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { testCluster } from "../../support/api/cluster.ts";
+import { listExpiredBackups } from "../../../src/storage/backup/state-backup-names.ts";
 
 const HOUR_MS = 3_600_000;
 

@@ -15,6 +15,15 @@ import { Codec } from "../../../src/storage/backup/codec.ts";
 import { getHash } from "../../../src/storage/backup/format.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
 import { backUp, createPattern, createTempDir, describeBackup, MIB, restore, serveBuffer } from "./support.ts";
+import { finishSteps } from "../../../src/base/async/steps.ts";
+import { computeKeyId } from "../../../src/base/crypto/sealed-box.ts";
+import { snapshotTables } from "../../../src/cluster/persistence/digest.ts";
+import { sealStateBackup } from "../../../src/cluster/persistence/sealed-state-backup.ts";
+import { describeState } from "../../../src/cluster/persistence/state-backup.ts";
+import { newRecoveryKey, parseRecoveryKey } from "../../../src/cluster/secrets/recovery-key.ts";
+import { readBackup } from "../../../src/offline/restore-source.ts";
+import { readKeyCopy } from "../../../src/storage/backup/key-copies.ts";
+import { testCluster } from "../../support/api/cluster.ts";
 
 const KEY = "k".repeat(32);
 const SHORT_LOCK_MS = 4_000;
@@ -135,6 +144,34 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     const rule = `<Rule><ID>old</ID><Status>Enabled</Status><Filter><Prefix>versioned/</Prefix></Filter>${expire}</Rule>`;
     t.ok((await send("PUT", "?lifecycle", { body: `<LifecycleConfiguration>${rule}</LifecycleConfiguration>` })).ok);
     t.equal(await store.keepsDeletedData(), false);
+  });
+
+  await t.test("the recovery key finds the state and the store's key after an attack", { timeout: 120_000 }, async (t) => {
+    const { state } = (await testCluster(1)).store;
+    const recovery = newRecoveryKey();
+    const head = describeState(state.cluster!, state, Date.now());
+    const file = finishSteps(sealStateBackup(head, snapshotTables(state), recovery.publicKey));
+    const store = await open(t, "state", DAY_MS);
+    await store.writeStateBackup({ ...head, keyId: computeKeyId(recovery.publicKey) }, file, { mayExpire: true });
+    await store.writeKeyCopy(recovery.publicKey);
+    for (const { key, id } of await listVersions("state")) {
+      await send("DELETE", `/${key}?versionId=${id}`);
+      await send("PUT", `/${key}`, { body: "forged" });
+      await send("DELETE", `/${key}`);
+    }
+    const source = { location: `${server.location.endpoint}/locked/state`, s3: server.location };
+    t.equal((await readBackup(source, null, recovery.text)).head.clusterId, head.clusterId);
+    const location = { ...server.location, bucket: "locked", prefix: "state", lockMs: DAY_MS };
+    t.equal(await readKeyCopy(location, parseRecoveryKey(recovery.text)), KEY);
+
+    const plain = await openBackupStore(
+      { location: { ...server.location, prefix: "state" }, key: null },
+      { nodeId: "n1", mayInitialize: true },
+    );
+    t.teardown(() => plain.close());
+    await plain.writeStateBackup({ ...head, keyId: computeKeyId(recovery.publicKey) }, file, { mayExpire: true });
+    const unlocked = { ...source, location: `${server.location.endpoint}/${server.location.bucket}/state` };
+    t.equal((await readBackup(unlocked, null, recovery.text)).head.index, head.index, "a bucket without locks works too");
   });
 
   await t.test("a scratch backup is not locked, but what a later backup shares with it is", { timeout: 120_000 }, async (t) => {

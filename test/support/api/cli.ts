@@ -134,6 +134,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
       const { yes: done, as } = options;
       return {
         done,
+        warnings: [],
         node: as ?? "n9",
         clusterId: "c",
         clusterName: "lab",

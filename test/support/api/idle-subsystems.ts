@@ -53,6 +53,7 @@ export function createIdleSubsystems(): Subsystems {
     backupStores: {
       check: ({ id, markerId }) => Promise.resolve(markerId || `marker-${id}`),
       probe: async () => {},
+      recoverKey: () => Promise.resolve(null),
       readManifest: notHere,
     },
     files: { list: notHere, async *download() {} },

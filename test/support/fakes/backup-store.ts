@@ -48,6 +48,9 @@ export class MemoryBackupStore {
       listIds: () => call("listIds", () => [...this.manifests.keys()]),
       readNames: () => Promise.resolve([...this.names.values()]),
       writeNames: (records) => call("writeNames", () => records.forEach((record) => this.names.set(record.vmId, record))),
+      writeStateBackup: () => Promise.reject(new Error("this store holds no state backups")),
+      hasStateBackup: () => Promise.resolve(false),
+      writeKeyCopy: () => Promise.reject(new Error("this store has no key")),
       verify: () =>
         call("verify", () => ({
           checkedBytes: 2 ** 20,

@@ -7,6 +7,8 @@ import { userService } from "../../../src/api/access/user.ts";
 import { createWebServer, type WebOptions } from "../../../src/web/server.ts";
 import type { TestCluster } from "../api/cluster.ts";
 import { serveWithVdc } from "../api/tls-server.ts";
+import { SESSION_KEY_HEADER } from "../../../src/model/access/session-key.ts";
+import { decrypt } from "../../../src/web/session-key.ts";
 
 export interface WebResponse {
   status: number;
@@ -25,6 +27,20 @@ export interface TestWebServer {
   login: (identity?: Identity) => Promise<string>;
 }
 
+/** The key that came with each cookie. A browser has it in the origin's storage. */
+const sessionKeys = new Map<string, string>();
+
+/** Adds the key of the first cookie, as the web UI does, unless the headers have one. */
+export function withSessionKey<T extends { cookie?: string }>(headers: T): T {
+  const key = sessionKeys.get(headers.cookie?.split("; ")[0] ?? "");
+  return key === undefined ? headers : { [SESSION_KEY_HEADER]: key, ...headers };
+}
+
+/** The session in a cookie. */
+export function openCookie(cookie: string | null): string {
+  return decrypt(cookie!.split("=")[1]!, sessionKeys.get(cookie!)!)!;
+}
+
 export async function startTestWeb(
   t: Pick<typeof tap, "teardown">,
   cluster: TestCluster,
@@ -37,8 +53,20 @@ export async function startTestWeb(
   const port = await web.listenAt(["127.0.0.1:0"]);
   const open: TestWebServer["open"] = (method, path, headers = {}, body) =>
     new Promise((resolve, reject) => {
-      const options: RequestOptions = { host: "127.0.0.1", port, method, path, headers, ca: identity.ca, agent: false };
-      const request = httpsRequest(options, resolve);
+      const options: RequestOptions = {
+        host: "127.0.0.1",
+        port,
+        method,
+        path,
+        headers: withSessionKey(headers),
+        ca: identity.ca,
+        agent: false,
+      };
+      const request = httpsRequest(options, (response) => {
+        const { "set-cookie": [cookie = ""] = [], [SESSION_KEY_HEADER]: key } = response.headers;
+        if (typeof key === "string") sessionKeys.set(cookie.split(";")[0]!, key);
+        resolve(response);
+      });
       request.on("error", reject);
       request.end(body === undefined || body instanceof Uint8Array ? body : JSON.stringify(body));
     });

@@ -9,6 +9,7 @@ import type { Content } from "../data-model.ts";
 import { takeTime } from "../platform/kernel.ts";
 import { PATHS } from "../testbed.ts";
 import type { File, Storage } from "./storage.ts";
+import { formatStoredName } from "../../../src/storage/backup/state-backup-names.ts";
 
 const MAX_WRITE_MS = 300;
 
@@ -37,6 +38,7 @@ class MemoryStore implements BackupStore {
   readonly #failAtRandom: (call: "create" | "delete") => void;
   readonly #backups = new Map<string, { manifest: BackupManifest; contents: Map<string, Content> }>();
   readonly #names = new Map<string, NameRecord>();
+  readonly #stateBackups = new Set<string>();
   readonly #tombstones = new Set<string>();
 
   constructor(key: string | null, failAtRandom: (call: "create" | "delete") => void) {
@@ -87,6 +89,15 @@ class MemoryStore implements BackupStore {
     this.#failAtRandom("create");
     for (const record of records) this.#names.set(record.vmId, record);
   };
+
+  writeStateBackup: BackupStore["writeStateBackup"] = async (backup) => {
+    this.#failAtRandom("create");
+    this.#stateBackups.add(formatStoredName(backup));
+  };
+
+  hasStateBackup: BackupStore["hasStateBackup"] = async (name) => this.#stateBackups.has(name);
+
+  writeKeyCopy: BackupStore["writeKeyCopy"] = async () => this.#failAtRandom("create");
 
   verify: BackupStore["verify"] = async (ids) => {
     const missing = (ids ?? []).filter((id) => !this.#backups.has(id));

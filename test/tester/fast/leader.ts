@@ -15,6 +15,9 @@ import { createStartOrderController } from "../../../src/controllers/vm/start-or
 import { getSettings } from "../../../src/model/placement/constraints.ts";
 import type { Agent } from "./cluster.ts";
 import { createTaskWatchdog } from "../../../src/controllers/task/watchdog.ts";
+import { snapshotTables } from "../../../src/cluster/persistence/digest.ts";
+import { createStoreBackupController } from "../../../src/controllers/cluster/state-backups.ts";
+import type { State } from "../../../src/state/state.ts";
 
 /** The product polls more often, which would be most of the work here. */
 const MIN_RESYNC_MS = 1_000;
@@ -22,6 +25,7 @@ const MIN_RESYNC_MS = 1_000;
 export function startLeader(agent: Agent): void {
   const { store, log, host } = agent;
   const { nodeId } = host;
+  const useStore = agent.backupStores.use.bind(agent.backupStores);
   const controllers = new Controllers({ clock, log }).follow(store);
   const all: Controller<unknown>[] = [
     createPlacementController(store, { clock, newId }),
@@ -32,6 +36,7 @@ export function startLeader(agent: Agent): void {
     createTaskWatchdog(store, { clock }),
     createTrashController(store, { clock }),
     createBackupStoreController(store, { clock, newId }),
+    createStoreBackupController({ nodeId, store, clock, snapshotTables: () => snapshotTables(store.view() as State), useStore }),
     createImageController(store, { clock, newId }),
     createScheduleController(store, { clock, newId }),
   ];

@@ -8,7 +8,7 @@ export function addRecoveryKeyCommands(cluster: RoostCommand, io: Io): void {
   const recoveryKey = cluster
     .command("recovery-key")
     .summary("Manage the recovery key")
-    .description("Manage the recovery key, which decrypts the secrets in a state backup if all voters are lost.");
+    .description("Manage the recovery key, which opens state backups and encrypted backup stores if all voters are lost.");
   recoveryKey
     .command("create")
     .summary("Create or replace the recovery key")

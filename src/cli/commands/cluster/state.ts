@@ -4,16 +4,18 @@ import { CONFIG_RULES, type ConfigKey } from "../../../model/node/config.ts";
 import { STATE_BACKUP_MAGIC, FrameReader } from "../../../base/files/framed-file.ts";
 import { formatBytes } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/words.ts";
-import type { RecoverReport, RejoinReport, RestoreReport } from "../../../model/cluster/offline-reports.ts";
+import type { RecoverReport, RejoinReport, RestoreReport, RestoreSource } from "../../../model/cluster/offline-reports.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { Handlers } from "../../handlers.ts";
-import { colorize, type Io, printNote } from "../../io.ts";
-import { formatTime } from "../../output/time.ts";
+import { colorize, type Io, printNote, printWarnings } from "../../io.ts";
+import { formatTime, parseTime } from "../../output/time.ts";
 import { formatFields, formatTable, printValue } from "../../output/format.ts";
 import { pick } from "../../../base/pick.ts";
 import { parseIntOption, splitList } from "../../../base/text/option-values.ts";
 import { getCallLimits } from "../../client/session.ts";
+import { invalid } from "../../../base/errors.ts";
+import { readKey } from "../../input/secrets.ts";
 
 /** Allows for a large state over a slow link. */
 const BACKUP_TIMEOUT_MS = 600_000;
@@ -109,13 +111,22 @@ function addStateBackup(state: RoostCommand, io: Io): void {
     });
 }
 
-type RestoreOptions = Partial<Record<ConfigKey | "node" | "recoveryKeyFile" | "off" | "generation", string>> & { yes?: boolean };
+type SourceOption = "before" | "region" | "accessKeyId" | "secretAccessKeyFile";
+type RestoreOptions = Partial<Record<ConfigKey | SourceOption | "node" | "recoveryKeyFile" | "off" | "generation", string>> & {
+  yes?: boolean;
+};
 
 function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
   const restore = state
-    .command("restore <file>")
+    .command("restore <source>")
     .summary("Restore a cluster from a state backup")
-    .description("Create a one-node cluster from a state backup in an empty data directory. Without --yes, only show what would happen.")
+    .description(
+      "Create a one-node cluster from a state backup in an empty data directory. The source is a file, or a backup store: its directory, its NFS export or its S3 URL. Without --yes, only show what would happen.",
+    )
+    .option("--before <time>", "Take the newest backup from before this time out of the store, such as 2h or 2026-12-23T10:00")
+    .option("--region <region>", "Region of the S3 bucket")
+    .option("--access-key-id <id>", "Access key ID for the S3 bucket")
+    .option("--secret-access-key-file <file>", "Read the secret access key from this file, or - for standard input (default: prompt)")
     .option("--node <node>", "Name of the backed-up node to restore, along with its VMs; run the command on that node's original host")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
     .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their VMs can start elsewhere")
@@ -125,13 +136,31 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     )
     .option("-y, --yes", "Apply the changes instead of previewing them");
   for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
-  restore.action(async (file: string, options: RestoreOptions, command: RoostCommand) => {
+  restore.action(async (location: string, options: RestoreOptions, command: RoostCommand) => {
     const { node: as = null, recoveryKeyFile = null, yes = false } = options;
     const generation = options.generation === undefined ? null : parseIntOption("--generation", options.generation, 2);
     const flags = pick(options, NODE_OPTION_KEYS);
-    const answer = await handlers.restore({ file, flags, as, off: splitList(options.off), recoveryKeyFile, generation, yes });
+    const source = await readSource(io, location, options);
+    const answer = await handlers.restore({ source, flags, as, off: splitList(options.off), recoveryKeyFile, generation, yes });
+    printWarnings(io, answer.warnings);
     await printResult(io, command, answer, formatRestore(answer));
   });
+}
+
+async function readSource(io: Io, location: string, options: RestoreOptions): Promise<RestoreSource> {
+  const { before, region = "", accessKeyId, secretAccessKeyFile } = options;
+  const source = { location, ...(before !== undefined && { beforeMs: parseTime("--before", before, io.nowMs()) }) };
+  if (!/^https?:\/\//.test(location)) {
+    if (accessKeyId === undefined && secretAccessKeyFile === undefined && region === "") return source;
+    throw invalid("source", "expected https://HOST/BUCKET[/PREFIX] with the options for an S3 bucket");
+  }
+  if (accessKeyId === undefined) throw invalid("--access-key-id", "is required for an S3 bucket");
+  if (secretAccessKeyFile === undefined && io.askSecret === null)
+    throw invalid("--secret-access-key-file", "is required when not running in a terminal");
+  if (secretAccessKeyFile === "-" && options.recoveryKeyFile === "-")
+    throw invalid("--secret-access-key-file", "cannot share standard input with `--recovery-key-file`");
+  const secretAccessKey = (await readKey(io, secretAccessKeyFile, "Secret access key")).trim();
+  return { ...source, s3: { region, accessKeyId, secretAccessKey } };
 }
 
 const RECOVERY_KEY = "Read the recovery key from this file, or - for standard input (needed if this host cannot decrypt the secrets)";

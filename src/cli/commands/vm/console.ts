@@ -1,8 +1,13 @@
 /** `roost vm console`, `logs` and `vnc`: a VM's serial console and screen. */
+import { writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createTempDir } from "../../../base/files/runtime-dirs.ts";
 import { SharedIterator } from "../../../base/async/handover.ts";
 import { sleep } from "../../../base/async/timeout.ts";
 import { asRoostError } from "../../../base/errors.ts";
-import { openLocalPort } from "../../client/local-port.ts";
+import { encodePasswordFile } from "../../client/vnc-password.ts";
+import { openVncPort, type VncPort } from "../../client/vnc-port.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { printError } from "../../exit.ts";
@@ -95,16 +100,9 @@ async function* readKeystrokes(io: Io, leave: () => void): AsyncGenerator<{ data
   }
 }
 
-/** In order of preference. */
-const VIEWERS: ((port: number) => [string, ...string[]])[] = [
-  (port) => ["remote-viewer", `vnc://127.0.0.1:${port}`],
-  (port) => ["vncviewer", `127.0.0.1::${port}`],
-  (port) => ["vinagre", `vnc://127.0.0.1:${port}`],
-];
-
 export function addVncCommand(vm: RoostCommand): void {
   vm.command("vnc <vm>")
-    .description("Open a VM's display in a VNC viewer. If no viewer is installed, print a local address to connect to.")
+    .description("Open a VM's display in a VNC viewer. If no viewer is installed, print a local address and a password to connect with.")
     .option("--port <port>", "Listen on this local port instead of opening a viewer")
     .sessionAction((session, name: string, { port }: { port?: string }) => showScreen(session, name, port));
 }
@@ -116,12 +114,12 @@ async function showScreen(session: Session, name: string, wanted: string | undef
   const target = { vm: id, kind: "vnc" };
   await probeScreen(session, target);
   const options = { port, signal: io.signal, failed: (error: Error) => void printError(io, error, name) };
-  const local = await openLocalPort(client, target, options);
+  const local = await openVncPort(client, target, options);
   try {
     const hasDesktop = (io.env["DISPLAY"] ?? io.env["WAYLAND_DISPLAY"] ?? "") !== "";
-    if (wanted === undefined && hasDesktop && (await launchViewer(io, local.port))) return;
+    if (wanted === undefined && hasDesktop && (await launchViewer(io, local))) return;
     io.out(
-      `Connect a VNC viewer to 127.0.0.1:${local.port} to see the screen of ${name}. Any user on this machine can connect. Press Ctrl-C to stop.\n`,
+      `Connect a VNC viewer to 127.0.0.1:${local.port} to see the screen of ${name}. The password is ${local.password}\nPress Ctrl-C to stop.\n`,
     );
     if (!io.signal.aborted) await new Promise((resolve) => io.signal.addEventListener("abort", resolve, { once: true }));
   } finally {
@@ -135,11 +133,22 @@ async function probeScreen({ io, client }: Session, target: { vm: string; kind: 
     return;
 }
 
-/** Resolves when the viewer exits. Returns false if none is installed. */
-async function launchViewer(io: Io, port: number): Promise<boolean> {
-  for (const viewer of VIEWERS) {
+/** Resolves when the viewer exits. Returns false if none is installed. The password goes in a file, because other users can read arguments. */
+async function launchViewer(io: Io, { port, password }: VncPort): Promise<boolean> {
+  await using dir = await createTempDir(join(tmpdir(), "roost-vnc-"));
+  const connectionFile = join(dir.path, "console.vv");
+  const passwordFile = join(dir.path, "passwd");
+  await writeFile(connectionFile, `[virt-viewer]\ntype=vnc\nhost=127.0.0.1\nport=${port}\npassword=${password}\n`, { mode: 0o600 });
+  await writeFile(passwordFile, encodePasswordFile(password), { mode: 0o600 });
+  io.err(`If the viewer asks for a password, enter ${password}\n`);
+  const viewers: [string, ...string[]][] = [
+    ["remote-viewer", connectionFile],
+    ["vncviewer", "-passwd", passwordFile, `127.0.0.1::${port}`],
+    ["vinagre", `vnc://127.0.0.1:${port}`],
+  ];
+  for (const viewer of viewers) {
     try {
-      await io.run(viewer(port));
+      await io.run(viewer);
       return true;
     } catch (thrown) {
       if ((thrown as NodeJS.ErrnoException).code !== "ENOENT") throw thrown;

@@ -18,8 +18,9 @@ const UNTIL_HEADER = "x-amz-object-lock-retain-until-date";
 /** How servers refuse an object that was written with SSE-C. roost never writes one, so it cannot be the intact version of a chunk. */
 const NEEDS_CUSTOMER_KEY = /^Invalid(?:Request|Argument)$/;
 
-/** roost never replaces these, so only their first version is real. A chunk is replaced to repair it, and its hash tells which version is. */
-const isWrittenOnce = (key: string): boolean => key === HEADER_KEY || key.startsWith(PREFIX.backups);
+/** roost never changes what these say, so only their first version is real. A chunk is replaced to repair it, and its hash tells which version is. */
+const isWrittenOnce = (key: string): boolean =>
+  key === HEADER_KEY || [PREFIX.backups, PREFIX.state, PREFIX.keys].some((prefix) => key.startsWith(prefix));
 const isLockable = (key: string): boolean => isWrittenOnce(key) || key.startsWith(PREFIX.chunks);
 
 export class LockedS3Backend extends S3Backend {

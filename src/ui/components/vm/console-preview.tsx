@@ -4,14 +4,14 @@ import type { CreateConsoleTicketResponse__Output } from "../../../gen/roost/v1/
 import { send } from "../../client/api.ts";
 import { lastLines } from "../../console/lines.ts";
 import { hasQuorum, hasRole, useLoader, getVdcName, type Vm } from "../../client/store.ts";
-import { inDatacenter } from "../../client/datacenter.ts";
+import { openConsoleSocket } from "../../client/session-key.ts";
 
 const LINES = 14;
 
 async function readOutput({ id }: Vm, left: AbortSignal): Promise<string> {
   const request = { kind: "serial", noFollow: true };
   const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", `/vms/${id}/console-tickets`, request, left);
-  const socket = new WebSocket(inDatacenter(`wss://${location.host}/v1/console?ticket=${ticket}`));
+  const socket = openConsoleSocket(ticket);
   // Browsers log an error if a socket is closed before it has opened.
   socket.addEventListener("open", () => (left.aborted ? socket.close() : left.addEventListener("abort", () => socket.close())));
   const parts: Blob[] = [];

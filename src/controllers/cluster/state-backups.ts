@@ -1,0 +1,126 @@
+/**
+ * Keeps a current backup of the state in the first backup store. It runs on every voter, so that neither the loss of the leader nor a leader
+ * that cannot reach the store stops it.
+ */
+import type { Clock } from "../../base/clock.ts";
+import { computeKeyId } from "../../base/crypto/sealed-box.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Controller, Requeue, Run } from "../../cluster/controller.ts";
+import type { TableSnapshot } from "../../cluster/persistence/digest.ts";
+import { sealStateBackup } from "../../cluster/persistence/sealed-state-backup.ts";
+import { describeState } from "../../cluster/persistence/state-backup.ts";
+import type { Change, Store } from "../../cluster/store.ts";
+import type { BackupStoreRow } from "../../model/backup/store.ts";
+import { formatStoredName } from "../../storage/backup/state-backup-names.ts";
+import {
+  findStateBackupStore,
+  findStoreStatus,
+  mayBackUpToStore,
+  planStoreBackup,
+  type StateChanges,
+} from "../../model/cluster/state-backup.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
+import type { Command } from "../../state/commands.ts";
+import { type TableName, TABLES } from "../../state/tables.ts";
+import type { BackupStore } from "../../storage/backup/contract.ts";
+import { runSlicedIfSlow } from "../../base/async/time-slicing.ts";
+
+/** A change to any other table matters, unless that is bookkeeping. These only record what happened, or are found again after a restore. */
+const TRANSIENT_TABLES: ReadonlySet<TableName> = new Set(["alerts", "backups", "history", "selfTests", "tasks", "vmBackupStatus"]);
+
+/** How often the leader looks whether the last backup is still there. */
+const CHECK_MS = 240_000;
+const RETRY_MS = 30_000;
+/** A state that is older than this would not be a backup of the current one. */
+const MAX_AGE_MS = 60_000;
+const DEADLINE_MS = 900_000;
+
+export interface StoreBackupDeps {
+  nodeId: string;
+  store: Store;
+  /** The tables at the index of `store.view()`. */
+  snapshotTables: () => readonly TableSnapshot[];
+  useStore: <T>(storeId: string, work: (store: BackupStore) => Promise<T>) => Promise<T>;
+  clock: Clock;
+}
+
+type Report = Omit<Command<"state-backup.report-store">, "type" | "nodeId" | "storeId">;
+
+export function createStoreBackupController({ nodeId, store, snapshotTables, useStore, clock }: StoreBackupDeps): Controller {
+  // Whatever changed before this agent started may have mattered.
+  let changes: StateChanges = { index: store.view().index, sinceMs: clock.wallMs() };
+  let checkedAtMs = clock.wallMs();
+  let failedAtMs = -Infinity;
+  let lastProblem = "";
+
+  store.subscribe((change) => {
+    if (!matters(change)) return;
+    const isSaved = (findStoreStatus(change.view)?.last?.index ?? Infinity) >= changes.index;
+    changes = { index: change.view.index, sinceMs: isSaved ? clock.wallMs() : changes.sinceMs };
+  });
+
+  const report = (target: BackupStoreRow, outcome: Report): Promise<unknown> =>
+    store.propose({ type: "state-backup.report-store", nodeId, storeId: target.id, ...outcome }, { actor: `node:${nodeId}` });
+
+  async function backUp(target: BackupStoreRow, run: Run): Promise<Report["made"]> {
+    const view = store.view();
+    const cluster = view.cluster!;
+    const { publicKey } = cluster.keyring!.recovery!;
+    const head = describeState(cluster, view, clock.wallMs());
+    const data = await runSlicedIfSlow(run, sealStateBackup(head, snapshotTables(), publicKey));
+    const { clusterId, generation, createdAtMs, index } = head;
+    const backup = { clusterId, generation, createdAtMs, index, keyId: computeKeyId(publicKey) };
+    await useStore(target.id, (one) => one.writeStateBackup(backup, data, { mayExpire: mayDelete(cluster, "expired state backups") }));
+    return { bytes: data.length, index, name: formatStoredName(backup) };
+  }
+
+  /** Reading from a bucket costs money, and its server has checksums of its own. */
+  async function check(target: BackupStoreRow, name: string): Promise<void> {
+    if (await useStore(target.id, (one) => one.hasStateBackup(name, { mayRead: target.address.kind !== "s3" }))) return;
+    await report(target, { made: null, problem: `state backup ${name} is missing or damaged`, lost: name });
+  }
+
+  /** A failure is recorded in the state, where it has its own finding. */
+  async function reconcile(run: Run): Promise<Requeue> {
+    const view = store.view();
+    const { leading, ageMs } = store.leadership();
+    const nowMs = clock.wallMs();
+    if (!mayBackUpToStore(view, nodeId) || ageMs >= MAX_AGE_MS || Math.abs(nowMs - failedAtMs) < RETRY_MS) return { afterMs: RETRY_MS };
+    const target = findStateBackupStore(view)!;
+    const status = findStoreStatus(view);
+    const dueMs = planStoreBackup(view, { nodeId, leading }, changes, nowMs);
+    const lastName = status?.last?.name;
+    const isCheckDue = Math.abs(nowMs - checkedAtMs) >= CHECK_MS && isChecker(leading);
+    if (nowMs < dueMs && !(isCheckDue && lastName !== undefined)) return { afterMs: Math.min(dueMs - nowMs, RETRY_MS) };
+    checkedAtMs = nowMs;
+    try {
+      if (nowMs < dueMs) await check(target, lastName!);
+      else await report(target, { made: await backUp(target, run), problem: null });
+    } catch (thrown) {
+      failedAtMs = clock.wallMs();
+      const { message, hint } = asRoostError(thrown);
+      const problem = hint === undefined ? message : `${message} (${hint})`;
+      const isKnown = status?.problem !== undefined && (!leading || problem === lastProblem);
+      if (!isKnown) await report(target, { made: null, problem });
+      lastProblem = problem;
+    }
+    return { afterMs: 0 };
+  }
+
+  /** The leader, or every other voter while the leader is a witness. */
+  function isChecker(leading: boolean): boolean {
+    return leading || store.view().nodes.get(store.leadership().leaderNodeId ?? "")?.witness === true;
+  }
+
+  return {
+    name: "store-state-backups",
+    isActive: () => mayBackUpToStore(store.view(), nodeId),
+    watches: ["backupStores", "backups", "cluster"],
+    deadlineMs: DEADLINE_MS,
+    reconcile,
+  };
+}
+
+function matters({ tables, isReset }: Change): boolean {
+  return isReset === true || tables.values().some((table) => TABLES[table].bookkeeping !== true && !TRANSIENT_TABLES.has(table));
+}
