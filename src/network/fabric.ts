@@ -24,6 +24,8 @@ export interface LocalNetwork {
   gateway: string | null;
   /** Absent: the nodes are connected by VXLAN, and route for the VMs. */
   lan?: Lan;
+  /** On a LAN: its VMs may not connect to the restricted hosts, as in every virtual network. */
+  restrictsHosts?: true;
   /** Its traffic leaves without NAT. */
   routed?: true;
   /** On a LAN, the VMs' DNS servers. Otherwise the upstream servers that the node forwards to, by default the host's. */

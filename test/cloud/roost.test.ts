@@ -13,6 +13,7 @@ import type { Vm } from "../../src/model/vm/vm.ts";
 import { cloudContract } from "../contract/cloud.ts";
 import { catchError, LIMITS } from "../support/api/users.ts";
 import { startOtherCluster } from "./other-cluster.ts";
+import { ConnectionExplainer, resolveConnection } from "../../src/model/network/explain-connection.ts";
 
 const SPEC: InstanceSpec = {
   vmId: "vm-1",
@@ -204,4 +205,19 @@ t.test("an instance that is in the other cluster's trash, or that its state has 
   await root.call("VmService", "EmptyTrash", { vms: [row.id] }, LIMITS);
   await cluster.settle();
   t.same(await listStates(), ["terminated"]);
+});
+
+t.test("the instances of different vdcs cannot reach each other", async (t) => {
+  const { cloud, cluster, root } = await startOtherCluster(t);
+  const driver = open(t, cloud);
+  const specs = ["red", "red", "blue"].map((vdc, i) => ({ ...SPEC, vmId: `vm-${i}`, name: `web${i}`, vdc, memoryMib: 128 }));
+  const instances = await Promise.all(specs.map((spec) => driver.launch(spec)));
+  const { state } = cluster.store;
+  const isAllowed = (...ends: [number, number]): boolean => {
+    const [from, to] = ends.map((i) => state.vms.get(state.vmIdByName.get(getRemoteName("home", specs[i]!))!)!);
+    return new ConnectionExplainer(state).explain(resolveConnection(state, [from!, to!], "tcp/22", false)).every(({ allowed }) => allowed);
+  };
+  t.same([isAllowed(0, 1), isAllowed(0, 2), isAllowed(2, 0)], [true, false, false]);
+  for (const { id } of instances) await driver.terminate(id);
+  t.same((await root.call("ResourceService", "ListFirewalls", {}, LIMITS)).firewalls, []);
 });

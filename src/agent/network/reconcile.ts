@@ -150,6 +150,7 @@ function buildLocalNetwork(
       };
     }),
     ...(lan === undefined ? {} : { lan }),
+    ...(lan !== undefined && network.isFiltered === true && { restrictsHosts: true }),
     ...(subnet6 === undefined ? {} : { subnet6 }),
     ...(hasExternalDhcp(network) && { hasExternalDhcp: true }),
     ...(network.routed === true && { routed: true }),
@@ -217,6 +218,7 @@ function listGuestNics(
       const { mac, ip = findObservedAddress(vm, mac) ?? "0.0.0.0" } = nic;
       const network = byName.get(nic.network ?? "");
       if (network === undefined) return [];
+      const enforced = gateway === undefined ? resolver.applyDefault(network, policy) : policy;
       // Forwarded traffic comes from a node, which has already checked the original sender.
       const forwarded = (forwardsByIp.get(ip) ?? [])
         .filter((forward) => policy !== undefined && allowsForward(policy, forward))
@@ -236,7 +238,7 @@ function listGuestNics(
             : { port: tapName(gateway.ip), mac: gateway.mac, isBehindGateway: true as const }),
           number: network.number,
           ip,
-          ...(policy !== undefined && { firewall: { policy, forwarded } }),
+          ...(enforced !== undefined && { firewall: { policy: enforced, forwarded } }),
         },
       ];
     });

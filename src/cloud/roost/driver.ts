@@ -12,6 +12,7 @@ import type { CloudContext, CloudDriver, Instance, InstanceRef, InstanceSpec, In
 import { cleanText, fetchPages, LINEARIZABLE, nullIf, RemoteCluster } from "./client.ts";
 import { LABELS } from "./labels.ts";
 import { type Access, chooseNetwork, findTunnelEndpoints, forwardTunnelPort } from "./tunnel.ts";
+import { findTenant, getTenantName, releaseTenant, separateTenant } from "./tenants.ts";
 
 const TIMEOUT_MS = 15_000;
 /** How long `list` keeps showing a terminated instance. */
@@ -52,8 +53,7 @@ export class RoostDriver implements CloudDriver {
   }
 
   async list(): Promise<Instance[]> {
-    const labels = [`${LABELS.cluster}=${this.#context.clusterId}`];
-    const pages = await fetchPages((page) => this.#remote.call("VmService", "ListVms", { ...LINEARIZABLE, ...page, labels }));
+    const vms = await this.#listVms();
     const inUse = new Set<string>();
     for (const { id: vmId, instance } of this.#context.listVms()) {
       if (instance.id === undefined) continue;
@@ -62,7 +62,7 @@ export class RoostDriver implements CloudDriver {
     }
     // A clone inherits the labels, but not the name.
     const isInstance = (vm: RemoteVm): boolean => inUse.has(formatId(vm)) || this.#hasLaunchName(vm);
-    const instances = await this.#toInstances(pages.flatMap(({ vms }) => vms).filter(isInstance));
+    const instances = await this.#toInstances(vms.filter(isInstance));
     const listed = new Set(instances.map(({ id }) => id));
     const nowMs = this.#context.clock.monotonicMs();
     const unlisted = [...this.#seen].filter(([id]) => !listed.has(id));
@@ -79,6 +79,16 @@ export class RoostDriver implements CloudDriver {
     return instances;
   }
 
+  async #listVms(): Promise<RemoteVm[]> {
+    const labels = [`${LABELS.cluster}=${this.#context.clusterId}`];
+    const pages = await fetchPages((page) => this.#remote.call("VmService", "ListVms", { ...LINEARIZABLE, ...page, labels }));
+    return pages.flatMap(({ vms }) => vms);
+  }
+
+  async #separate({ vdc }: InstanceSpec, access: Access): Promise<void> {
+    await separateTenant(this.#remote, getTenantName(this.#context.clusterId, vdc), await this.#listVms(), access.vdc);
+  }
+
   async launch(spec: InstanceSpec): Promise<Instance> {
     const access = await this.#readAccess();
     const name = getRemoteName(this.#context.clusterId, spec);
@@ -87,11 +97,14 @@ export class RoostDriver implements CloudDriver {
       // The other cluster remembers a deleted VM for as long as it stores the task that deleted it.
       const past = await this.#remote.call("VmService", "GetVmHistory", { ...LINEARIZABLE, vm: name }).catch(nullIf("not-found"));
       if (past?.deleted === true) return toTerminated(cleanText(`${access.vdc}/${past.vmId}`), spec);
+      await this.#separate(spec, access);
       vm = await this.#create(name, spec, access);
     }
     const ref = this.#parseRef(vm);
     if (ref?.vmId !== spec.vmId || ref.generation !== spec.generation)
       throw invalid("name", `the other cluster already has a VM named ${name} that this cluster did not create`);
+    // Another vdc may have launched an instance at the same time.
+    await this.#separate(spec, access);
     await forwardTunnelPort(this.#remote, vm);
     return (await this.#toInstances([vm]))[0]!;
   }
@@ -118,6 +131,8 @@ export class RoostDriver implements CloudDriver {
     if (vm === null) return "terminated";
     if (vm.desired !== "deleted")
       await this.#remote.call("VmService", "DeleteVm", { ...this.#toRequest(vm), now: true }).catch(nullIf("not-found"));
+    const tenant = findTenant(vm);
+    if (tenant !== undefined) await releaseTenant(this.#remote, tenant, () => this.#listVms());
     return "terminating";
   }
 
@@ -163,6 +178,7 @@ export class RoostDriver implements CloudDriver {
         [LABELS.vm]: spec.vmId,
         [LABELS.generation]: String(spec.generation),
         [LABELS.name]: spec.name,
+        [LABELS.tenant]: getTenantName(this.#context.clusterId, spec.vdc),
         ...(spec.tunnelPort !== null && { [network === null ? LABELS.forwardedPort : LABELS.directPort]: String(spec.tunnelPort) }),
       },
     };

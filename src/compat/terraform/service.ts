@@ -12,6 +12,8 @@ import { requireValid, type ResourceType, waitForTasks, type Written } from "./r
 import { amend, type Attributes, declare, deriveInputs, deriveOutputs } from "./schema.ts";
 import { fromDocument, getChild, toDocument } from "./values.ts";
 import { listObjects } from "./vm-update.ts";
+import { ignore } from "../../base/failures.ts";
+import { describeCloudDeletion } from "./vm.ts";
 
 const ATTRIBUTES = ((): Attributes => {
   const isSettable = (field: string): boolean => !OWN_FIELDS.has(field);
@@ -62,6 +64,11 @@ export const SERVICE: ResourceType = {
   async delete(session, service) {
     const { task } = await session.call("ServiceService", "DeleteService", { service, requestId: session.io.newId() });
     await waitForTasks(session, service, [task]);
+  },
+  async warnDelete({ call, consistency }, service) {
+    const found = await call("ServiceService", "GetService", { service, consistency }).catch(ignore("not-found", null));
+    const members = found?.service?.roles.flatMap((role) => role.members).filter(({ cloud }) => cloud !== "") ?? [];
+    return members.map(({ vm, cloud }) => describeCloudDeletion(vm, cloud));
   },
 };
 

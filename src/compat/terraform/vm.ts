@@ -59,11 +59,13 @@ export const VM: ResourceType = {
   },
   async warnDelete(session, id) {
     const vm = await getVm(session, id).catch(ignore("not-found", null));
-    return vm?.instance
-      ? [`the disk and snapshots of VM ${vm.name} will be deleted permanently, because cloud ${vm.instance.cloud} has no trash`]
-      : [];
+    return vm?.instance ? [describeCloudDeletion(vm.name, vm.instance.cloud)] : [];
   },
 };
+
+export function describeCloudDeletion(vm: string, cloud: string): string {
+  return `the disk and snapshots of VM ${vm} will be deleted permanently, because cloud ${cloud} has no trash`;
+}
 
 function parse(config: Values): DefinitionInput {
   return requireValid(readDefinition(toDocument(ATTRIBUTES, { ...config, running: null })));

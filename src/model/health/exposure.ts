@@ -4,11 +4,12 @@ import { sortedRows } from "../resource.ts";
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { type Finding, findingSubject } from "./finding.ts";
+import { isOpenToOutside } from "../network/network.ts";
 
 const CLUSTER_WARNING = { severity: "warning", where: "cluster" } as const;
 
 export function exposureHints(view: View): Finding[] {
-  return [...transitFindings(view), ...storeFindings(view)];
+  return [...transitFindings(view), ...networkFindings(view), ...storeFindings(view)];
 }
 
 function transitFindings({ cluster, networks }: View): Finding[] {
@@ -18,6 +19,23 @@ function transitFindings({ cluster, networks }: View): Finding[] {
   const todo =
     "on a host that is meant to be a router, set net.ipv4.ip_forward=1 in /etc/sysctl.d and reboot it; then run `roost settings set network.transit block`";
   return [{ code: "host-transit", ...CLUSTER_WARNING, subject: "network.transit", what, do: todo }];
+}
+
+function networkFindings({ networks }: View): Finding[] {
+  return sortedRows(networks)
+    .filter((network) => isOpenToOutside(network) && network.isFiltered === undefined)
+    .map(({ name, lan }) => {
+      const what =
+        lan === undefined
+          ? "its VMs accept IPv6 connections from outside the cluster, unless they have a firewall"
+          : "its VMs can connect to the nodes, storage servers and fence devices";
+      const first =
+        lan === undefined
+          ? "give the VMs that serve something a firewall that allows it"
+          : "add what they need to the network.allowTo settings";
+      const todo = `${first}; then run \`roost network set ${name} --no-unfiltered\``;
+      return { code: "network-unfiltered", ...CLUSTER_WARNING, ...findingSubject("network", name), what, do: todo };
+    });
 }
 
 function storeFindings({ backupStores }: View): Finding[] {

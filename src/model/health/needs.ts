@@ -62,6 +62,7 @@ export const NEEDS: Readonly<Record<ProblemCode, readonly Source[]>> = {
   "lost-domain": ["node", "hypervisor"],
   "lost-volume": ["files"],
   network: ["report"],
+  "network-unfiltered": STATE,
   "newer-data": ["files", "open-files"],
   "no-backup": STATE,
   "no-disk-quota": STATE,

@@ -80,6 +80,7 @@ const TITLES = {
   "fence-device-lost": ({ name }) => `Node ${name} has no fence device any more`,
   "lost-volume": ({ name }) => `A disk of VM ${name} is missing`,
   network: ({ name, where }) => `Network ${name} is not working on ${where}`,
+  "network-unfiltered": () => "A network is not filtered",
   "newer-data": ({ subject }) => `${capitalize(subject)} may be newer than the restored state`,
   "no-backup": () => "Some VMs have no backup",
   "cpu-baseline": ({ where }) => `The CPU of ${where} limits VMs`,

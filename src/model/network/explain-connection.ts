@@ -9,7 +9,7 @@ import { DEFAULT_VDC, type Vm } from "../vm/vm.ts";
 import type { Direction, RuleRef } from "./firewall.ts";
 import { judgePacket, matchesPacket, type Packet, PolicyResolver } from "./firewall-policy.ts";
 import { getProtocolNumbers, hasPorts, parseFirewallRule, splitRules } from "./firewall-rule.ts";
-import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "./infrastructure.ts";
+import { ALLOW_SETTINGS, type InfrastructureGroup, LAN_BLOCKED_UDP_PORTS, listInfrastructureHosts } from "./infrastructure.ts";
 import { isInCidr } from "./ipv4.ts";
 import { isInCidr6, isIpv6, isUla } from "./ipv6.ts";
 import { findHeldAddress } from "../edge/nat.ts";
@@ -153,7 +153,9 @@ export class ConnectionExplainer {
       });
       return [toCheck("routing", true, `A port forward leads to port ${forward.vmPort} of a VM.`), ...inbound];
     }
-    if (group !== undefined && isVirtual(source.network)) return [this.#checkHosts(group, { protocol, port, peer: source.address })];
+    const isBlockedOnLan = protocol === TCP || (protocol === UDP && LAN_BLOCKED_UDP_PORTS.includes(port));
+    const isRestricted = (source.vm !== undefined && source.network?.isFiltered === true && isBlockedOnLan) || isVirtual(source.network);
+    if (group !== undefined && isRestricted) return [this.#checkHosts(group, { protocol, port, peer: source.address })];
     if (isVirtual(source.network) && destination.network === undefined && this.#isNearby6(destination.address) && protocol !== ICMP6)
       return [toCheck("hosts", false, "Over IPv6, VMs cannot connect to the hosts' subnets or to other unique local addresses.")];
     const isLocalIpv6 = isVirtual(source.network) && !isVirtual(destination.network) && isInCidr6(destination.address, "fc00::/7");
@@ -235,6 +237,9 @@ export class ConnectionExplainer {
     if (vm === undefined || !this.#visible.vms.has(vm.id)) return [];
     const { name } = vm.definition;
     const policy = this.#resolver.getPolicy(vm);
+    const withDefault = direction === "inbound" && endpoint.network ? this.#resolver.applyDefault(endpoint.network, policy) : policy;
+    if (withDefault !== policy && isIpv6(packet.peer) && !judgePacket({ ...withDefault!.inbound, deny: [] }, packet).isAllowed)
+      return [toCheck(direction, false, `No firewall allows it, so ${name} accepts no IPv6 connections from outside the cluster.`)];
     if (policy === undefined) return [toCheck(direction, true, `No firewall applies to ${name}.`)];
     if (direction === "inbound" && this.#isOwnNode(endpoint, packet.peer))
       return [toCheck(direction, true, `The node of ${name} can always reach it.`)];

@@ -5,8 +5,8 @@ import { DEFAULT_VDC, type Vm } from "../vm/vm.ts";
 import { combineFirewalls, type Direction, type Filter, type Firewall, listVmFirewalls, type RuleRef } from "./firewall.ts";
 import { coversService, type FirewallRule, parseFirewallRule } from "./firewall-rule.ts";
 import { isInCidr } from "./ipv4.ts";
-import { isInCidr6 } from "./ipv6.ts";
-import { toIpv6 } from "./network.ts";
+import { isInCidr6, LINK_LOCAL_SUBNET } from "./ipv6.ts";
+import { type Network, toIpv6 } from "./network.ts";
 import { listVmAddresses } from "./vm-addresses.ts";
 import { findHeldAddress, type FloatingIp } from "../edge/nat.ts";
 import { sortedRows } from "../resource.ts";
@@ -26,6 +26,13 @@ const CLOSED: Filter<ResolvedRule> = { deny: [], layers: [{ allow: [], closedBy:
 /** Allows no new connections in either direction. */
 export const CLOSED_POLICY: FirewallPolicy = { inbound: CLOSED, outbound: CLOSED };
 
+const OPEN: Filter<ResolvedRule> = { deny: [], layers: [] };
+
+/** True if a NIC in this network accepts no IPv6 connections from outside the cluster, because no firewall says which it should. */
+function isClosedByDefault({ lan, isFiltered }: Network, policy: FirewallPolicy | undefined): boolean {
+  return lan === undefined && isFiltered === true && (policy?.inbound.layers.length ?? 0) === 0;
+}
+
 /** For one view. VMs with the same firewalls share a policy object, and rules with the same label share its addresses. */
 export class PolicyResolver {
   readonly #view: View;
@@ -33,6 +40,7 @@ export class PolicyResolver {
   readonly #policiesByVm = new Map<Vm, FirewallPolicy | undefined>();
   readonly #addresses = new Map<string, string[]>();
   readonly #addressesByRow = new Map<Vm | FloatingIp, string[]>();
+  readonly #closedPolicies = new Map<FirewallPolicy | undefined, FirewallPolicy>();
   #selectVms: ((selector: VmSelector) => Vm[]) | undefined;
   #floatingIps: Map<Vm, FloatingIp[]> | undefined;
 
@@ -45,6 +53,20 @@ export class PolicyResolver {
     if (!this.#policiesByVm.has(vm))
       this.#policiesByVm.set(vm, this.#resolve(listVmFirewalls(this.#view, vm.definition), getVdcName(vm.definition)));
     return this.#policiesByVm.get(vm);
+  }
+
+  /** What a NIC in this network enforces, given the policy of its VM's firewalls. */
+  applyDefault(network: Network, policy: FirewallPolicy | undefined): FirewallPolicy | undefined {
+    if (!isClosedByDefault(network, policy)) return policy;
+    return this.#closedPolicies.getOrInsertComputed(policy, () => {
+      const toRule = (protocol: "any" | "icmp", block?: string): ResolvedRule => {
+        const ref = { firewall: "", direction: "inbound", action: "allow", rule: "default" } as const;
+        return { ...ref, protocol, ports: null, peers: block === undefined ? null : [block] };
+      };
+      const inside = ["0.0.0.0/0", LINK_LOCAL_SUBNET, ...sortedRows(this.#view.networks).flatMap(({ subnet6 }) => subnet6 ?? [])];
+      const allow = [...inside.map((block) => toRule("any", block)), toRule("icmp")];
+      return { outbound: policy?.outbound ?? OPEN, inbound: { deny: policy?.inbound.deny ?? [], layers: [{ allow, closedBy: [] }] } };
+    });
   }
 
   /** For many VMs, this is much faster than asking about each. @param isWanted the other VMs are left out, but keep their index in use */

@@ -15,6 +15,12 @@ export const ALLOW_SETTINGS = {
 
 export type InfrastructureGroup = keyof typeof ALLOW_SETTINGS;
 
+/**
+ * On a LAN, the filter keeps no state, and a storage server may also serve DNS, DHCP or time. So of UDP, only what gives access to data or power
+ * is blocked: the portmapper, SNMP, IPMI and NFS.
+ */
+export const LAN_BLOCKED_UDP_PORTS: readonly number[] = [111, 161, 623, 2_049];
+
 /** A node reports at most this many of its host's addresses. */
 export const MAX_NODE_ADDRESSES = 64;
 

@@ -13,6 +13,7 @@ import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import { cidrRange, formatIp, type IpRange, rangesOverlap, parseIp } from "./ipv4.ts";
 import type { CanaryMark } from "../self-test/canaries.ts";
+import { isUla } from "./ipv6.ts";
 
 export function networkBridgeName({ number }: { number: number }): string {
   return `roost${number}`;
@@ -72,6 +73,8 @@ export const newNetworkSchema = object({
   dns: optional(list(text)),
   /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
   routed: optional(flag),
+  /** Whether roost filters what `isOpenToOutside` would let through. Absent: there is nothing to filter, or the network is older than the filter. */
+  isFiltered: optional(flag),
   /** The vdc that owns it. Absent: `default`. */
   vdc: optional(text),
   /** Other vdcs that may use it. */
@@ -284,4 +287,13 @@ export interface Lease extends CanaryMark {
   /** Empty if `holder` is set. */
   vmId: string;
   holder?: LeaseHolder;
+}
+
+/** True if no NAT stands between its VMs and the machines outside the cluster. Routed mode for IPv4 is a request for just that. */
+export function isOpenToOutside({ lan, subnet6 }: Pick<Network, "lan" | "subnet6">): boolean {
+  return lan !== undefined || (subnet6 !== undefined && !isUla(subnet6));
+}
+
+export function isUnfiltered(network: Pick<Network, "lan" | "subnet6" | "isFiltered">): boolean {
+  return isOpenToOutside(network) && network.isFiltered !== true;
 }

@@ -94,6 +94,7 @@ const IMPACTS: Readonly<Record<ProblemCode, Impact | string>> = {
   "external-snapshot": disks("external snapshot"),
   "shared-file": NOT_DATA,
   network: NOT_DATA,
+  "network-unfiltered": NOT_DATA,
   "newer-data": disks("may be outdated"),
   "no-backup": backups("none"),
   "no-other-host": IN_HA_VERDICT,

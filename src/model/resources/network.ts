@@ -17,6 +17,8 @@ import {
   formatSubnet,
   getGateway,
   hasExternalDhcp,
+  isOpenToOutside,
+  isUnfiltered,
   leaseRange,
   MTU,
   type Network,
@@ -92,6 +94,12 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     routed: { type: "boolean", label: "Routed mode", help: "forward traffic without NAT; your router needs a route to the subnet" },
+    unfiltered: {
+      type: "boolean",
+      isGrant: true,
+      label: "Unfiltered",
+      help: "on a LAN, let VMs connect to nodes, storage servers and BMCs; with a global IPv6 subnet, let the outside connect to VMs without a firewall",
+    },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
     mtu: {
       type: "integer",
@@ -109,7 +117,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       help: "other vdcs that may use it, or * for all; their VMs can reach each other there",
     },
   },
-  advancedFields: ["sharedWith", "subnet6", "first", "size", "fixed", "vlan", "routed", "dns", "mtu"],
+  advancedFields: ["sharedWith", "subnet6", "first", "size", "fixed", "vlan", "routed", "unfiltered", "dns", "mtu"],
   questions: {
     Type: {
       "Virtual network": { allows: ["subnet", "ipv6", "subnet6", "first", "size", "fixed", "gateway", "routed", "dns"] },
@@ -131,9 +139,10 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     { label: "VDC", cell: ({ vdc, sharedWith }) => (sharedWith.length === 0 ? vdc : `${vdc}, shared with ${sharedWith.join(",")}`) },
     { label: "Problem", cell: summarizeProblems },
   ],
-  details: ({ routed, fixed, gateway6, domain, nodes }) => [
+  details: ({ routed, unfiltered, fixed, gateway6, domain, nodes }) => [
     ["IPv6 gateway", gateway6],
     ["Mode", routed ? "routed, without NAT" : ""],
+    ["Filter", unfiltered ? "off" : ""],
     ["Fixed", fixed.join(", ")],
     ["Domain", domain],
     ...nodes.map((node): [string, string] => [`Node ${node.node}`, describeNode(node)]),
@@ -154,6 +163,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     if (before !== undefined) {
       const {
         routed: _routed,
+        isFiltered: _isFiltered,
         number: _number,
         createdAtMs: _createdAtMs,
         revision: _revision,
@@ -168,6 +178,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
         ...dns,
         ...subnet6,
         ...routed,
+        ...readFiltering(input, { ...spec, ...subnet6 }, context),
       };
     }
     const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
@@ -184,16 +195,18 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ...dns,
       ...subnet6,
       ...routed,
+      ...readFiltering(input, { ...(bridge !== "" && { lan: { bridge } }), ...subnet6 }, context),
     };
   },
   toMessage(network, view) {
-    const { number: _number, base: _base, prefix: _prefix, lan, ...fields } = network;
+    const { number: _number, base: _base, prefix: _prefix, isFiltered: _isFiltered, lan, ...fields } = network;
     const { first, last } = leaseRange(network);
     return {
       ...fields,
       vdc: getNetworkVdc(network),
       dns: network.dns ?? [],
       routed: network.routed === true,
+      unfiltered: isUnfiltered(network),
       subnet: formatSubnet(network),
       ipv6: network.subnet6 !== undefined,
       subnet6: network.subnet6 ?? "",
@@ -219,7 +232,9 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     ...(network.routed ? [`your router needs a route to ${network.subnet} through a node (see \`roost docs floating-ips\`)`] : []),
     ...(network.subnet6 === "" || isUla(network.subnet6)
       ? []
-      : [`${network.subnet6} has no NAT, so your router needs a route to it, and its VMs need a firewall (see \`roost docs ipv6\`)`]),
+      : [
+          `${network.subnet6} has no NAT, so your router needs a route to it, and its VMs need a firewall to ${network.unfiltered ? "refuse" : "accept"} connections (see \`roost docs ipv6\`)`,
+        ]),
     ...(network.gateway === "" && network.size > 0 ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
   ],
   validate: validateNetwork,
@@ -328,6 +343,22 @@ function parseSubnet(subnet: string): { prefix: number; block: { first: number; 
 }
 
 /** Turning `ipv6` off removes the subnet, unless the same update sets one. */
+/** A network from before the filter stays as it is, until someone sets the field. */
+function readFiltering(
+  { unfiltered }: Network__Output,
+  network: Pick<Network, "lan" | "subnet6">,
+  { before, isAdmin }: SpecContext<Network>,
+): Pick<Network, "isFiltered"> {
+  const wasUnfiltered = before !== undefined && isUnfiltered(before);
+  if (!isOpenToOutside(network)) {
+    if (unfiltered && !wasUnfiltered) throw invalid("unfiltered", "applies only to a LAN or a global IPv6 subnet");
+    return {};
+  }
+  if (unfiltered && !wasUnfiltered && !isAdmin)
+    throw denied("role-required", "turning off a network's filter requires the admin role in the cluster");
+  return unfiltered && wasUnfiltered && before.isFiltered === undefined ? {} : { isFiltered: !unfiltered };
+}
+
 function readSubnet6({ ipv6, subnet6 }: Network__Output, updated: ReadonlySet<string>, getDefault: () => string): Pick<Network, "subnet6"> {
   if (!ipv6 && (subnet6 === "" || (updated.has("ipv6") && !updated.has("subnet6")))) return {};
   if (subnet6 === "") return { subnet6: getDefault() };

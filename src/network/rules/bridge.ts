@@ -6,12 +6,14 @@ import { antiSpoofingChain } from "./anti-spoofing.ts";
 import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
 import { foreignVrrpChain } from "./extra-addresses.ts";
 import { FILTERED_MARK, nftSet, quote } from "./syntax.ts";
+import { lanHostChains } from "./lan-hosts.ts";
 
 /** The headers of a TCP segment. */
 const TCP_IP_BYTES = 40;
 const IPV6_EXTRA_BYTES = 20;
 
-export function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
+export function bridgeTable(wanted: NodeNetworks): string {
+  const { networks, nics, tunnel } = wanted;
   const senders = nics.map(({ port, mac, ip }) => `${quote(port)} . ${mac} . ${ip}`);
   const vrrpChain = foreignVrrpChain(nics);
   const routed = networks.filter(({ lan }) => lan === undefined);
@@ -74,7 +76,7 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
     iifname @lan_guests drop
     iifname @uplinks drop
   }
-${vrrpChain}  chain forward {
+${lanHostChains(wanted)}${vrrpChain}  chain forward {
     type filter hook forward priority 0; policy accept;
 ${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
 ${vrrpChain === "" ? "" : "    ip protocol 112 jump foreign_vrrp\n"}    ether daddr @gateway_macs oifname @vxlans drop

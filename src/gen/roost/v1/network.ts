@@ -51,6 +51,8 @@ export interface Network__Output {
   gateway6: string;
   /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
   routed: boolean;
+  /** On a LAN: its VMs may connect to the nodes, storage servers and fence devices. With a global IPv6 subnet: VMs without a firewall accept connections from outside the cluster. */
+  unfiltered: boolean;
 }
 export type Network = Sent<Network__Output>;
 

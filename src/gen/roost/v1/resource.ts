@@ -700,6 +700,8 @@ export interface CreateNetworkRequest__Output {
   gateway: string;
   /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
   routed: boolean;
+  /** On a LAN: its VMs may connect to the nodes, storage servers and fence devices. With a global IPv6 subnet: VMs without a firewall accept connections from outside the cluster. */
+  unfiltered: boolean;
   /** Up to three DNS servers. On a LAN the VMs query them directly; otherwise the nodes forward to them. */
   dns: string[];
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
@@ -745,6 +747,8 @@ export interface SetNetworkRequest__Output {
   gateway: string;
   /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
   routed: boolean;
+  /** On a LAN: its VMs may connect to the nodes, storage servers and fence devices. With a global IPv6 subnet: VMs without a firewall accept connections from outside the cluster. */
+  unfiltered: boolean;
   /** Up to three DNS servers. On a LAN the VMs query them directly; otherwise the nodes forward to them. */
   dns: string[];
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
