@@ -106,10 +106,11 @@ export function createStoreProbe({ nodeId, store, stores, clock }: ProbeDeps): C
         await stores.reportFailure(storeId, unavailable("backup-absent", `backup ${lost.id} is no longer in the store`));
 
       // Otherwise the next scan would wait for the end of the leader's backoff, or for the next day.
-      const { failures = {} } = view.backupStores.get(storeId) ?? {};
+      const { failures = {} } = store.view().backupStores.get(storeId) ?? {};
       const hasReturned = expected.some(({ id, missing }) => missing === true && listed?.has(id) === true);
       const hasNews = listed !== null && noteUnknown(view, history, listed);
-      if (failures["scan-backups"] === undefined ? hasReturned || hasNews : hasFailed)
+      const isInDoubt = failures.read !== undefined && !view.tasksByObject.has(storeId);
+      if (failures["scan-backups"] === undefined ? isInDoubt || hasReturned || hasNews : hasFailed)
         await store.propose({ type: "backup-store.maintain", storeId, action: "scan-backups" }, { actor: `node:${nodeId}` });
     },
   };

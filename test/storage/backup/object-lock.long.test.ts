@@ -64,6 +64,17 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
 
   await t.rejects(open(t, "plain", DAY_MS, server.location.bucket), { name: "RoostError", hint: /created with object lock/ });
 
+  await t.test("a store that was copied with other tools has the dates of its locks, but not the locks", async (t) => {
+    const original = await open(t, "original", DAY_MS);
+    const manifest = await backUp(original, "b1", disk);
+    for (const { key } of await listVersions("original")) {
+      const found = await send("GET", `/${key}`);
+      if (found.ok) await send("PUT", `/${key.replace("original", "copied")}`, { body: await found.arrayBuffer() });
+    }
+    const copied = await open(t, "copied", DAY_MS);
+    t.same([await original.listUnlocked([manifest]), await copied.listUnlocked((await copied.list()).backups)], [[], ["b1"]]);
+  });
+
   await t.test("backups outlast deleted versions, forged objects and delete markers", { timeout: 120_000 }, async (t) => {
     const first = await backUp(await open(t, "attacked", SHORT_LOCK_MS), "b1", disk);
     const store = await open(t, "attacked", DAY_MS);
