@@ -35,10 +35,7 @@ export function describeHolder(view: View, volume: Volume): { subject: string; g
     return { subject: `a disk of deleted VM ${trashed.definition.name}`, giveUp: `run \`roost trash delete ${trashed.id}\`` };
   const snapshot = view.snapshots.get(findOwnerId(volume, "snapshot") ?? "");
   if (snapshot !== undefined) {
-    const command =
-      snapshot.inTrash === true
-        ? `trash delete ${snapshot.source.id}`
-        : `${snapshot.kind === "template" ? "template" : "snapshot"} delete ${snapshot.id}`;
+    const command = `${snapshot.kind === "template" ? "template" : "snapshot"} delete ${snapshot.id}`;
     return { subject: `a disk of ${describeSnapshot(snapshot)}`, giveUp: `run \`roost ${command}\`` };
   }
   const sleeper = view.vms.get(findOwnerId(volume, "memory") ?? "")?.definition.name;
