@@ -15,6 +15,7 @@ import { type Finding, toScope, findingSubject } from "./finding.ts";
 import type { Problem } from "./alert.ts";
 import { listUnchecked, MAX_UNCHECKED_MS } from "../backup/scrub.ts";
 import { formatBackupCommand } from "../backup/evidence.ts";
+import { listSuggestions } from "../../base/text/suggestions.ts";
 
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
@@ -283,7 +284,11 @@ function storeFindings(view: View): Finding[] {
     const what = listStoreProblems(view, store).join("; ");
     const failures = listStoreFailures(store);
     const retries = new Set(failures.length === 0 ? [RETRY_COMMANDS.read] : failures.map(({ action }) => RETRY_COMMANDS[action]));
-    const causes = new Set(failures.map(({ hint }) => formatText(hint)).filter((hint) => hint !== ""));
+    // A failure keeps its hint after the backups that it missed have come back.
+    const isOutdated = (hint: string): boolean =>
+      listSuggestions(hint).some(({ options }) => "missing" in options) &&
+      !listStoredBackups(view, store.id).some(({ missing }) => missing);
+    const causes = new Set(failures.map(({ hint }) => formatText(hint)).filter((hint) => hint !== "" && !isOutdated(hint)));
     const cause = [...causes].join("; ") || "make sure that every node can reach the store";
     const todo = `${cause}; then run ${[...retries].map((retry) => `\`roost backup ${retry} ${store.name}\``).join(" and ")}`;
     return what === ""
