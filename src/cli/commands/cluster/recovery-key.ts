@@ -25,7 +25,7 @@ export function addRecoveryKeyCommands(cluster: RoostCommand, io: Io): void {
       const answer = await session.call("ClusterService", "CreateRecoveryKey", { currentKey });
       if (session.isStructured) return session.print(answer);
       io.err("Store this key on paper or in a password manager, not on the cluster's hosts.\n");
-      io.err("Then run `roost cluster recovery-key confirm`, and create a new state backup.\n");
+      io.err("Then run `roost cluster recovery-key confirm`. Earlier state backups do not open with this key.\n");
       io.out(`${answer.recoveryKey}\n`);
     }, VOTERS_ONLY);
   recoveryKey
