@@ -43,14 +43,16 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   const getBackup = async (): Promise<Backup__Output> => (await cluster.json<Backup__Output[]>(["backup", "list", "web"]))[0]!;
   const { id: backupId } = await getBackup();
 
+  const findDisk = async (name: string): Promise<string> => {
+    const volumes = await cluster.json<{ file: string; vmId: string; id: string }[]>(["volume", "list"]);
+    const volumeId = (await cluster.vm(name)).definition?.disks[0]?.volumeId;
+    return join(lab.sharedDir, volumes.find((volume) => volume.id === volumeId)!.file);
+  };
   /** The second MiB of a VM's disk. */
   const readData = async (name: string): Promise<Buffer> => {
     const { id } = await cluster.vm(name);
-    const volumes = await cluster.json<{ file: string; vmId: string; id: string }[]>(["volume", "list"]);
-    const volumeId = (await cluster.vm(name)).definition?.disks[0]?.volumeId;
-    const { file } = volumes.find((volume) => volume.id === volumeId)!;
     const copy = join(lab.base, `${id}.raw`);
-    execFileSync("qemu-img", ["convert", "-U", "-O", "raw", join(lab.sharedDir, file), copy]);
+    execFileSync("qemu-img", ["convert", "-U", "-O", "raw", await findDisk(name), copy]);
     return execFileSync("dd", [`if=${copy}`, "bs=1M", "skip=1", "count=1", "status=none"], { maxBuffer: 2 * MIB });
   };
   const chunks = (await readdir(join(store, "chunks"), { recursive: true })).map((name) => join(store, "chunks", name));
@@ -59,6 +61,8 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   const aside = join(lab.base, "chunk");
 
   await run("vm stop web --force --wait");
+  // Otherwise roost would repair the backup from the VM.
+  execFileSync("qemu-io", ["-f", "raw", "-c", "write -P 1 1M 1M", await findDisk("web")]);
 
   await t.test("a live restore that fails keeps the guest's writes", async (t) => {
     await rename(chunk, aside);
@@ -76,12 +80,12 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
     await node.kill("agent");
     await node.startAgent();
     await waitForAgent(node);
+    t.equal((await getBackup()).state, "damaged", "the restore has marked it");
     await rename(aside, chunk);
     await run("restore slow --resume --wait");
     t.ok((await readData("slow")).equals(data), "a restarted agent finishes it");
     t.equal(cluster.qemu((await cluster.vm("slow")).id).pid, pid);
     await run("vm delete slow --now --yes --wait");
-    t.equal((await getBackup()).state, "damaged", "the restore has marked it");
     await run(`backup verify ${backupId} --wait`);
   });
 
