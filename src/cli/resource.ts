@@ -13,7 +13,7 @@ import {
   type ResourceKind,
   type ResourceMessage,
 } from "../model/resource.ts";
-import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
+import { listFields, type NamedField, parseField, type Values, withOpposites } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
 import { describeHits } from "./commands/network/firewall.ts";
 import { FieldOption } from "./flag-names.ts";
@@ -129,8 +129,7 @@ function addOptions(command: RoostCommand, field: NamedField): void {
   const help = capitalize(field.help);
   const add = (flags: string, description: string): RoostCommand => command.addOption(new FieldOption(name, flags, description));
   if (secret === true) add(`${flag} <file>`, `${help} (read from a file; - for standard input)`);
-  else if (type === "boolean")
-    add(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial === undefined || initial === "false"));
+  else if (type === "boolean") add(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial !== "true"));
   else add(`${flag} <${PLACEHOLDERS[type]}>`, [help, choices && `: ${choices.join(", ")}`, initial && ` (default: ${initial})`].join(""));
 }
 
@@ -155,7 +154,7 @@ async function readOptions(session: Session, kind: ResourceKind, options: Values
     const words = field.secret === true ? [(await readInput(session, String(given))).text] : [given].flat().map(String);
     values[field.name] = parseField(field, words, longFlag(field));
   }
-  return values;
+  return withOpposites(listFields(kind), values);
 }
 
 function listColumns(io: Io, kind: ResourceKind): Column<ResourceMessage>[] {

@@ -44,6 +44,8 @@ export interface Field {
   required?: true;
   /** The field without which this one has no effect. A form shows it only once that is filled in. */
   requires?: string;
+  /** The API cannot tell false from unset, so a flag or manifest that says false sets this other field. */
+  opposite?: string;
   /** It can be set only when the resource is created. */
   immutable?: true;
   /** Write only: the API never returns it, and the CLI reads it from a file. */
@@ -149,7 +151,14 @@ export function readManifest(kind: HasFields, document: unknown): { input: Value
   const forms = { name: shape.text, ...Object.fromEntries(fields.map(({ key, type }) => [key, CODECS[type]])) };
   const read = shape.readObject(document, forms, "", violations) ?? {};
   const values = fields.flatMap(({ name, key }) => (key in read ? [[name, read[key]] as const] : []));
-  return { input: { name: read["name"] ?? "", ...Object.fromEntries(values) }, violations };
+  return { input: { name: read["name"] ?? "", ...withOpposites(fields, Object.fromEntries(values)) }, violations };
+}
+
+export function withOpposites(fields: readonly NamedField[], values: Values): Values {
+  const implied = fields.flatMap(({ name, opposite }) =>
+    opposite !== undefined && values[name] === false ? [[opposite, true] as const] : [],
+  );
+  return { ...Object.fromEntries(implied), ...values };
 }
 
 /** The inverse of `readManifest`. Empty fields and secrets are left out. */

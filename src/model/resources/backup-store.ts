@@ -84,9 +84,10 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       type: "boolean",
       label: "Encrypt",
       help: "encrypt the backups with a new key, which you must save (default: encrypt on NFS and S3 if the recovery key is confirmed)",
-      default: "",
+      opposite: "plaintext",
       immutable: true,
     },
+    plaintext: { type: "boolean", label: "Not encrypted", help: "do not encrypt the backups; the same as --no-encrypt", immutable: true },
     key: {
       type: "text",
       label: "Encryption key",
@@ -105,7 +106,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
     Encryption: {
       "On NFS and S3, with the recovery key": {},
       "With a new key that you save": { sets: { encrypt: "true" } },
-      None: { sets: { encrypt: "false" } },
+      None: { sets: { plaintext: "true" } },
     },
   },
   columns: [
@@ -141,12 +142,13 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
   toSpec(input, { before, newId, unfilteredView: { cluster } }) {
     const given = input.key.trim();
     if (given !== "" && given.length < MIN_KEY_LENGTH) throw invalid("key", `expected at least ${MIN_KEY_LENGTH} characters`);
+    if (before === undefined && input.plaintext && input.encrypt) throw invalid("plaintext", "cannot be combined with encryption");
     const address = readAddress(input);
     // Only a key that is known to be saved may stand between the operator and their backups.
-    const isDefault = input.encrypt === undefined && isRemoteAddress(address) && cluster !== null && isRecoveryKeyConfirmed(cluster);
-    const choice = given !== "" ? undefined : isDefault ? "default" : input.encrypt === false ? "none" : undefined;
+    const isDefault = !input.encrypt && !input.plaintext && isRemoteAddress(address) && cluster !== null && isRecoveryKeyConfirmed(cluster);
+    const choice = given !== "" ? undefined : isDefault ? "default" : input.plaintext ? "none" : undefined;
     const encryptionChoice = before === undefined ? choice : before.encryptionChoice;
-    const isGenerated = input.encrypt === true || encryptionChoice === "default";
+    const isGenerated = input.encrypt || encryptionChoice === "default";
     // Two random UUIDs have 244 random bits.
     const key = given || before?.secrets.key || (isGenerated ? `roost-backup-key-${(newId() + newId()).replaceAll("-", "")}` : "");
     const secretAccessKey = input.secretAccessKey.trim() || before?.secrets.secretAccessKey;
@@ -156,8 +158,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       address,
       ...(encryptionChoice !== undefined && { encryptionChoice }),
       secrets: { ...(key !== "" && { key }), ...(secretAccessKey !== undefined && { secretAccessKey }) },
-      ...(given === "" &&
-        (before === undefined ? input.encrypt === true : before.keyUnconfirmed === true) && { keyUnconfirmed: true as const }),
+      ...(given === "" && (before === undefined ? input.encrypt : before.keyUnconfirmed === true) && { keyUnconfirmed: true as const }),
       vdcs: [...new Set(input.vdcs)].toSorted(),
       markerId: before?.markerId ?? "",
     };
@@ -186,6 +187,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       lockMs: getLockMs(store),
       secretAccessKey: "",
       encrypt: secrets.key !== undefined,
+      plaintext: secrets.key === undefined,
       key: "",
       keyUnconfirmed: store.keyUnconfirmed === true,
       vdcs,

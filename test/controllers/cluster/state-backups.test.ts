@@ -18,6 +18,8 @@ import type { OpenBackupStore } from "../../../src/storage/backup/contract.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
 import { catchError, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
+import { readManifest } from "../../../src/model/resource-fields.ts";
+import { BACKUP_STORE } from "../../../src/model/resources/backup-store.ts";
 
 const MINUTE_MS = 60_000;
 
@@ -183,7 +185,9 @@ t.test("a new bucket is encrypted by default only if a confirmed recovery key op
   t.match(await addBucket("early"), { backupStore: { encrypt: false }, warnings: [/not encrypted/] });
   await root.call("ClusterService", "ConfirmRecoveryKey", { recoveryKey: key }, LIMITS);
   t.match(await addBucket("sealed"), { backupStore: { encrypt: true, key: /^$/, keyUnconfirmed: false } });
-  t.match(await addBucket("plain", { encrypt: false }), { backupStore: { encrypt: false } });
+  t.match(await addBucket("plain", readManifest(BACKUP_STORE, { name: "plain", encrypt: false }).input), {
+    backupStore: { encrypt: false },
+  });
   t.same(
     exposureHints(store.state).map(({ subject }) => subject),
     ["backup store early"],

@@ -75,7 +75,7 @@ export function unpackSample(format: number, kind: SampleKind): UnpackedSample {
 }
 
 /** The lines for fields that a recorded format did not have, with their defaults. */
-const NEW_DEFAULTS = ["allow-volatile-reservations: false", "unfiltered: false"];
+const NEW_DEFAULTS = ["allow-volatile-reservations: false", "unfiltered: false", "plaintext: false", "plaintext: true"];
 
 /** Makes the manifests of two versions comparable. */
 export function omitNewDefaults(manifest: string): string {

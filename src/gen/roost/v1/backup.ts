@@ -111,9 +111,10 @@ export interface BackupStore__Output {
   accessKeyId: string;
   /** Stored encrypted, and always empty in responses. */
   secretAccessKey: string;
-  /** Whether the backups are encrypted. If it is true without `key` when the store is created, a key is generated, which the caller must save. If it is absent, a new store on NFS or S3 is encrypted, provided that the cluster's recovery key is confirmed. That key then opens it. */
-  encrypt?: boolean | undefined;
-  _encrypt?: "encrypt" | undefined;
+  /** Whether the backups are encrypted. If it is true without `key` when the store is created, a key is generated, which the caller must save. */
+  encrypt: boolean;
+  /** The opposite of `encrypt`. With neither, a new store on NFS or S3 is encrypted if the cluster's recovery key is confirmed, which then opens it. */
+  plaintext: boolean;
   /** The encryption key. Only the response to the request that generated it contains it. Another cluster needs it, or in its place the recovery key of the cluster that wrote the backups. An update with the same key confirms it. */
   key: string;
   /** The vdcs whose own operators can create and delete backups here. Cluster-wide operators always can. */
