@@ -146,7 +146,7 @@ export function failedFindings(view: View): Finding[] {
     const { name } = vm.definition;
     // No other finding reports that such a file is missing, and no backup has it.
     const removals = vm.definition.disks
-      .filter((disk, i) => isOmittedDisk(disk) || (disk.clone === false && formatText(vm.reason).includes(`disks[${i}].source`)))
+      .filter((disk) => isOmittedDisk(disk) || (disk.clone === false && disk.readonly))
       .map(({ source, target }) => `; if ${source} is permanently lost, first run \`roost vm set ${name} --remove-disk ${target}\``);
     const todo = `see the attempts with \`roost vm tasks ${name}\`; fix the cause, then run \`roost vm start ${name}\`${removals.join("")}`;
     return [
