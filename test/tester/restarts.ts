@@ -54,7 +54,9 @@ function watchBookings(view: View, fail: Fail): Watcher {
         const isOwed = hasRun && isDueToReturn(view, vm);
         if (vm.claim === null && vm.booking !== undefined && !isDueToReturn(view, vm))
           fail(`restart: ${vm.definition.name} is ${vm.state}, and keeps its booking`);
-        if (nodeId !== undefined) lastNodeIds.set(vm.id, nodeId);
+        // After a user's stop, a start is a new one, even if a restore makes both in one command.
+        if (vm.booking === undefined && !isDueToReturn(view, vm)) lastNodeIds.delete(vm.id);
+        else if (nodeId !== undefined) lastNodeIds.set(vm.id, nodeId);
         else if (isOwed && last !== undefined && last.state !== "removed" && last.state !== "fenced")
           fail(`restart: ${vm.definition.name} has lost its place`);
         else lastNodeIds.delete(vm.id);

@@ -109,7 +109,7 @@ export function capacityProblems(view: View): Problem[] {
       where: "cluster",
       subject: "failover capacity",
       what,
-      do: "add a node, stop some VMs, or lower `ha.tolerate`; `roost ha show` has the details",
+      do: `add a node, stop some VMs, or ${goal.nodes > 0 ? `run \`roost settings set ha.tolerate ${goal.nodes - 1}\`` : "turn off the tolerance of a zone's failure"}; \`roost ha show\` has the details`,
     },
   ];
 }
@@ -172,7 +172,7 @@ function describeShortage(view: View, stuck: readonly Stuck[]): ScopedProblem[] 
       severity: isReserved ? "error" : "warning",
       subject: "failover capacity",
       ...describeStuck(stuck),
-      do: `add a node, or stop or shrink some VMs${reserve}; \`roost ha show\` has the details`,
+      do: `add a node, or stop or shrink some VMs${reserve}; or accept the risk with \`roost vm set ${stuck[0]?.vm.definition.name} --ha off\`; \`roost ha show\` has the details`,
     },
   ];
 }

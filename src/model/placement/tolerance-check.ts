@@ -172,7 +172,7 @@ function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; 
     const facts = constraintKey(view, unpinned);
     let found = known.get(facts);
     if (found === undefined) {
-      const allows = (node: Node): boolean => node.state === "ready" && fixed.every((link) => link.check(context, unpinned, node) === null);
+      const allows = (node: Node): boolean => fixed.every((link) => link.check(context, unpinned, node) === null);
       const nodes = [...view.nodes.values()].filter(allows);
       known.set(facts, (found = { nodes, key: nodes.map(({ id }) => id).join(" ") }));
     }

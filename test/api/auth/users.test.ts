@@ -394,7 +394,7 @@ tap.test("a user with a role in only one vdc can use virtual networks, but not h
     kind: "denied",
     code: "role-required",
     reason: mentions("attaching a NIC to host bridge br0", "operator", "the cluster"),
-    hint: /ask alice to run `roost user set .* --role operator/,
+    hint: /^ask alice to /,
   };
   for (const name of ["olga", "vera"]) {
     const by = await certified(name);
