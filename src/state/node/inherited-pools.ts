@@ -4,6 +4,7 @@
  * Only what has not been replaced meanwhile comes back. A VM that has failed over or was restored has another home and other files, so its old files
  * get no rows here, and `roost doctor` offers them as volumes.
  */
+import { isOfPresentVdc } from "../../model/access/vdc-identity.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { listLocalPoolNames } from "../../model/health/removed-nodes.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -100,7 +101,7 @@ export function returnInheritedPools(tx: Transaction, heirId: string): void {
     pool.heirId === heirId && pool.isReturned !== true && hasPool(tx.requireNode(heirId), pool.poolId);
   for (const remains of tx.rows("nodeRemains", ({ pools }) => pools.some(isDue))) {
     const due = remains.pools.filter((pool) => isDue(pool) && tx.get("pools", pool.poolId) !== undefined);
-    const isInSameVdc = (vdc: string): boolean => (tx.get("vdcs", vdc)?.id ?? "") === remains.vdcIds[vdc];
+    const isInSameVdc = (vdc: string): boolean => isOfPresentVdc(tx.state, { vdc, vdcId: remains.vdcIds[vdc] ?? "" });
     const files = due.flatMap(({ volumes }) => volumes).filter(({ row }) => isInSameVdc(row.vdc));
     const pools = remains.pools.map((pool): RemainingPool => (isDue(pool) ? { ...pool, volumes: [], isReturned: true } : pool));
     const leftInTrash = restoreTrash(

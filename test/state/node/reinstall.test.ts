@@ -6,6 +6,7 @@ import type { ForeignStorage } from "../../../src/model/node/node.ts";
 import { NODE_REFERENCES } from "../../../scripts/tidy/node-references.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
 import { run } from "../volume/copy-steps.ts";
+import { setQuota } from "../../support/cluster/commands.ts";
 import { diagnose } from "../../support/cluster/diagnose.ts";
 
 const OLD = "n3";
@@ -195,4 +196,14 @@ t.test("two hosts that are reinstalled together both return to their policy", as
   log.join("new2", { name: "n2" });
   log.join(NEW, { name: OLD });
   t.match(log.state.policies.get("p")?.target, { nodeIds: ["new2", NEW] });
+});
+
+t.test("the default vdc is the same one after its first change", async (t) => {
+  const log = setUp();
+  const before = listContents(log);
+  remove(log);
+  log.ok(setQuota("default", { vms: 10 }));
+  log.join(NEW, { name: OLD });
+  takeOver(log, NEW, OLD_DISK);
+  t.same(listContents(log), before);
 });
