@@ -234,15 +234,28 @@ function deriveLabels(inherited: VmDefinition["labels"], derivation: Derivation)
 
 function deriveDisks(disks: DiskDefinition[], derivation: Derivation): DiskDefinition[] {
   return disks.map((disk) => {
+    const present = findSameDisk(getPresent(derivation)?.disks ?? [], disk);
+    const derived = derivePart(isOwnDisk(disk) ? OWN_DISK : DISK_IN_PLACE, disk, present, derivation);
+    if (present === undefined || (present.bus === disk.bus && present.device === disk.device)) return derived;
     // The limits of a disk on another bus may not be valid for this one.
-    const alike = getPresent(derivation)?.disks.filter(
-      (one) => one.bus === disk.bus && one.device === disk.device && isOwnDisk(one) === isOwnDisk(disk),
-    );
-    const present =
-      alike?.find(({ volumeId }) => volumeId !== undefined && volumeId === disk.volumeId) ??
-      alike?.find(({ target, volumeId }) => target === disk.target && (volumeId === undefined || disk.volumeId === undefined));
-    return derivePart(isOwnDisk(disk) ? OWN_DISK : DISK_IN_PLACE, disk, present, derivation);
+    const { limits: _, ...unlimited } = derived;
+    return disk.limits === undefined ? unlimited : { ...unlimited, limits: disk.limits };
   });
+}
+
+/** A disk is known by its data, because another one may have its target by now. A CD-ROM drive stays the same with any medium. */
+function findSameDisk(today: readonly DiskDefinition[], disk: DiskDefinition): DiskDefinition | undefined {
+  const alike = today.filter((one) => isOwnDisk(one) === isOwnDisk(disk));
+  const atTarget = alike.find(({ target }) => target === disk.target);
+  if (isOwnDisk(disk)) {
+    if (disk.volumeId === undefined) return atTarget;
+    return alike.find(({ volumeId }) => volumeId === disk.volumeId) ?? (atTarget?.volumeId === undefined ? atTarget : undefined);
+  }
+  if (disk.device === "cdrom") return atTarget?.device === "cdrom" ? atTarget : undefined;
+  // A host block device has no ID, and a backup from another cluster has other IDs.
+  return (
+    alike.find(({ sourceId }) => sourceId !== undefined && sourceId === disk.sourceId) ?? alike.find(({ source }) => source === disk.source)
+  );
 }
 
 function deriveNics(nics: NicDefinition[], derivation: Derivation): NicDefinition[] {
