@@ -4,6 +4,7 @@ import type { View } from "../../model/view.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { expectDisk } from "../../model/volume/expected-file.ts";
+import { isHostDisk, isStableDevicePath } from "../../model/volume/host-disk.ts";
 import { findInPlaceFile, isOmittedDisk } from "../../model/volume/own-disk.ts";
 import { findVmNodeId } from "../../model/volume/sources.ts";
 import type { StoragePool } from "../../storage/pool.ts";
@@ -42,11 +43,14 @@ async function chooseScratchPool({ vm, pools }: CaptureContext): Promise<Storage
 
 /** A capture sees only the writes of its own VM, so those of another would mix two instants. */
 export function checkSoleWriter(view: View, vm: Vm, disks: readonly DiskDefinition[]): RoostError | null {
-  for (const { target, sourceId, source } of disks.filter(({ shareable }) => shareable === true)) {
-    const isLocal = isLocalPool(view, source?.split("/")[0] ?? "");
+  for (const disk of disks.filter(({ shareable }) => shareable === true)) {
+    const { target, source } = disk;
+    // Several hosts can reach one LUN, and then have the same stable path for it.
+    const isLocal = isHostDisk(disk) ? !isStableDevicePath(source!) : isLocalPool(view, findInPlaceFile(disk)?.pool ?? "");
+    const isSameData = (one: DiskDefinition): boolean => (one.sourceId ?? one.source) === (disk.sourceId ?? source);
     const writes = (other: Vm): boolean =>
       (!isLocal || findVmNodeId(other) === findVmNodeId(vm)) &&
-      listDefinitions(other).some((one) => one.disks.some((disk) => isOmittedDisk(disk) && disk.sourceId === sourceId));
+      listDefinitions(other).some((one) => one.disks.filter(isOmittedDisk).some(isSameData));
     if (![...view.vms.values()].some((other) => other.id !== vm.id && other.claim !== null && writes(other))) continue;
     const { name } = vm.definition;
     const hint = `stop the other VMs during the backup, or leave the disk out with \`roost vm set ${name} --set-disk ${target},backup=false\``;
