@@ -109,9 +109,10 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
   await t.test("chunks are shared, and any backup can be deleted", async (t) => {
     const { dir, store, listKeys } = await setUp(t);
     const data = Buffer.concat([createPattern("a"), Buffer.alloc(MIB), createPattern("a"), createPattern("tail", 1_000)]);
-    const disks = [await serveBuffer(t, dir, data), await serveBuffer(t, dir, Buffer.alloc(MIB), "vdb")];
+    const disks = [await serveBuffer(t, dir, data), { ...(await serveBuffer(t, dir, Buffer.alloc(MIB), "vdb")), standaloneName: "data" }];
     const first = await backUp(store, "b0", ...disks);
     t.same(first, await store.read("b0"));
+    t.equal(first.disks[1]?.standaloneName, "data");
     t.same(first.disks[0], { target: "vda", volumeId: "volume-vda", sizeBytes: 3 * MIB + 1_000 });
     t.equal((await listKeys("chunks/")).length, 4, "a, tail, a page and a root");
     t.match(await backUp(store, "same", ...disks), { readBytes: 2 * MIB + 1_000, addedBytes: 0 });

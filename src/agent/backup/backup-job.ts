@@ -18,6 +18,9 @@ import type { BackupManifest, BackupStore, DiskToStore, PendingBackup, StoreCall
 import type { CapturedDisk } from "../capture/contract.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
+import { describeStandalone } from "../../model/snapshot/snapshot.ts";
+import type { View } from "../../model/view.ts";
+import { findAttachedVolume } from "../../model/volume/volume.ts";
 import { describeLeftOutDisks, getBackupVolumeId } from "../../model/backup/contents.ts";
 import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
@@ -93,7 +96,7 @@ async function writeBackup(
       // Its disks may have been removed while the backup was queued. A backup of nothing would look like protection.
       if (capture.disks.every(({ disk }) => isNvram(disk)))
         throw precondition("no-disks", `VM ${vm.definition.name} no longer has a disk to back up`);
-      const disks = capture.disks.map((disk) => toDiskToStore(vm.id, disk, base));
+      const disks = capture.disks.map((disk) => toDiskToStore(view(), vm.id, disk, base));
       // A backup depends on nothing in the cluster.
       const standalone = expandUserData(view(), capture.config);
       const call: StoreCall = {
@@ -140,6 +143,7 @@ async function findBase({ view, task, log }: JobContext, store: BackupStore, sto
 }
 
 function toDiskToStore(
+  view: View,
   vmId: string,
   { disk, location, sizeBytes, changedContext, changedRanges, dataRanges }: CapturedDisk,
   base: BackupManifest | null,
@@ -150,5 +154,7 @@ function toDiskToStore(
   const isSameVolume = base?.disks.some((one) => one.target === target && one.volumeId === volumeId) === true;
   const changes = changedRanges === undefined ? (changedContext === null ? null : { changedContext }) : { changedRanges };
   const isIncremental = base !== null && isSameVolume && changes !== null;
-  return { target, volumeId, sizeBytes, address: location, dataRanges, base: isIncremental ? { backupId: base.id, ...changes } : null };
+  const volume = findAttachedVolume(view, vmId, disk);
+  const stored = { target, volumeId, sizeBytes, ...(volume && describeStandalone(volume)) };
+  return { ...stored, address: location, dataRanges, base: isIncremental ? { backupId: base.id, ...changes } : null };
 }

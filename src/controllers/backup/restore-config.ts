@@ -30,7 +30,7 @@ import {
   type Vm,
   type VmDefinition,
 } from "../../model/vm/vm.ts";
-import type { BackupManifest } from "../../storage/backup/contract.ts";
+import type { BackupDisk, BackupManifest } from "../../storage/backup/contract.ts";
 import { isInVmPartition } from "../../model/access/grants.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
@@ -91,9 +91,14 @@ export function adaptConfig(view: View, request: ConfigRequest): { content: Rest
     ...(layout !== undefined && isValidLayout(layout) && hardware === manifest.config.hardware && { layout }),
   };
   const kept = adapter.keptDisks.map(({ target }) => target);
-  const disks = machine.disks.filter((disk) => !adapter.isKept(disk)).map((disk) => pick(disk, ["target", "volumeId", "sizeBytes"]));
+  const disks = machine.disks.filter((disk) => !adapter.isKept(disk)).map((disk) => toRestoredDisk(manifest, disk));
   const warnings = [...adapter.warnings, ...(request.isDiskList === true ? [] : [...machine.warnings, ...repairs])];
   return { content: { config, disks, ...(kept.length > 0 && { kept }) }, warnings };
+}
+
+function toRestoredDisk({ config }: BackupManifest, stored: BackupDisk): RestoredContent["disks"][number] {
+  const wasInPlace = config.definition.disks.some((disk) => disk.target === stored.target && !isOwnDisk(disk));
+  return { ...pick(stored, ["target", "volumeId", "sizeBytes", "standaloneName"]), ...(wasInPlace && { wasInPlace }) };
 }
 
 /** Applies the rules of `vm create`, which are written for a definition as it arrives over the API. */

@@ -74,7 +74,8 @@ export const RESTORE_COMMANDS = {
   "restore.start": command({
     backupId: text,
     config: vmConfigSchema,
-    disks: list(object({ target: text, volumeId: text, sizeBytes: wholeNumber })),
+    /** As in `SourceDisk`. */
+    disks: list(object({ target: text, volumeId: text, sizeBytes: wholeNumber, standaloneName: optional(text), wasInPlace: optional(flag) })),
     /** The disks of an existing VM that stay as they are, because backups leave them out. */
     kept: optional(list(text)),
     into: restoreTargetSchema,

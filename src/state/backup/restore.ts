@@ -101,7 +101,7 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
   return { ids: [vmId, backupId], taskIds: [task.id] };
 }
 
-function toCopySource({ backupId, config, disks, kept, live }: Command<"restore.start">, vdc: string): CopySource {
+function toCopySource({ backupId, config, disks, kept, into, live }: Command<"restore.start">, vdc: string): CopySource {
   const defined = [...config.definition.disks, ...listNvramDisks(config.definition)];
   return {
     origin: { kind: "backup", backupId, ...(live && { live }) },
@@ -109,9 +109,11 @@ function toCopySource({ backupId, config, disks, kept, live }: Command<"restore.
     vdc,
     config,
     kept,
-    disks: disks.flatMap(({ target, volumeId, sizeBytes }) => {
-      const disk = defined.find((one) => one.target === target);
-      return disk === undefined ? [] : { target, from: target, volumeId, sizeBytes, pool: disk.pool, format: disk.format };
+    disks: disks.flatMap(({ standaloneName, ...stored }) => {
+      const disk = defined.find(({ target }) => target === stored.target);
+      if (disk === undefined) return [];
+      // Nothing may outlive the temporary VM of a test.
+      return { ...stored, from: stored.target, pool: disk.pool, format: disk.format, ...(into.kind !== "test" && { standaloneName }) };
     }),
     nodeId: null,
   };

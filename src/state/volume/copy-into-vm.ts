@@ -60,7 +60,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   if (before !== null && vdc !== source.vdc)
     throw precondition("wrong-vdc", `${formatText(source.label)} is in vdc ${source.vdc}, but the VM is in vdc ${vdc}`);
   const chosen = selectDisks(source.disks, targets, formatText(source.label));
-  const available = targets === undefined || before === null ? chosen : withPresentTargets(before, chosen);
+  const available = targets === undefined || before === null ? chosen : withPresentTargets(tx, before, source, chosen);
   const config = targets === undefined ? source.config : null;
   const copies: DiskCopy[] = [];
   const wanted =
@@ -132,10 +132,22 @@ export function withDisks(definition: VmDefinition, disks: DiskDefinition[]): Vm
 }
 
 /** A disk is known by its volume, whatever the VM calls it today. */
-function withPresentTargets({ definition }: Vm, disks: readonly SourceDisk[]): SourceDisk[] {
-  const renamed = disks.map((disk) => ({ ...disk, target: findDisk(definition, disk.volumeId)?.target ?? disk.target }));
+function withPresentTargets(tx: Transaction, vm: Vm, source: CopySource, disks: readonly SourceDisk[]): SourceDisk[] {
+  const { definition } = vm;
+  const renamed = disks.map((disk) => ({ ...disk, target: findPresentDisk(tx, vm, source, disk)?.target ?? disk.target }));
   if (new Set(renamed.map(({ target }) => target)).size === renamed.length) return renamed;
   throw invalid("disks", `two of them would be the same disk of VM ${definition.name}`, "restore them one by one, or restore the whole VM");
+}
+
+/** The VM's own disk that continues `from`. For a file that was used in place, that is the one which has taken it over. */
+function findPresentDisk(tx: Transaction, { id, definition }: Vm, source: CopySource, from: SourceDisk): DiskDefinition | undefined {
+  if (from.wasInPlace !== true) return findDisk(definition, from.volumeId);
+  if (definition.disks.some((disk) => isOmittedDisk(disk) && disk.sourceId === from.volumeId)) return undefined;
+  const successors = definition.disks.filter((disk) => {
+    const volume = findAttachedVolume(tx.state, id, disk);
+    return volume?.sourceId === from.volumeId && source.disks.every(({ volumeId }) => volumeId !== volume.id);
+  });
+  return successors.find(({ target }) => target === from.target) ?? successors[0];
 }
 
 function findDisk(definition: VmDefinition | undefined, volumeId: string | undefined): DiskDefinition | undefined {
@@ -191,42 +203,50 @@ function planUncopiedDisk(tx: Transaction, { request: { vmId, source }, before }
   throw precondition("disk-not-in-source", `${formatText(source.label)} does not contain disk ${disk.target}`, hint);
 }
 
+/** `replaces` is as in `DiskCopy`, and `fields` are for a new volume. `pool` is where the VM has that disk today. */
+interface VolumeChoice {
+  replaces?: string;
+  fields?: Partial<Volume>;
+  pool?: string;
+}
+
 /**
  * Which volume gets the data of `from`: the one that it was copied from, if the VM has that or was the last to have it. Otherwise a standalone
  * volume is followed by a new one, so that the guest's next writes outlive the VM too, and any other by the VM's own disk in its place.
  */
-function chooseVolume(tx: Transaction, plan: Plan, from: SourceDisk): { replaces?: string; fields?: Partial<Volume>; pool?: string } {
+function chooseVolume(tx: Transaction, plan: Plan, from: SourceDisk): VolumeChoice {
   const { before, vdc, available, request } = plan;
-  if (before === null) return {};
-  const original = tx.get("volumes", from.volumeId);
+  const isRestore = request.source.origin.kind === "backup";
+  if (before === null) return isRestore && from.standaloneName !== undefined ? { fields: planStandalone(tx, plan, from) } : {};
+  const present = findPresentDisk(tx, before, request.source, from);
+  const attached = present && findAttachedVolume(tx.state, before.id, present);
+  if (attached !== undefined) return { replaces: attached.id, pool: attached.pool };
+  // A file that was used in place may be a standalone volume by now, but it is still the user's original.
+  const original = from.wasInPlace === true ? undefined : tx.get("volumes", from.volumeId);
   const isStandalone = original?.role.kind === "standalone" && original.vdc === vdc;
-  const isFree = isStandalone && original.lastVmId === before.id && findReattachable(tx, before, from) !== undefined;
-  if (original !== undefined && (isFree || findDisk(before.definition, original.id) !== undefined))
+  if (isStandalone && original.lastVmId === before.id && findReattachable(tx, before, from) !== undefined)
     return { replaces: original.id, pool: original.pool };
   const disk = before.definition.disks.find(({ target }) => target === from.target);
   const old = disk && findAttachedVolume(tx.state, before.id, disk);
-  // As after a take-over, a rollback to an earlier snapshot must not go back to the file.
-  if (disk?.sourceId === from.volumeId && isOmittedDisk(disk)) return { fields: { sourceId: from.volumeId } };
   const place = old && { pool: old.pool };
-  // A backup does not say what kind of volume it was.
-  const name = request.source.origin.kind === "backup" && isStandalone ? (original.name ?? "") : from.standaloneName;
-  if (name !== undefined)
-    return {
-      ...place,
-      fields: { role: { kind: "standalone" }, name: chooseName(tx, vdc, name || `${before.definition.name}-${from.target}`) },
-    };
-  const isSpare = old?.role.kind === "disk" && available.every(({ volumeId }) => volumeId !== old.id);
-  return { ...place, ...(isSpare && { replaces: old.id }) };
+  // A backup of roost 0.1.0 does not say what kind of volume it was.
+  const standaloneName = isRestore && isStandalone ? (original.name ?? "") : from.standaloneName;
+  if (standaloneName !== undefined) return { ...place, fields: planStandalone(tx, plan, { ...from, standaloneName }) };
+  if (old?.role.kind === "disk" && available.every(({ volumeId }) => volumeId !== old.id)) return { ...place, replaces: old.id };
+  // As after a take-over, a rollback to an earlier snapshot must not go back to the file.
+  const isFile = from.wasInPlace === true && tx.find("volumes", "bySourceId", from.volumeId).length > 0;
+  return { ...place, ...(isFile && { fields: { sourceId: from.volumeId } }) };
 }
 
 /** Leaves room for a suffix. */
 const MAX_NAME_PREFIX = 48;
 
-function chooseName(tx: Transaction, vdc: string, wanted: string): string {
+function planStandalone(tx: Transaction, { request, before, vdc }: Plan, { standaloneName = "", target }: SourceDisk): Partial<Volume> {
+  // Anyone who can write to a store controls the names in its manifests.
+  const wanted = isValidName(standaloneName) ? standaloneName : `${(request.create ?? before!.definition).name}-${target}`;
   const prefix = wanted.slice(0, MAX_NAME_PREFIX);
-  return (
-    [wanted, `${prefix}-copy`].find((name) => isValidName(name) && !isNameTaken(tx, vdc, name)) ?? `${prefix}-copy-${tx.index % 100_000}`
-  );
+  const free = [wanted, `${prefix}-copy`].find((name) => isValidName(name) && !isNameTaken(tx, vdc, name));
+  return { role: { kind: "standalone" }, name: free ?? `${prefix}-copy-${tx.index % 100_000}` };
 }
 
 /** A volume that has since been deleted or put to another use must not prevent the undo. copy-result.ts attaches the others. */

@@ -43,6 +43,8 @@ export interface SourceDisk extends Pick<DiskDefinition, "target" | "pool" | "fo
   volumeId: string;
   /** As in `SnapshotDisk`. */
   standaloneName?: string | undefined;
+  /** The VM used this file or device in place. Its data never goes back there. */
+  wasInPlace?: boolean | undefined;
   policy?: StoragePolicy | undefined;
 }
 

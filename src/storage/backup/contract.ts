@@ -24,6 +24,8 @@ export interface BackupDisk {
   volumeId: string;
   /** A manifest records the size of the NBD export, which QEMU rounds up to a multiple of 512. */
   sizeBytes: number;
+  /** As in `SnapshotDisk`. */
+  standaloneName?: string;
 }
 
 export interface BackupManifest {

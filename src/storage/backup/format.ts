@@ -1,4 +1,5 @@
 /** Version 1 of the store's layout (docs/reference/backup-format.md). Everything that is read from a store is untrusted. */
+import { pick } from "../../base/pick.ts";
 import { damaged } from "../../base/errors.ts";
 import { list, nullable, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { parseJsonAs } from "../../base/text/json.ts";
@@ -69,7 +70,7 @@ export interface StoredManifest extends BackupManifest {
   disks: StoredDisk[];
 }
 
-const diskFields = { target: text, volumeId: text, sizeBytes: wholeNumber };
+const diskFields = { target: text, volumeId: text, sizeBytes: wholeNumber, standaloneName: optional(text) };
 
 const manifestFields = {
   id: text,
@@ -120,7 +121,7 @@ export function isValidManifest(manifest: StoredManifest): boolean {
 function hasValidFields({ id, clusterId, vmId, config, atMs, disks, readBytes, addedBytes }: BackupManifest): boolean {
   return (
     isBackupId(id) &&
-    [clusterId, vmId, ...disks.map((disk) => disk.volumeId)].every((name) => /^[ -~]{0,256}$/.test(name)) &&
+    [clusterId, vmId, ...disks.flatMap(({ volumeId, standaloneName = "" }) => [volumeId, standaloneName])].every((name) => /^[ -~]{0,256}$/.test(name)) &&
     [atMs, readBytes, addedBytes].every((value) => value >= 0) &&
     !Number.isNaN(new Date(atMs).getTime()) &&
     (config.layout === undefined || isValidLayout(config.layout)) &&
@@ -132,5 +133,10 @@ function hasValidFields({ id, clusterId, vmId, config, atMs, disks, readBytes, a
 
 export function toBackupManifest(stored: StoredManifest): BackupManifest {
   const { version: _, disks, ...rest } = stored;
-  return { ...rest, disks: disks.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes })) };
+  return { ...rest, disks: disks.map(toBackupDisk) };
+}
+
+/** Only the fields that describe the disk in a manifest. */
+export function toBackupDisk(disk: BackupDisk): BackupDisk {
+  return pick(disk, ["target", "volumeId", "sizeBytes", "standaloneName"]);
 }

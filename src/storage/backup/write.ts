@@ -24,6 +24,7 @@ import {
   toBackupManifest,
   toChunkKey,
   ZERO_ID,
+  toBackupDisk,
 } from "./format.ts";
 import { Lease } from "./leases.ts";
 import { isFull, nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
@@ -245,7 +246,7 @@ class BackupWriter {
       const ids = await this.#writeEntries(pass, page, old, intact);
       pageIds[page] = await this.#chunks.store(encodeIds(ids), oldIds?.[page]);
     });
-    return { target: disk.target, volumeId: disk.volumeId, sizeBytes, index: await this.#chunks.store(encodeIds(pageIds)) };
+    return { ...toBackupDisk(disk), sizeBytes, index: await this.#chunks.store(encodeIds(pageIds)) };
   }
 
   /** Null if the root is lost. */

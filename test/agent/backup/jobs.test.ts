@@ -365,3 +365,15 @@ t.test("a VM that a schedule covers is not told to get one", async (t) => {
   await ask({ type: "resource.create", kind: "backup-schedule", spec });
   t.match(backupHints(state, []), [{ do: /next run of schedule nightly.*`roost backup create web`/ }]);
 });
+
+t.test("a manifest has the name of each standalone volume", async (t) => {
+  const { backUp, contents, state, vmId } = await setUp(t);
+  await backUp("one");
+  const volume = state.volumes.get(state.vms.get(vmId)!.definition.disks[0]!.volumeId!)!;
+  state.write({ table: "volumes", key: volume.id, row: { ...volume, name: "data", role: { kind: "standalone" } } });
+  await backUp("two");
+  t.same(
+    contents.writes.map(([disk]) => disk?.standaloneName),
+    [undefined, "data"],
+  );
+});

@@ -1,4 +1,5 @@
 /** A backup store that keeps manifests in memory and reads no disks. */
+import { toBackupDisk } from "../../../src/storage/backup/format.ts";
 import { precondition, RoostError } from "../../../src/base/errors.ts";
 import type { NameRecord } from "../../../src/model/backup/names.ts";
 import type { BackupManifest, BackupStore, DiskToStore, WriteOptions } from "../../../src/storage/backup/contract.ts";
@@ -82,7 +83,7 @@ export class MemoryBackupStore {
 
   #commit(description: Omit<BackupManifest, "disks" | "readBytes" | "addedBytes">, written: readonly DiskToStore[]): BackupManifest {
     if (this.manifests.has(description.id)) throw new RoostError({ kind: "exists", what: "backup", name: description.id });
-    const disks = written.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes }));
+    const disks = written.map(toBackupDisk);
     const manifest = { ...description, disks, readBytes: 2 ** 21, addedBytes: 2 ** 20 };
     this.tombstones.delete(manifest.id);
     this.manifests.set(manifest.id, manifest);
