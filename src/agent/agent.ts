@@ -418,7 +418,7 @@ export class Agent {
       if (job.name === "wait-for-power-off" || isBlind) this.#cache.trackJob({ vmId, generation: job.generation }, job);
     }
     for (const { id, claim } of listLostWithHost(observed))
-      this.#cache.recordGone({ vmId: id, generation: claim!.generation }, { kind: "gone", cause: "host", detail: "it has rebooted" });
+      this.#cache.recordGone({ vmId: id, generation: claim!.generation }, { kind: "gone", cause: "host-reset", detail: "it has rebooted" });
   }
 
   /** Ends the running plans whose job was cancelled, whose claim is gone, or whose migration was aborted. */

@@ -16,7 +16,7 @@ import { type Claim, listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { KeeperStatus } from "../keeper/protocol.ts";
 import { listDispatchedJobs } from "./pending-jobs.ts";
 import type { Plan, ReconcileInput } from "./plan.ts";
-import { isFrozen, isUnguarded, jobId, reconcile, SHUTDOWN_RETRY_MS } from "./reconcile.ts";
+import { isFrozen, isUnguarded, jobId, lastKnownState, reconcile, SHUTDOWN_RETRY_MS } from "./reconcile.ts";
 
 /** Poll interval while changes produce no events. */
 const DEGRADED_POLL_MS = 2_000;
@@ -100,13 +100,16 @@ function listMigratableVms(view: View, nodeId: string): string[] {
   return claimedIds.filter((id) => findLocalPool(view, view.vms.get(id)!.definition) === null);
 }
 
-/** HA covers the failure of a host even if that returns before it is fenced. Taken for a crash, it would leave these VMs stopped. */
+/** The VMs that were running when the host lost power or was reset. That must not count as their crash. */
 export function listLostWithHost({ hasRebooted, host, nodeId, vms, domains }: Observation): Vm[] {
   if (!hasRebooted || host.isBlind) return [];
-  return [...vms.values()].filter(({ id, claim, state, underHa, definition }) => {
-    const wasRunning = claim?.nodeId === nodeId && ["running", "paused", "unknown"].includes(state);
-    if (host.missedEnds?.get(id)?.gone.cause === "shutdown") return false;
-    return wasRunning && underHa && definition.restart === "never" && !domains.some(({ vmId }) => vmId === id);
+  return [...vms.values()].filter((vm) => {
+    const { id, claim, state } = vm;
+    const isActive = claim?.nodeId === nodeId && ["running", "paused", "migrating", "unknown"].includes(state);
+    // The job of a start may still run the guest in this generation.
+    if (!isActive || lastKnownState(vm) === "boot" || domains.some(({ vmId }) => vmId === id)) return false;
+    const cause = host.missedEnds?.get(id)?.gone.cause;
+    return cause !== "shutdown" && cause !== "host";
   });
 }
 

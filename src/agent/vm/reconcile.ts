@@ -551,7 +551,7 @@ function planWithoutDaemon({ vm, claim, cached, input }: VmContext, job: Dispatc
 }
 
 /** `unknown` says nothing about the VM itself. The previous state says whether its CPUs should be running. */
-function lastKnownState(vm: Vm): VmState {
+export function lastKnownState(vm: Vm): VmState {
   return vm.state === "unknown" ? (vm.history.findLast(({ state }) => state !== "unknown")?.state ?? "unknown") : vm.state;
 }
 

@@ -22,10 +22,11 @@ import { command } from "../define-command.ts";
 import { afterRun } from "../node/commands.ts";
 
 /**
- * `shutdown`: the guest powered off. `host`: the host terminated it unrequested, for example while shutting down. `destroyed`: it was forced off.
- * `crashed`: the guest or its hypervisor process failed. `failed`, `never-started`: it did not start. `fenced`: its claim expired.
+ * `shutdown`: the guest powered off. `host`: the host terminated it unrequested, for example while shutting down. `host-reset`: the host
+ * lost power or was reset. `destroyed`: it was forced off. `crashed`: the guest or its hypervisor process failed. `failed`, `never-started`: it did
+ * not start. `fenced`: its claim expired.
  */
-export type GoneCause = "shutdown" | "host" | "destroyed" | "crashed" | "failed" | "fenced" | "stranded" | "never-started";
+export type GoneCause = "shutdown" | "host" | "host-reset" | "destroyed" | "crashed" | "failed" | "fenced" | "stranded" | "never-started";
 
 /** Changes in a VM that an agent observed outside of any job. */
 export type VmObservation = Infer<typeof vmObservation>;
@@ -38,7 +39,10 @@ const vmObservation = tagged("kind", {
   /** `signal`: its process got SIGSTOP. */
   paused: { trouble: optional(diskIoErrorSchema), signal: optional(oneOf(true)) },
   /** Nothing of this generation runs here any more. This is a release. */
-  gone: { cause: oneOf("shutdown", "host", "destroyed", "crashed", "failed", "fenced", "stranded", "never-started"), detail: text },
+  gone: {
+    cause: oneOf("shutdown", "host", "host-reset", "destroyed", "crashed", "failed", "fenced", "stranded", "never-started"),
+    detail: text,
+  },
   /** The guest's memory image is complete, and nothing of this generation runs here any more. This is a release. */
   saved: {},
   /** The node is about to let the vCPUs run, so the VM's memory image must never be resumed again. */
@@ -81,6 +85,8 @@ export const VM_COMMANDS = {
     nodeId: nullable(text),
     /** Refused if the VM has changed since this revision; absent: not checked. */
     revision: optional(wholeNumber),
+    /** Only for start: refused unless a drain or a cluster shutdown has stopped the VM, and nobody has stopped it since. */
+    isAfterMaintenance: optional(flag),
     /** Only for delete: its disks go into the trash. */
     keepDisks: optional(flag),
     /** Only for delete: its volumes are detached and kept. */

@@ -161,6 +161,13 @@ export function onVmGone(tx: Transaction, reported: Vm, claim: Claim, observed: 
       const { row, ...retry } = applyCrashBackoff(tx, vm, ranWell, why);
       return releaseVm(tx, row, vm.underHa ? { ...recover, ...retry } : { to: "wait", ...retry });
     }
+    case "host-reset": {
+      const why = msg("terminated-by-host", { detail });
+      // Unlike a termination, it is not how a guest obeys an earlier stop. The host is back, so there is nothing to fail over from.
+      if (!vm.underHa && vm.definition.restart === "never") return releaseVm(tx, vm, { to: "stop", why });
+      const { row, ...retry } = applyCrashBackoff(tx, vm, ranWell, why);
+      return releaseVm(tx, row, { to: "wait", ...retry });
+    }
     case "fenced":
       return releaseVm(tx, vm, recover);
     case "stranded":

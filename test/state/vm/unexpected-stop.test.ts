@@ -103,6 +103,9 @@ t.test("a guest that shuts down after its task timed out stays off, unless the u
     log.report("v", { kind: "gone", cause, detail: "" });
     t.match(log.vm("v"), { state: "stopped", desired: { power: "off" }, claim: null }, cause);
   }
+  const cut = givenUp();
+  cut.report("v", { kind: "gone", cause: "host-reset", detail: "" });
+  t.match(cut.vm("v"), { state: "pending", desired: { power: "on" } }, "a power cut is not the guest's answer");
   for (const action of ["start", "restart", "force-restart"] as const) {
     const log = givenUp();
     log.ok({ type: "vm.desire", vmId: "v", action, nodeId: null });
@@ -184,4 +187,17 @@ t.test("a VM fails over if the node that was requested for it fails during its s
   t.equal(log.vm("v").desired.nodeId, null);
   log.place("v", "n2");
   t.equal(log.vm("v").claim?.nodeId, "n2");
+});
+
+t.test("power cuts never mark a VM as failed", async (t) => {
+  for (const changes of [{}, HA_OFF, { restart: "never" }] as const) {
+    const log = cluster();
+    log.running("v", "n1", changes);
+    for (let i = 0; i < 8; i++) endAfter(log, 5_000, "host-reset");
+    t.match(log.vm("v"), { state: "running", failures: 0 });
+  }
+  const log = cluster();
+  log.running("v", "n1", { ...HA_OFF, restart: "never" });
+  log.report("v", { kind: "gone", cause: "host-reset", detail: "" });
+  t.equal(log.vm("v").state, "stopped");
 });
