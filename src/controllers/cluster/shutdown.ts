@@ -82,7 +82,8 @@ export function createShutdownController(store: Store, { clock, log, nodeId }: {
     // A VM whose start is refused, for example during a restore, is tried again later. The others do not wait for it.
     for (const rank of [...new Set(next.map(getRank))].toSorted((a, b) => b - a)) {
       for (const vm of next.filter((one) => getRank(one) === rank)) {
-        const isOn = vm.desired.power === "on" || (await propose({ type: "vm.desire", vmId: vm.id, action: "start", nodeId: null }));
+        const command = { type: "vm.desire", vmId: vm.id, action: "start", nodeId: null, isAfterMaintenance: true } as const;
+        const isOn = vm.desired.power === "on" || (await propose(command));
         if (isOn) done.push(vm.id);
       }
       if (done.length > 0) break;

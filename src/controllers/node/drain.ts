@@ -72,7 +72,7 @@ class Drainer {
       // Its guest has not shut down in time, but may still do so.
       if (vm?.claim?.nodeId === id && getGuest(vm).shutdownTimedOutAtMs !== undefined) continue;
       const needsStart = vm !== undefined && !vm.desired.deleted && vm.desired.power === "off";
-      const start = { type: "vm.desire", vmId, action: "start", nodeId: null } as const;
+      const start = { type: "vm.desire", vmId, action: "start", nodeId: null, isAfterMaintenance: true } as const;
       if (!needsStart || (vm.claim === null && (await this.#propose(start)) === null)) restarted.push(vmId);
     }
     return restarted;

@@ -4,6 +4,7 @@ import { formatDuration } from "../../base/units.ts";
 import { findMoveHome } from "../../model/cloud/cloud.ts";
 import type { Cluster, ClusterShutdown } from "../../model/cluster/cluster.ts";
 import { isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import { startRestartTask } from "../ceph/tasks.ts";
 import { abandonTask } from "../task/queue.ts";
@@ -105,6 +106,16 @@ export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">
     tx.emit("cluster.power", cluster.id, cluster.name, msg("cluster-started"));
   }
   return { ids: [cluster.id] };
+}
+
+/** Keeps the cluster from starting a VM that somebody else has stopped. While the cluster is stopping, that only hurries a running VM along. */
+export function cancelClusterStart(tx: Transaction, { id, claim }: Vm): void {
+  const cluster = tx.requireCluster();
+  const { shutdown } = cluster;
+  if (shutdown?.vms.includes(id) !== true || tx.envelope.actor.startsWith("leader:")) return;
+  if (shutdown.phase === "stopping" && claim !== null) return;
+  tx.put("cluster", "self", { ...cluster, shutdown: { ...shutdown, vms: shutdown.vms.filter((one) => one !== id) } });
+  dequeue(tx, [id]);
 }
 
 /** A VM that started during the shutdown would lose its host without warning. */

@@ -28,9 +28,20 @@ export function isToRunAgain(tx: Transaction, vm: Vm): boolean {
 export function isStoppedForMaintenance(tx: Transaction, { id, history }: Vm): boolean {
   // A cluster shutdown also lists VMs that were still waiting for their first start.
   const hasRun = history.some(({ state }) => state === "running");
-  return (
-    tx.rows("nodes", (node) => listEvicted(node).includes(id)).length > 0 || (hasRun && tx.cluster()?.shutdown?.vms.includes(id) === true)
-  );
+  return isEvicted(tx, id) || (hasRun && isListedInShutdown(tx, id));
+}
+
+/** True if a drain or a cluster shutdown has yet to start the VM. */
+export function isStartOwed(tx: Transaction, vmId: string): boolean {
+  return isEvicted(tx, vmId) || isListedInShutdown(tx, vmId);
+}
+
+function isEvicted(tx: Transaction, vmId: string): boolean {
+  return tx.rows("nodes", (node) => listEvicted(node).includes(vmId)).length > 0;
+}
+
+function isListedInShutdown(tx: Transaction, vmId: string): boolean {
+  return tx.cluster()?.shutdown?.vms.includes(vmId) === true;
 }
 
 function listEvicted(node: Node | undefined): string[] {

@@ -19,7 +19,7 @@ import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
 import { addVolumes } from "../task/vm-volumes.ts";
 import { recordAgentRun } from "../node/node.ts";
-import { requireNoShutdown } from "../cluster/shutdown.ts";
+import { cancelClusterStart, requireNoShutdown } from "../cluster/shutdown.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
 import { startCleanup, listLocalPools, redefineVm } from "./transitions.ts";
 import { observeIncoming } from "./migration.ts";
@@ -37,7 +37,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { msg } from "../../model/messages/message.ts";
 import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
-import { isStoppedForMaintenance, requireRestartBooking } from "./bookings.ts";
+import { isStartOwed, isStoppedForMaintenance, requireRestartBooking } from "./bookings.ts";
 import { toTrialSpec, toStoppedSpec } from "../../model/vm/next-run.ts";
 import { isStoppedInCloud } from "../../model/cloud/cloud.ts";
 import { cancelPlannedStart, deferPower, dropDeferredPower, mayStillStop } from "./deferred-power.ts";
@@ -87,7 +87,7 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
 }
 
 export function applyDesire(tx: Transaction, command: Command<"vm.desire">): CommandResult {
-  checkPreconditions(tx.requireVm(command.vmId), command);
+  checkPreconditions(tx, tx.requireVm(command.vmId), command);
   if (STOP_ACTIONS.has(command.action) || command.action === "start" || command.action === "deploy") dropDeferredPower(tx, command.vmId);
   const vm = tx.requireVm(command.vmId);
   if (command.action === "start" || command.action === "deploy") {
@@ -98,6 +98,7 @@ export function applyDesire(tx: Transaction, command: Command<"vm.desire">): Com
   if (command.action === "delete" && command.keepVolumes === true) keepVolumes(tx, vm);
   if (STOP_ACTIONS.has(command.action)) {
     cancelDrainRestart(tx, vm.id);
+    cancelClusterStart(tx, vm);
     cancelPlannedStart(tx, vm.id);
   }
   const legal = allowedActions(vm.state);
@@ -142,12 +143,14 @@ function keepStopped(tx: Transaction, vm: Vm, action: VmAction): void {
 }
 
 /** Checked in the applier, because the VM may have been protected or changed since the request was made. */
-function checkPreconditions({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
+function checkPreconditions(tx: Transaction, { id, definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
   const { name } = definition;
   if (command.revision !== undefined && command.revision !== revision) {
     const reason = `VM ${name} has changed since you loaded it (revision ${command.revision}, now ${revision})`;
     throw conflict("revision-mismatch", reason, "reload it and try again");
   }
+  if (command.isAfterMaintenance === true && !isStartOwed(tx, id))
+    throw precondition("vm-state", `VM ${name} was stopped while it was waiting to start again`);
   if (command.action === "delete" && definition.protected === true && !desired.deleted)
     throw precondition("deletion-protected", `VM ${name} has deletion protection`, `turn it off with \`roost vm unprotect ${name}\``);
 }

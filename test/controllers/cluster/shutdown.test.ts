@@ -229,3 +229,28 @@ t.test("a shutdown waits for the last sync of a disk replica, but only until its
     t.equal(phase(), "off", ending);
   }
 });
+
+t.test("a VM that a user stops while it waits for its turn stays stopped", async (t) => {
+  for (const when of ["before the start", "while others start", "while its start is on its way"]) {
+    const { store, leader, wanted, phase, shutDown, work, run, as } = await running();
+    await shutDown();
+    while (phase() !== "off") await reconcileAll(leader(), 1).then(() => work());
+    const stop = (): Promise<void> => as("n1", { type: "vm.desire", vmId: "low1", action: "shutdown", nodeId: null });
+    if (when === "before the start") await stop();
+    await as("n1", { type: "cluster.start" });
+    await reconcileAll(leader(), 1);
+    t.same(wanted(), ["high"]);
+    if (when === "while others start") await stop();
+    const propose = store.propose.bind(store);
+    store.propose = async (command, options) => {
+      if (command.type === "vm.desire" && command.vmId === "low1" && command.action === "start") {
+        if (when === "while its start is on its way") await stop();
+      }
+      return await propose(command, options);
+    };
+    await run();
+    await work();
+    for (let i = 0; i < 2; i++) await reconcileAll(leader(), 1);
+    t.same([wanted(), phase()], [["high", "low2"], undefined], when);
+  }
+});

@@ -281,7 +281,7 @@ t.test("the failover reserve does not hold back a VM that roost itself has stopp
   await reconcileAll(leader(), 1);
   t.ok(isAdmitted(), "for a drain");
   await say("n1", { type: "cluster.shutdown", limitMs: 1_000 });
-  await desire("shutdown");
+  log.ok({ type: "vm.desire", vmId: "nvme", action: "shutdown", nodeId: null }, { actor: "leader:n1" });
   await say("n1", { type: "cluster.start" });
   await desire("start");
   await say("n1", { type: "cluster.started", vms: ["nvme"] });
