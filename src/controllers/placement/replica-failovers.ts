@@ -18,13 +18,21 @@ export function planReplicaBookings(
   seed: string,
 ): { request: PlanRequest; bookings: PlannedPlacement[] } {
   const isUnbooked = (vm: Vm): boolean => vm.booking?.nodeId !== withReplicaHome(view, vm).homeNodeId;
-  const waiting = request.kind === "recover" ? listAwaitingFailover(view).filter(isUnbooked) : [];
+  const isRecovery = request.kind === "recover";
+  // A VM that was pending when its node failed is part of no recovery, so any plan books its place first.
+  const waiting = listAwaitingFailover(view).filter(
+    (vm) => isUnbooked(vm) && (isRecovery || (request.kind === "start" && vm.state === "pending")),
+  );
   if (waiting.length === 0) return { request, bookings: [] };
-  const others = request.vms.map((id) => view.vms.get(id)!).filter((vm) => !waiting.includes(vm));
+  const others = isRecovery ? request.vms.map((id) => view.vms.get(id)!).filter((vm) => !waiting.includes(vm)) : [];
   const all = [...others, ...waiting.map((vm) => withReplicaHome(view, vm))]
     .map((vm) => preferIfDecided(view, vm))
     .toSorted(compareHaOrder);
-  const { placements } = planPlacements(viewAfterFailure(view, [], all), { ...request, vms: all.map(({ id }) => id) }, seed);
+  const { placements } = planPlacements(
+    viewAfterFailure(view, [], all),
+    { ...request, kind: "recover", vms: all.map(({ id }) => id) },
+    seed,
+  );
   const bookings = placements.filter(({ vmId }) => waiting.some(({ id }) => id === vmId));
   const reserved = new Reservations([...(request.inFlight ?? [])]);
   for (const booking of bookings) reserved.addPlacement(view.vms.get(booking.vmId)!, booking);

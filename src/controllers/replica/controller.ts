@@ -20,6 +20,7 @@ import {
   findLostPool,
   getFailoverTime,
   isAgeUnknown,
+  isWaitingToStart,
 } from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -56,7 +57,7 @@ export function planReplication(view: View, nowMs: number): Command[] {
     const { nodeId, point, failover } = view.diskReplicas.get(vm.id)!;
     counts.set(nodeId, (counts.get(nodeId) ?? 0) + 1);
     // It is about to start there, unless its files cannot be merged.
-    if (isWaiting(vm) && failover?.isStuck !== true && (failover !== undefined || point === null))
+    if (isWaitingToStart(vm) && failover?.isStuck !== true && (failover !== undefined || point === null))
       reserve(point?.nodeId ?? vm.homeNodeId, vm);
   }
   for (const vm of vms) {
@@ -71,7 +72,7 @@ export function planReplication(view: View, nowMs: number): Command[] {
       commands.push({ type: "replica.assign", vmId, nodeId });
       counts.set(nodeId, (counts.get(nodeId) ?? 0) + 1);
     }
-    const isDue = isWaiting(vm) && replica.failover === undefined && (getFailoverTime(view, vm, replica) ?? Infinity) <= nowMs;
+    const isDue = isWaitingToStart(vm) && replica.failover === undefined && (getFailoverTime(view, vm, replica) ?? Infinity) <= nowMs;
     const drained = isDue ? findBlockingDrain(view, vm, replica, nowMs) : undefined;
     if (drained !== undefined)
       commands.push({
@@ -84,10 +85,6 @@ export function planReplication(view: View, nowMs: number): Command[] {
     reserve(point.nodeId, vm);
   }
   return commands;
-}
-
-function isWaiting({ state, desired }: Vm): boolean {
-  return (state === "recovering" || state === "pending") && !desired.hold;
 }
 
 /** Returns nothing if no node can take the replica, or if nothing can be copied. */

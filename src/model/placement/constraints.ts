@@ -2,6 +2,7 @@
  * The hard constraints on placing a VM on a node, in order, each with a code and its numbers. The scheduler filters with
  * them, and the state machine runs them again when it applies a plan.
  */
+import { hasRunSinceStop } from "../vm/lifecycle.ts";
 import { isPoolAllowedOn } from "../pool/pool.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
@@ -138,10 +139,11 @@ function isOnlyDisabled({ state, removing, lapsed, info }: Node): boolean {
   return state === "disabled" && removing === undefined && lapsed === undefined && (info?.notReady ?? null) === null;
 }
 
-/** The nodes to which the VM is not new: it runs there, is booked there, or has local disks there. */
+/** The nodes to which the VM is not new: it runs there, is booked there, has local disks there, or went down there without being stopped. */
 export function listOwnNodes(view: View, vm: Vm): string[] {
   const { claim, booking, homeNodeId } = vm;
-  const homeId = homeNodeId !== null && findLocalDefinition(view, vm) !== undefined ? homeNodeId : undefined;
+  const isTied = homeNodeId !== null && (findLocalDefinition(view, vm) !== undefined || (claim === null && hasRunSinceStop(vm)));
+  const homeId = isTied ? homeNodeId : undefined;
   return [claim?.nodeId, booking?.nodeId, homeId].filter((id) => id !== undefined);
 }
 

@@ -202,11 +202,15 @@ export function getFailoverTime(view: View, vm: Vm, { stoppedAtMs = 0, sourceLos
   return sourceLost?.atMs ?? vm.stateSinceMs + afterMs;
 }
 
+export function isWaitingToStart({ state, desired }: Vm): boolean {
+  return (state === "recovering" || state === "pending") && !desired.hold;
+}
+
 /** The VMs that will fail over to their replicas unless their nodes return. Leaves out those that may need an operator. */
 export function listAwaitingFailover(view: View): Vm[] {
   return [...view.diskReplicas.values()].flatMap((replica) => {
     const vm = view.vms.get(replica.vmId);
-    if (vm?.state !== "recovering" || vm.desired.hold) return [];
+    if (vm === undefined || !isWaitingToStart(vm)) return [];
     if (replica.failover !== undefined) return replica.failover.isStuck === true ? [] : vm;
     const atMs = getFailoverTime(view, vm, replica);
     return atMs !== null && checkAutomaticFailover(view, vm, replica, atMs) === null ? vm : [];

@@ -75,7 +75,9 @@ export const RESTORE_COMMANDS = {
     backupId: text,
     config: vmConfigSchema,
     /** As in `SourceDisk`. */
-    disks: list(object({ target: text, volumeId: text, sizeBytes: wholeNumber, standaloneName: optional(text), wasInPlace: optional(flag) })),
+    disks: list(
+      object({ target: text, volumeId: text, sizeBytes: wholeNumber, standaloneName: optional(text), wasInPlace: optional(flag) }),
+    ),
     /** The disks of an existing VM that stay as they are, because backups leave them out. */
     kept: optional(list(text)),
     into: restoreTargetSchema,

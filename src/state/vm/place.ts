@@ -3,7 +3,7 @@
  * controller then dispatches `configure` and `power-on` to that node.
  */
 import { grantClaim, shouldHaveDeadline, isUnclaimed, type UnclaimedVm } from "../../model/ha/claim.ts";
-import { isStartBlocked, withReplicaHome } from "../../model/replica/replica.ts";
+import { isStartBlocked, isWaitingToStart, withReplicaHome } from "../../model/replica/replica.ts";
 import { precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
@@ -72,7 +72,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
 function bookReplicaNode(tx: Transaction, { vmId, nodeId }: { vmId: string; nodeId: string }, { reserved }: Batch): void {
   const vm = tx.get("vms", vmId);
   const node = tx.get("nodes", nodeId);
-  if (vm?.state !== "recovering" || node === undefined) return;
+  if (vm === undefined || !isWaitingToStart(vm) || node === undefined) return;
   const booking = tryBooking(tx, withReplicaHome(tx.state, vm), node, reserved, "preferred");
   if (booking !== null) tx.putVm({ ...vm, booking });
 }

@@ -17,7 +17,7 @@ import { listHostDisks } from "../../model/volume/host-disk.ts";
 import { type Message, msg, type Text } from "../../model/messages/message.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
-import { findRestartBooking, isToRunAgain } from "./bookings.ts";
+import { findRestartBooking, isStoppedForMaintenance, isToRunAgain } from "./bookings.ts";
 import { toProvenSpec, toStoppedSpec, toTrialSpec } from "../../model/vm/next-run.ts";
 import { toBooking } from "../../model/placement/holds.ts";
 import { toVolumeRows } from "../volume/uses.ts";
@@ -108,7 +108,9 @@ function prepareNextRun(tx: Transaction, vm: Vm, claim: Claim, outcome: ReleaseO
   const isSettled = (vm.nextDefinition ?? vm.fallbackDefinition ?? vm.plugging) === undefined;
   const redefine = (spec: VmSpec): Vm => (isSettled && vm.definitionRevision === undefined ? vm : redefineVm(tx, vm, spec));
   const endsByItself = vm.desired.power === "on" && !isRequested && (outcome.to === "stop" || outcome.to === "fail");
-  if (vm.instance !== undefined || endsByItself || !isToRunAgain(tx, vm)) return redefine(toStoppedSpec(vm));
+  // A stop that has timed out leaves the power on, but its drain still starts the VM again.
+  const staysOff = !isToRunAgain(tx, vm) || (endsByItself && !isStoppedForMaintenance(tx, vm));
+  if (vm.instance !== undefined || staysOff) return redefine(toStoppedSpec(vm));
   const rows = toVolumeRows(tx);
   const trial = isRequested ? toTrialSpec(rows, vm) : undefined;
   // A guest that was slow to shut down has lost its booking.
@@ -117,7 +119,9 @@ function prepareNextRun(tx: Transaction, vm: Vm, claim: Claim, outcome: ReleaseO
   if (trial?.fallbackDefinition !== undefined)
     tx.emit("vm.changed", vm.id, vm.definition.name, msg("change-failed", { why: msg("change-not-placed") }));
   const proven = redefine(toProvenSpec(rows, vm));
-  return { ...proven, booking: vm.booking ?? toBooking(proven, claim.nodeId, claim.cpus) };
+  const needsOtherNode = vm.booking === undefined && endsByItself && tx.get("nodes", claim.nodeId)?.drain !== undefined;
+  const elsewhere = needsOtherNode ? findRestartBooking(tx, { ...proven, claim }, { definition: proven.definition }) : null;
+  return { ...proven, booking: vm.booking ?? elsewhere ?? toBooking(proven, claim.nodeId, claim.cpus) };
 }
 
 function describeClaimEnd(tx: Transaction, proof: Proof): Message {

@@ -121,7 +121,9 @@ export function isValidManifest(manifest: StoredManifest): boolean {
 function hasValidFields({ id, clusterId, vmId, config, atMs, disks, readBytes, addedBytes }: BackupManifest): boolean {
   return (
     isBackupId(id) &&
-    [clusterId, vmId, ...disks.flatMap(({ volumeId, standaloneName = "" }) => [volumeId, standaloneName])].every((name) => /^[ -~]{0,256}$/.test(name)) &&
+    [clusterId, vmId, ...disks.flatMap(({ volumeId, standaloneName = "" }) => [volumeId, standaloneName])].every((name) =>
+      /^[ -~]{0,256}$/.test(name),
+    ) &&
     [atMs, readBytes, addedBytes].every((value) => value >= 0) &&
     !Number.isNaN(new Date(atMs).getTime()) &&
     (config.layout === undefined || isValidLayout(config.layout)) &&

@@ -69,3 +69,17 @@ t.test("a stuck failover gives its booking up", async (t) => {
   log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, failure: "I/O error" }, { origin: "n3" });
   t.equal(placeWeb(cluster), "n3");
 });
+
+t.test("a VM that was waiting to restart after a crash is booked there too", async (t) => {
+  for (const due of ["v", "rival"]) {
+    const cluster = new Cluster({ memoryMib: 2_048 });
+    const { log } = cluster;
+    log.report("v", { kind: "gone", cause: "crashed", detail: "" });
+    cluster.fail("n2", 1_000);
+    log.create("rival", { memoryMib: 2_560, requirements: 'name = "n3"', ha: { enabled: false, priority: 9, onQuorumLoss: "stop" } });
+    const { plan, bookings } = planWithReserve(log.state, { vms: [due], mode: "batch", kind: "start", scoring: null }, "seed");
+    t.same(plan.placements, []);
+    log.ok({ type: "vm.place", placements: [], rejections: [], bookings: toBookingRequests(bookings) });
+    t.match(log.vm("v"), { state: "pending", booking: { nodeId: "n3" } });
+  }
+});

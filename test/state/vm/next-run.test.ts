@@ -276,3 +276,29 @@ t.test("bookings on a node that has shrunk do not keep each other from starting"
   });
   t.same(log.place("a", "n1").ids, ["a"]);
 });
+
+t.test("a guest that obeys a drain late keeps its change pending, and gets a place on another node", async (t) => {
+  const log = setUp();
+  log.running("v", "n1", { disks: [DISK] });
+  set(log, "v", { memoryMib: 2_048 });
+  log.ok(drain("n1"));
+  log.ok({ type: "node.evict", nodeId: "n1", vmId: "v" });
+  log.done("v", "shutdown");
+  log.sent("v");
+  log.fails("v", "timeout");
+  log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
+  t.match(log.vm("v"), { definition: { memoryMib: 1_024 }, nextDefinition: { memoryMib: 2_048 }, booking: { nodeId: "n2" } });
+});
+
+t.test("a disabled node takes its VMs back after it was fenced", async (t) => {
+  const log = setUp();
+  for (const id of ["running", "crashed", "stopped"]) log.running(id, "n2", { disks: [DISK], requirements: 'name = "n2"' });
+  log.ok({ type: "node.enable", nodeId: "n2", enabled: false });
+  log.report("crashed", CRASH);
+  log.report("stopped", { kind: "gone", cause: "shutdown", detail: "" });
+  fail(log, "n2");
+  log.hello("n2", { bootId: "second" });
+  log.ok(desire("stopped", "start"));
+  t.equal(log.state.nodes.get("n2")?.state, "disabled");
+  t.match(plan(log, "running", "crashed", "stopped"), { running: /^n2$/, crashed: /^n2$/, stopped: /^n\d: / });
+});
