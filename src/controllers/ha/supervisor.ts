@@ -265,13 +265,14 @@ export class Supervisor {
         const suspectMs = node?.state === "unreachable" ? node.stateSinceMs : wallMs;
         const mark = nodeIdSuffix(this.#deps.store.leadership().leaderNodeId ?? "");
         const requestId = nodeRequestId(view.index, `${mark}expire/${term}/${nodeId}`);
+        const acks = this.#stopped.get(nodeId) === null && { wasNeverAcked: true };
         this.#expiring.set(nodeId, requestId);
         this.#log.warn("claims expired", { nodeId, term, sinceAckMs: Math.round(decision.proof.sinceAckMs) });
         this.#runOnce(decision, term, async () => {
           const proof = { ...decision.proof, sinceAckMs: Math.round(decision.proof.sinceAckMs) };
           const times = { ...this.#lastHeartbeat(nodeId, wallMs, decision.silentMs), suspectMs };
           const park = node === undefined ? {} : { parkRevision: node.parkRevision };
-          await this.#proposeUntilKnown({ type: "node.expire", nodeId, proof, ...times, ...park }, term, requestId);
+          await this.#proposeUntilKnown({ type: "node.expire", nodeId, proof, ...times, ...park, ...acks }, term, requestId);
           if (this.#term === term) this.#expiring.delete(nodeId);
         });
       }

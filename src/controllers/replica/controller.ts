@@ -20,6 +20,7 @@ import {
   findLostPool,
   getFailoverTime,
   isAgeUnknown,
+  isLate,
   isWaitingToStart,
 } from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
@@ -65,7 +66,8 @@ export function planReplication(view: View, nowMs: number): Command[] {
     const { vmId, point } = replica;
     const maxLossMs = getMaxLossMs(vm.definition) ?? Infinity;
     const isBehind = (computeLossMs(replica, nowMs) ?? 0) > maxLossMs || isAgeUnknown(replica, nowMs, maxLossMs);
-    if (point !== null && isBehind !== (replica.isBehind ?? false))
+    const hasBecomeLate = point !== null && replica.lateInTerm === undefined && isLate(view, vm, point.atMs, nowMs);
+    if (point !== null && (hasBecomeLate || isBehind !== (replica.isBehind ?? false)))
       commands.push({ type: "replica.behind", vmId, number: point.number, isBehind });
     const nodeId = chooseTarget(view, vm, replica, { nowMs, counts })?.id ?? replica.nodeId;
     if (nodeId !== null && nodeId !== replica.nodeId) {

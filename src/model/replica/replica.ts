@@ -60,6 +60,8 @@ export interface DiskReplica {
   stoppedAtMs?: number;
   /** The leader has seen the point become older than `ha.maxLoss`. */
   isBehind?: true;
+  /** The Raft term in which the point was first seen to be late (`isLate`). */
+  lateInTerm?: number;
   /** Why the last sync failed, or that a file has gone missing since. */
   failure?: { message: string };
   /** The VM's node has found its disks missing or unreadable. Ends when a later generation runs, or the disks are replaced. */
@@ -72,6 +74,18 @@ export interface DiskReplica {
 export function computeLossMs({ point, stoppedAtMs }: DiskReplica, nowMs: number): number | null {
   if (point === null) return null;
   return point.isCurrent === true ? 0 : Math.max(0, Math.round((stoppedAtMs ?? nowMs) - point.atMs));
+}
+
+/** How long a leader may take to record that a replica is late. */
+const LATE_MARGIN_MS = 2_000;
+
+/**
+ * True if a claim that is renewed now would let the VM write for longer than `ha.maxLoss` after the last sync. Heartbeats are not stored, so after
+ * an outage of all hosts, only the lack of this mark tells that the VM stopped in time.
+ */
+export function isLate({ cluster }: Pick<View, "cluster">, { claim, definition }: Vm, syncedAtMs: number, nowMs: number): boolean {
+  const writesUntilMs = nowMs + (cluster?.longestClaimMs ?? 0) + LATE_MARGIN_MS;
+  return claim?.deadline === true && writesUntilMs - syncedAtMs > (getMaxLossMs(definition) ?? Infinity);
 }
 
 /** True if the last sync is dated in the future, so that the clocks cannot tell whether the replica is within `maxLossMs`. */

@@ -73,6 +73,8 @@ export const NODE_COMMANDS = {
       lastHeartbeatMs: number,
       /** This leader never received a heartbeat from the node, so `lastHeartbeatMs` is the last contact with the previous leader. */
       leaderChanged: flag,
+      /** This leader has acknowledged none of its heartbeats, so it has not renewed its claims. */
+      wasNeverAcked: optional(flag),
       suspectMs: number,
       /** The node's last park that the leader knew. It is refused if there is a newer one, because the leader did not wait for that. */
       parkRevision: optional(wholeNumber),

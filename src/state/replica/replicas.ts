@@ -3,7 +3,7 @@ import { conflict, denied, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { type DiskReplica, isSameSource, type ReplicaDisk, type RecoveryPoint } from "../../model/replica/replica.ts";
+import { type DiskReplica, isLate, isSameSource, type ReplicaDisk, type RecoveryPoint } from "../../model/replica/replica.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { successorFileName } from "../../model/volume/names.ts";
@@ -49,7 +49,10 @@ export function assign(tx: Transaction, { vmId, nodeId }: Command<"replica.assig
 
 export function markBehind(tx: Transaction, { vmId, number, isBehind }: Command<"replica.behind">): CommandResult {
   const { isBehind: _, ...replica } = requireReplica(tx, vmId);
-  if (replica.point?.number === number) tx.put("diskReplicas", vmId, { ...replica, ...(isBehind && { isBehind }) });
+  if (replica.point?.number !== number) return { ids: [vmId] };
+  const vm = tx.requireVm(vmId);
+  const late = isLate(tx.state, vm, replica.point.atMs, tx.atMs) && { lateInTerm: replica.lateInTerm ?? tx.term };
+  tx.put("diskReplicas", vmId, { ...replica, ...late, ...(isBehind && { isBehind }) });
   return { ids: [vmId] };
 }
 
@@ -87,7 +90,7 @@ function stopForFailover(tx: Transaction, vm: Vm): void {
 }
 
 function recordSync(tx: Transaction, vm: Vm, replica: DiskReplica, synced: NonNullable<Command<"replica.report">["synced"]>): DiskReplica {
-  const { failure: _failure, isBehind: _isBehind, ...row } = replica;
+  const { failure: _failure, isBehind: _isBehind, lateInTerm, ...row } = replica;
   const { nodeId, disks, point } = row;
   if (nodeId === null || row.failover !== undefined || synced.checkpoint.length > MAX_CHECKPOINT_LENGTH)
     throw conflict("unexpected-sync", `the replica of VM ${vm.definition.name} is not expecting this sync`);
@@ -105,6 +108,7 @@ function recordSync(tx: Transaction, vm: Vm, replica: DiskReplica, synced: NonNu
   return {
     ...row,
     ...(isBehind && { isBehind }),
+    ...(isLate(tx.state, vm, atMs, tx.atMs) && { lateInTerm: lateInTerm ?? tx.term }),
     point: { nodeId, disks: sized, number, checkpoint: synced.checkpoint, atMs, ...(isCurrent && { isCurrent }) },
   };
 }
@@ -234,11 +238,11 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   followHandover(tx, vm, sources, row);
   protectPoint(tx, vm, sources, row);
   if (row.point !== null && !canHold(row.point.nodeId)) row.point = null;
-  if (row.point === null) for (const key of ["isBehind", "sourceLost"] as const) delete row[key];
+  if (row.point === null) for (const key of ["isBehind", "lateInTerm", "sourceLost"] as const) delete row[key];
   const isDeleted = vm.desired.deleted || tx.get("trash", vm.id) !== undefined;
   if (!isCutOffFromDisks(tx, vm, row) || vm.claim !== null || isDeleted || !isNodeUp(tx, row.point?.nodeId)) delete row.failover;
   row.disks = sources.map((disk) => planDisk(tx, vm, disk, row));
-  if (vm.claim === null) row.stoppedAtMs ??= getStopTime(tx, vm);
+  if (vm.claim === null) row.stoppedAtMs ??= getStopTime(tx, vm, row);
   else delete row.stoppedAtMs;
   if (vm.claim !== null && row.point?.isCurrent === true) {
     const { isCurrent: _, ...point } = row.point;
@@ -287,12 +291,18 @@ function protectPoint(tx: Transaction, vm: Vm, sources: readonly DiskDefinition[
  * The latest time at which the VM may have written. On a node that was only cut off, it runs until its claim ends. It may have run until the proof if
  * that had no deadline, or if its node was parked, or its claims cannot expire.
  */
-function getStopTime(tx: Transaction, { id, failover }: Vm): number {
+function getStopTime(tx: Transaction, { id, definition, failover }: Vm, { point, lateInTerm }: DiskReplica): number {
   const claim = tx.state.vms.get(id)?.claim;
   const node = tx.state.nodes.get(claim?.nodeId ?? "");
   const endedWithHeartbeats = claim?.deadline === true && node?.parkedMs === 0 && canExpire(node);
   if (failover === null || failover.proofMs !== tx.atMs || !endedWithHeartbeats) return tx.atMs;
-  return Math.min(tx.atMs, failover.lastHeartbeatMs + tx.requireCluster().longestClaimMs);
+  const { longestClaimMs, outage } = tx.requireCluster();
+  const { command } = tx.envelope;
+  // Only the leaders before the outage have renewed the claim, and none of them found the replica late.
+  const wasInTime =
+    outage !== undefined && command?.type === "node.expire" && command.wasNeverAcked === true && (lateInTerm ?? tx.term) === tx.term;
+  const limitMs = wasInTime && point !== null ? point.atMs + (getMaxLossMs(definition) ?? Infinity) : Infinity;
+  return Math.min(tx.atMs, failover.lastHeartbeatMs + longestClaimMs, limitMs);
 }
 
 /** A disk that has got a new file gets a new copy, so that the old one stays intact until the next sync is complete. */

@@ -101,7 +101,7 @@ export const SNAPSHOT_COMMANDS = {
 export const DISK_REPLICA_COMMANDS = {
   /** Chooses the node that the next sync copies to. */
   "replica.assign": command({ vmId: text, nodeId: text }, { byLeader: true }),
-  /** Whether the sync with this number is older than `ha.maxLoss`. */
+  /** Whether the sync with this number is older than `ha.maxLoss`. Also sent when it becomes late (`isLate` in model/replica/replica.ts). */
   "replica.behind": command({ vmId: text, number: wholeNumber, isBehind: flag }, { byLeader: true }),
   /** The outcome of a sync. Without one it only raises the revision, so that no earlier sync can be reported any longer. */
   "replica.report": command({

@@ -344,3 +344,19 @@ t.test("the failover budget covers the claim, the margin, an election and disk l
   t.equal(failoverBudgetMs(defaultSettings(), true), 6_750); // and an election of 2000
   t.equal(failoverBudgetMs(defaultSettings(), true, 20_000), 20_500); // locks of 20 s outlast the proof of 6250
 });
+
+t.test("an expiry says whether this leader has ever renewed the node's claims", async (t) => {
+  for (const wasHeard of [true, false]) {
+    const { store, supervisor, beats, run } = await setUp();
+    if (!wasHeard) beats.pop();
+    const propose = t.capture(store, "propose", store.propose.bind(store));
+    supervisor.start();
+    await run(20_000);
+    supervisor.stop();
+    const expiry = propose.args().flatMap(([command]) => (command.type === "node.expire" ? command : []));
+    t.same(
+      expiry.map(({ wasNeverAcked = false }) => wasNeverAcked),
+      [!wasHeard],
+    );
+  }
+});
