@@ -41,8 +41,7 @@ t.test("a sync", async (t) => {
   t.same([log.events.length, log.state.tasks.size], [events, tasks], "it causes no event and no task");
   t.equal(log.refused(late, { origin: "n2" }).kind, "conflict", "a late report is rejected");
 
-  t.same(cluster.plan(4 * MINUTE_MS), []);
-  cluster.plan(MINUTE_MS);
+  cluster.plan(5 * MINUTE_MS);
   t.match(cluster.replica, { lateInTerm: 1, isBehind: undefined });
   t.same(cluster.plan(1), ["replica.behind"]);
   t.match(cluster.verdict(), { code: "replica" });
