@@ -33,8 +33,7 @@ const ALLOW_TRANSIT = `nft 'add table ${NO_TRANSIT_TABLE}; delete table ${NO_TRA
  * Keeps the host from routing between its own networks. Docker or libvirt may start later, find forwarding on, and rely on it. Their traffic is
  * told apart by its NAT, so the chain runs after that. Packets that the host sends itself, or that only cross a bridge, have no input interface.
  */
-const BLOCK_TRANSIT = `nft -f - << 'END'
-add table ${NO_TRANSIT_TABLE}
+const NO_TRANSIT_RULES = `add table ${NO_TRANSIT_TABLE}
 delete table ${NO_TRANSIT_TABLE}
 table ${NO_TRANSIT_TABLE} {
   chain postrouting {
@@ -48,8 +47,21 @@ table ${NO_TRANSIT_TABLE} {
     drop
   }
 }
-END
 `;
+
+/** Loads the table only if it, or this release's rules, differ from what the note has recorded, because every reload counts as a change of the ruleset. */
+function blockTransit(notePath: string): string {
+  return `print_rules() {
+cat << 'END'
+${NO_TRANSIT_RULES}END
+}
+describe_table() { print_rules; nft list table ${NO_TRANSIT_TABLE} 2> /dev/null || :; }
+if [ "$(describe_table)" != "$(cat ${notePath})" ]; then
+  print_rules | nft -f -
+  describe_table > ${notePath}
+fi
+`;
+}
 
 /** The script prints the chain to which it had to add rules. @param notePath exists while forwarding is on only for roost's sake */
 export function hostSetupScript({ networks, allowsTransit }: Pick<NodeNetworks, "networks" | "allowsTransit">, notePath: string): string {
@@ -75,7 +87,7 @@ export function hostSetupScript({ networks, allowsTransit }: Pick<NodeNetworks, 
   const allow6 = networks.some(({ subnet6 }) => subnet6 !== undefined) ? [findChain("ip6tables"), ...ACCEPT_RULES.map(ensureRule)] : [];
   return `if [ "$(cat ${FORWARDING})" = 0 ]; then : > ${notePath}; fi
 if [ -e ${notePath} ]; then
-${allowsTransit === true ? ALLOW_TRANSIT : BLOCK_TRANSIT}[ "$(cat ${FORWARDING})" != 0 ] || echo 1 > ${FORWARDING}
+${allowsTransit === true ? ALLOW_TRANSIT : blockTransit(notePath)}[ "$(cat ${FORWARDING})" != 0 ] || echo 1 > ${FORWARDING}
 fi
 ${lines.join("")}${findChain("iptables")}${allow.join("")}${allow6.join("")}`;
 }

@@ -93,7 +93,8 @@ t.test("a network on the hosts' bridge", async (t) => {
 
   t.test("nothing is left", async (t) => {
     await site.clear();
-    t.notMatch(await site.sh("h1", "ip -o link; iptables -w -S; nft list tables"), "roost");
+    // The host has a bridge of its own, so forwarding stays on, and with it the table that confines it.
+    t.notMatch(await site.sh("h1", "ip -o link; iptables -w -S; nft list tables"), /roost(?!_no_transit)/);
     t.equal(await owners(), before);
   });
 });
