@@ -53,7 +53,7 @@ t.test("each metric is exported once: VMs by their node, and the cluster by its 
     "it runs elsewhere",
   );
   t.notOk(
-    leader.some((line) => line.includes("backup")),
+    leader.some((line) => line.includes("roost_state_backup")),
     "a metric without a value is omitted",
   );
   store.leads = { leading: false, leaderNodeId: nodeIds[1]!, term: 1, silentMs: 250, ageMs: 0 };

@@ -25,7 +25,8 @@ t.test("a link of `roost ui` opens the overview, once", async (t) => {
   const { page } = await web.open();
   await page.waitForSelector("text=reports is pending");
   const used = await web.link();
-  t.equal((await page.goto(used))?.url(), `${web.origin}/`);
+  await page.goto(used, { waitUntil: "commit" });
+  await t.resolves(page.waitForURL(`${web.origin}/`));
   t.match(await (await page.goto(used))?.text(), /already used/);
 });
 

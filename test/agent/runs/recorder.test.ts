@@ -26,13 +26,17 @@ const spec = (generation: number): DomainSpec => ({
 });
 const ref = (generation: number): { vmId: string; generation: number } => ({ vmId: VM, generation });
 
-async function setUp(t: { teardown(end: () => void): void }): Promise<{
+async function setUp(t: { teardown(end: () => Promise<void>): void }): Promise<{
   open: (inner?: Driver) => Promise<{ recorder: RunRecorder; driver: Driver }>;
   ops: (recorder: RunRecorder) => Promise<string[]>;
   bare: () => Driver;
 }> {
   const folder = mkdtempSync(join(tmpdir(), "roost-recorder-"));
-  t.teardown(() => rmSync(folder, { recursive: true }));
+  const recorders: RunRecorder[] = [];
+  t.teardown(async () => {
+    for (const recorder of recorders) await recorder.close();
+    rmSync(folder, { recursive: true });
+  });
   const store = new MemoryDomainStore();
   let bootMs = 100;
   const path = join(folder, "agent.log");
@@ -45,6 +49,7 @@ async function setUp(t: { teardown(end: () => void): void }): Promise<{
       wallMs: () => 5_000_000 + bootMs,
       log: silentLogger,
     });
+    recorders.push(recorder);
     return { recorder, driver: recorder.wrap(inner) };
   };
   const bare = (): Driver =>
