@@ -14,15 +14,12 @@ import { copyIntoFile } from "../volume/new-file.ts";
 import { expectVolume } from "../../model/volume/expected-file.ts";
 import { verifyVolume } from "../../storage/open-volume.ts";
 import { createRecorder, toMeasurements } from "../volume/measure.ts";
-import type { Clock } from "../../base/clock.ts";
-import { getMaxLossMs } from "../../model/vm/max-loss.ts";
 
 export interface ReceiverDeps {
   nodeId: string;
   store: Store;
   pools: () => Promise<Pools>;
   transport: Pick<Tunnels, "connect">;
-  clock: Pick<Clock, "wallMs">;
 }
 
 export interface SyncRequest {
@@ -136,9 +133,7 @@ export class ReplicaReceiver {
   async #stage(peerId: string, { disks, point }: DiskReplica, request: SyncRequest, signal: AbortSignal): Promise<void> {
     const files = await this.#findFiles(disks);
     const number = (point?.number ?? 0) + 1;
-    const { store, clock } = this.#deps;
-    const vm = store.view().vms.get(request.vmId);
-    const refresh = point && vm ? getRefreshedPart(point, clock.wallMs(), getMaxLossMs(vm.definition) ?? 0) : undefined;
+    const refresh = getRefreshedPart(point ?? {});
     const discardStaged = async (): Promise<void> => {
       for (const { volume, pool, increments } of files)
         await (volume.state === "making" ? pool.delete(volume.file) : increments.discard(volume.file, number));

@@ -11,7 +11,7 @@ export function openReplication(
   { identity: { nodeId }, certificate, clock, log }: PartContext,
   deps: Pick<ReplicatorDeps, "store" | "pools" | "captureVm" | "hypervisor" | "reportInfo"> & { transport: Tunnels },
 ): { receiver: ReplicaReceiver; replicator: Replicator } {
-  const receiver = new ReplicaReceiver({ ...deps, nodeId, clock });
+  const receiver = new ReplicaReceiver({ ...deps, nodeId });
   const replicator = new Replicator({
     ...deps,
     nodeId,

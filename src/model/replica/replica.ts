@@ -41,6 +41,8 @@ export interface RecoveryPoint {
   checkpoint: string;
   /** Wall clock, ms. */
   atMs: number;
+  /** What the next sync refreshes, on a scale on which `REFRESH_PERIOD_MS` is the whole disk. Absent: nothing yet. */
+  refresh?: { fromMs: number; toMs: number };
   /** The VM was stopped, and has not run since. */
   isCurrent?: true;
   /** The VM's own disks were lost, given up, or replaced while out of reach. No sync writes to these files, and they go to the trash after the next. */
@@ -93,13 +95,19 @@ export function isAgeUnknown({ point, stoppedAtMs }: DiskReplica, nowMs: number,
   return point !== null && point.isCurrent !== true && point.atMs - (stoppedAtMs ?? nowMs) > maxLossMs;
 }
 
+/** The part of each disk that the next sync copies although it has not changed, as fractions of its size. It may wrap around. */
+export function getRefreshedPart({ refresh }: Pick<RecoveryPoint, "refresh">): { from: number; to: number } {
+  const { fromMs = 0, toMs = 0 } = refresh ?? {};
+  return { from: fromMs / REFRESH_PERIOD_MS, to: toMs / REFRESH_PERIOD_MS };
+}
+
 /**
- * The part of each disk that a sync copies although it has not changed, as fractions of its size. It advances with the time, so that damage in a
- * replica is overwritten within `REFRESH_PERIOD_MS`. A sync after a long pause does not catch up, because it would make the replica late.
+ * Continues where the sync at `atMs` has ended, by the time since the one before it. So damage in a replica is overwritten within `REFRESH_PERIOD_MS`
+ * of syncs, at whatever hours the VM runs. A sync after a long pause does not catch up, because it would make the replica late.
  */
-export function getRefreshedPart({ atMs }: RecoveryPoint, nowMs: number, maxLossMs: number): { from: number; to: number } {
-  const from = (atMs % REFRESH_PERIOD_MS) / REFRESH_PERIOD_MS;
-  return { from, to: from + Math.max(0, Math.min(nowMs - atMs, maxLossMs)) / REFRESH_PERIOD_MS };
+export function advanceRefresh(previous: RecoveryPoint, atMs: number, maxLossMs: number): Required<RecoveryPoint>["refresh"] {
+  const fromMs = (previous.refresh?.toMs ?? 0) % REFRESH_PERIOD_MS;
+  return { fromMs, toMs: fromMs + Math.max(0, Math.min(atMs - previous.atMs, maxLossMs)) };
 }
 
 export function isSameSource(a: Omit<ReplicaDisk, "volumeId">, b: Omit<ReplicaDisk, "volumeId">): boolean {

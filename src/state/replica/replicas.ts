@@ -3,7 +3,7 @@ import { conflict, denied, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { type DiskReplica, isLate, isSameSource, type ReplicaDisk, type RecoveryPoint } from "../../model/replica/replica.ts";
+import { advanceRefresh, type DiskReplica, isLate, isSameSource, type ReplicaDisk, type RecoveryPoint } from "../../model/replica/replica.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { successorFileName } from "../../model/volume/names.ts";
@@ -105,11 +105,12 @@ function recordSync(tx: Transaction, vm: Vm, replica: DiskReplica, synced: NonNu
   const isBehind = !isCurrent && (row.stoppedAtMs ?? tx.atMs) - atMs > (getMaxLossMs(vm.definition) ?? Infinity);
   const number = (point?.number ?? 0) + 1;
   const sized = disks.map((disk) => ({ ...disk, sizeBytes: tx.get("volumes", disk.sourceId)?.sizeBytes ?? 0 }));
+  const refresh = point && { refresh: advanceRefresh(point, atMs, getMaxLossMs(vm.definition) ?? 0) };
   return {
     ...row,
     ...(isBehind && { isBehind }),
     ...(isLate(tx.state, vm, atMs, tx.atMs) && { lateInTerm: lateInTerm ?? tx.term }),
-    point: { nodeId, disks: sized, number, checkpoint: synced.checkpoint, atMs, ...(isCurrent && { isCurrent }) },
+    point: { nodeId, disks: sized, number, checkpoint: synced.checkpoint, atMs, ...refresh, ...(isCurrent && { isCurrent }) },
   };
 }
 

@@ -71,10 +71,9 @@ t.test("increments", async (t) => {
       "if a pool has listed the changes, only those are fetched",
     );
     const unchanged = { address: one!.location as NbdAddress, changedContext: null, changedRanges: [] };
-    const point = { nodeId: "", disks: [], number: 1, checkpoint: "", atMs: 0 };
     for (let number = 2; number < 6; number++) {
-      const atMs = (number * 7 + 3) * DAY_MS;
-      const refresh = getRefreshedPart({ ...point, atMs }, atMs + 7 * DAY_MS, 7 * DAY_MS);
+      const fromMs = (number * 7 + 3) * DAY_MS;
+      const refresh = getRefreshedPart({ refresh: { fromMs, toMs: fromMs + 7 * DAY_MS } });
       await increments.stage("part.raw", number, { ...unchanged, refresh }, {});
       await increments.merge("part.raw", number);
     }
