@@ -105,3 +105,26 @@ t.test("schedules that together must reach a limit are refused, or reported once
   t.notMatch((await run("backup schedule create nightly --cron @daily --vms till --keep-daily 5")).err, "quota");
   t.match((await run("vdc set shop --max-backup 4GiB")).err, "till will stop getting scheduled backups");
 });
+
+t.test("a VM that loses the filter of its network is named", async (t) => {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  const run = async (line: string): Promise<string> => {
+    const { code, out, err } = await host.run(line.split(" "));
+    t.equal(code, 0, `${line}: ${err}`);
+    return out + err;
+  };
+  await run("network create office --bridge br0 --subnet 192.168.7.0/24 --first-ip 192.168.7.100 --size 20");
+  await run("network create public --subnet 10.9.0.0/24 --subnet6 2001:db8:1::/64");
+  await run("network create inner --subnet 10.8.0.0/24");
+  for (const [name, network] of Object.entries({ desk: "office", web: "public", guarded: "public", db: "inner" })) {
+    host.files.set("vm.yaml", `name: ${name}\ncpus: 1\nmemory: 16MiB\nnics: [{network: ${network}}]\n`);
+    await run("vm create -f vm.yaml --hold");
+  }
+  await run("firewall create own --vms guarded --allow tcp/22");
+  t.match(await run("network set office --unfiltered --dry-run"), /desk would no longer be kept from connecting to the nodes/);
+  t.match(await run("network set office --unfiltered"), /warning: desk will no longer be kept from connecting to the nodes/);
+  t.match(await run("network set public --unfiltered"), /warning: web will accept IPv6 connections from outside the cluster/);
+  t.match(await run("vm set db --add-nic office"), /warning: db will no longer be kept from connecting to the nodes/);
+  t.notMatch(await run("network set office --no-unfiltered"), /warning: d/);
+});

@@ -22,6 +22,8 @@ import { definitionObstacle } from "../ha/forecast.ts";
 import { createHaEvaluator } from "../ha/verdict.ts";
 import { withRestartDone, withTasksDone } from "./outlook.ts";
 import { listLimitsAhead } from "../../model/health/limits-ahead.ts";
+import { isUnfiltered, type Network } from "../../model/network/network.ts";
+import { listVmFirewalls, combineFirewalls } from "../../model/network/firewall.ts";
 
 interface Change {
   before: View;
@@ -39,7 +41,10 @@ const ASPECTS: Readonly<Record<Exclude<ProtectionLoss["aspect"], "limits">, (cha
   replica: compareReplica,
   backups: compareBackups,
   "deletion-protection": () => (was, is) => (was.definition.protected && !is.definition.protected ? ["lose deletion protection"] : []),
-  firewall: compareFirewalls,
+  firewall: (change) => {
+    const comparisons = [compareFirewalls(change), compareNetworkFilters(change)];
+    return (was, is) => comparisons.flatMap((compare) => compare(was, is));
+  },
 };
 
 /**
@@ -192,5 +197,26 @@ function compareFirewalls({ before, after }: Change): Comparison {
   return (was, is) => {
     const from = firewallsBefore.get(was)!;
     return known.getOrInsert(from, new Map()).getOrInsertComputed(firewallsAfter.get(is)!, (to) => describe(from, to));
+  };
+}
+
+/** What the filters of a VM's networks block, whether or not it has a firewall. A host bridge has no filter. */
+function compareNetworkFilters({ before, after }: Change): Comparison {
+  const listNetworks = (view: View, { definition }: Vm): (Network | undefined)[] =>
+    definition.nics.map(({ network = "" }) => view.networks.get(view.networkIdByName.get(network) ?? ""));
+  const reachesHosts = (view: View, vm: Vm): boolean =>
+    listNetworks(view, vm).some((network) => network === undefined || (network.lan !== undefined && isUnfiltered(network)));
+  const acceptsIpv6 = (view: View, vm: Vm): boolean =>
+    listNetworks(view, vm).some((network) => network !== undefined && network.lan === undefined && isUnfiltered(network));
+  const blocksInbound = (vm: Vm): boolean => combineFirewalls(listVmFirewalls(after, vm.definition), "inbound").layers.length > 0;
+  return (was, is) => {
+    // Without a NIC, no filter has protected it.
+    if (was.definition.nics.length === 0) return [];
+    const losesHosts = reachesHosts(after, is) && !reachesHosts(before, was);
+    const losesInbound = acceptsIpv6(after, is) && !acceptsIpv6(before, was) && !blocksInbound(is);
+    return [
+      ...(losesHosts ? ["no longer be kept from connecting to the nodes, storage servers and fence devices"] : []),
+      ...(losesInbound ? ["accept IPv6 connections from outside the cluster"] : []),
+    ];
   };
 }
