@@ -2651,6 +2651,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Volume.inPlace": "A file that VMs use in place. roost never deletes it.",
   "Volume.name": "A label that is unique in its vdc, or else POOL/FILE.",
   "Volume.node": "For a local pool, the node that stores it. Empty for a shared pool.",
+  "Volume.partlyThin": "Its policy is thick, but the space that was added while a guest could write to it is allocated only as the guest writes.",
   "Volume.policy": "Set only in the cluster storage.",
   "Volume.sizeBytes": "The virtual size, or 0 if it is not known yet.",
   "Volume.source": "What it was copied from, if anything.",

@@ -239,8 +239,7 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
   if (vm.instance?.isAdopted === true && command.type === "cloud.abandon") return [];
   if (vm.instance !== undefined) return listInstanceLosses(tx, vm);
   const isKept = after?.desired.keepDisks === true || tx.get("trash", vm.id) !== undefined;
-  // A guest may have sealed the keys of these volumes in its TPM.
-  const isTpmNeeded = command.type === "vm.desire" && command.keepVolumes === true;
+  const isTpmKept = command.type === "vm.desire" && command.keepVolumes === true;
   const overwritten = getWanted(vm).disks.filter((disk) => savesOverSource(disk) && mayHoldData(tx.state, vm, disk));
   return [
     ...overwritten.map(({ target, save = "" }): Loss => ({
@@ -248,7 +247,7 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
       kind: "requested",
       action: `overwrite ${save} with ${describeDisk(vm, target)}`,
     })),
-    ...listDisks(tx, vm).map((disk) => (isTpmState(disk) && isTpmNeeded ? dropTpm(vm, disk) : dropDisk(tx, vm, disk, isKept))),
+    ...listDisks(tx, vm).map((disk) => (isTpmState(disk) && isTpmKept ? keepTpm(vm, disk) : dropDisk(tx, vm, disk, isKept))),
   ];
 }
 
@@ -456,6 +455,10 @@ function dropDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, isKept: boolean
   const what = describeDisk(vm, disk.target);
   if (tx.get("volumes", id)?.role.kind === "standalone") return { id, kind: "recoverable", action: `detach ${what}` };
   return isKept ? trashed(tx, id, what) : deleted(id, what);
+}
+
+function keepTpm(vm: Vm, disk: DiskDefinition): Loss {
+  return { id: diskVolumeId(vm.id, disk), kind: "recoverable", action: `keep ${describeDisk(vm, disk.target)} as a volume` };
 }
 
 /** The file of a TPM that was removed stays behind when the VM's disks move, and no snapshot or backup includes it. */

@@ -20,7 +20,7 @@ import { followSnapshotVolume, followVmRename, followVolumeRename } from "./snap
 import { moveBackgroundJobs, failIfHomeRemoved } from "./task/background.ts";
 import { abandonNodeTasks, endTask, followTask } from "./task/hooks.ts";
 import { releaseNodeSlots } from "./task/slots.ts";
-import { resizePlannedCopies } from "./task/vm-volumes.ts";
+import { markThinGrowth, resizePlannedCopies } from "./task/vm-volumes.ts";
 import { discardStaleImage } from "./vm/suspend.ts";
 import { collectDeletedVm } from "./vm/trash.ts";
 import { deleteUnusedUserData, releaseUserData } from "./vm/user-data.ts";
@@ -77,6 +77,7 @@ export const REACTIONS: Reactions = {
     advanceSwitches: (tx, { key }) => advanceSwitches(tx, key),
     deleteFinishedTest: (tx, { key }) => deleteFinishedTest(tx, key),
     applyDeferredPower,
+    markThinGrowth,
     followVmRename,
     renameBackups,
     forgetBackupStatus,

@@ -84,8 +84,17 @@ t.test("a rollback names the disks that it removes, and respects deletion protec
 
 t.test("the TPM state of volumes that are kept", async (t) => {
   const { run } = await setUp(t);
-  t.match(await run("vm delete web --keep-volumes --yes"), { code: 4, err: /only copy of the TPM state of VM web/ });
   t.match((await run("vm delete web --dry-run")).out, /Would move disk vda .* to the trash\nWould move the TPM state .* to the trash/);
+  const listVolumes = async (): Promise<string> => (await run("volume list -o json")).out;
+  t.match((await run("vm delete web --keep-volumes --dry-run")).out, /Would keep the TPM state of VM web as a volume/);
+  t.match(await run("vm delete web --keep-volumes --yes"), { code: 0 });
+  const [file = "none"] = /vm-[\w-]+-tpm\.raw/.exec(await listVolumes()) ?? [];
+  t.match(JSON.parse((await run("volume show web-tpm -o json")).out), { file, node: "n2", standalone: true, state: "ready" });
+
+  await run("vm create heir --disk 1GiB --memory 64MiB --pool local --network none --tpm");
+  await run("vm stop heir --force --yes");
+  t.match(await run("volume attach web-tpm heir --instead-of tpm --yes"), { code: 0 });
+  t.notMatch(await listVolumes(), file, "it is the VM's TPM state now");
 });
 
 t.test("confirming that a node is off does not give up its disks", async (t) => {

@@ -7,7 +7,15 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { requirePreferredPool } from "../../model/pool/pool.ts";
 import { VOLUME_ACTIONS } from "../../model/volume/actions.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
-import { describeSource, diskVolumeId, findOwnerId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
+import {
+  isPartlyThin,
+  describeSource,
+  diskVolumeId,
+  findOwnerId,
+  type Volume,
+  volumeName,
+  volumeNodeId,
+} from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
@@ -46,6 +54,7 @@ export function toVolume(view: View, volume: Volume): VolumeMessage {
     standalone: role.kind === "standalone",
     copyOf: findOwnerId(volume, "copy") ?? "",
     ...(hasPolicies(view, pool) && { policy: { replicas: DEFAULT_REPLICAS, ...volume.policy } }),
+    partlyThin: isPartlyThin(volume),
     ...describeAttachment(view, volume),
     expiresAtMs: estimateExpiryMs(view, removed === undefined ? { kind: "vm", id: vmId ?? "" } : { kind: "volume", id }),
   };

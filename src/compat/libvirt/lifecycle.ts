@@ -134,7 +134,7 @@ function findRemovalObstacle({ definition, state, instance }: Vm__Output, flags:
   if (firmware.startsWith("uefi") && lacks(constants.VIR_DOMAIN_UNDEFINE_NVRAM))
     return "it has UEFI variables; pass `--nvram` to delete them";
   if (tpm && lacks(constants.VIR_DOMAIN_UNDEFINE_TPM))
-    return "it has a TPM, which may hold disk encryption keys; pass `--tpm` to delete it";
+    return "it has a TPM, which may hold disk encryption keys; pass `--tpm` to remove it";
   return null;
 }
 

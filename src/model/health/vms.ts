@@ -1,6 +1,6 @@
 /** VMs that should run, but have not been seen running, or have crashed. Pure. */
 import { formatCount } from "../../base/text/words.ts";
-import { DAY_MS, formatMinute } from "../../base/units.ts";
+import { formatMinute } from "../../base/units.ts";
 import { formatText } from "../messages/format.ts";
 import { isMessage, type Text } from "../messages/message.ts";
 import { isResponsive } from "../node/node.ts";
@@ -55,12 +55,13 @@ function hasOtherFinding(view: View, vm: Vm): boolean {
 export function vmCrashFindings(view: View, nowMs: number): Finding[] {
   return [...view.vms.values()].flatMap(({ state, desired, history, definition: { name } }): Finding | [] => {
     const last = history.at(-1);
-    if (last === undefined || nowMs - last.atMs > DAY_MS || desired.deleted || state === "failed") return [];
+    if (last === undefined || desired.deleted || state === "failed") return [];
     const about = { code: "vm-crashed", where: "cluster", ...findingSubject("vm", name) } as const;
     const read = `read its console log with \`roost vm logs ${name}\``;
     if (state === "stopped") {
       const what = `${formatText(last.why)}; its restart policy leaves it off`;
-      return isCrash(last.why) ? { ...about, severity: "warning", what, do: `${read}; start it with \`roost vm start ${name}\`` } : [];
+      const todo = `${read}; start it with \`roost vm start ${name}\`; if it may stay off, run \`roost vm stop ${name}\``;
+      return isLeftOffByCrash({ state, history }) ? { ...about, severity: "warning", what, do: todo } : [];
     }
     const crashes = listCrashes(history).filter(({ atMs }) => nowMs - atMs <= LOOP.withinMs);
     const latest = crashes.at(-1);
@@ -69,6 +70,12 @@ export function vmCrashFindings(view: View, nowMs: number): Finding[] {
     const todo = `${read}, and look for the OOM killer in its host's kernel log; if it may stay off, run \`roost vm stop ${name}\``;
     return { ...about, severity: "error", what, do: todo };
   });
+}
+
+/** True until someone starts the VM, or stops it to say that it may stay off. */
+export function isLeftOffByCrash({ state, history }: Pick<Vm, "state" | "history">): boolean {
+  const last = history.at(-1);
+  return state === "stopped" && last !== undefined && isCrash(last.why);
 }
 
 /** Since it was last stopped. */

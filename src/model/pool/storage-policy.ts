@@ -60,9 +60,10 @@ export function toStoragePolicy(input: PolicyInput | null): { policy?: StoragePo
 }
 
 /** `2 replicas, thick, in zones east and west`. */
-export function formatStoragePolicy({ replicas, thick, zones = [] }: Partial<PolicyInput> = {}): string {
+export function formatStoragePolicy({ replicas, thick, zones = [] }: Partial<PolicyInput> = {}, isPartlyThin = false): string {
   const where = zones.length === 0 ? "" : `, in ${zones.length === 1 ? "zone" : "zones"} ${formatList(zones)}`;
-  return `${replicas || DEFAULT_REPLICAS} replicas, ${thick === true ? "thick" : "thin"}${where}`;
+  const allocation = isPartlyThin ? "partly thin since it was resized" : thick === true ? "thick" : "thin";
+  return `${replicas || DEFAULT_REPLICAS} replicas, ${allocation}${where}`;
 }
 
 export function allowsSingleReplica({ cluster }: Pick<View, "cluster">): boolean {

@@ -71,6 +71,8 @@ export interface Volume extends CanaryMark {
   measured?: MeasuredFile;
   /** Absent: the pool's default. */
   policy?: StoragePolicy;
+  /** The `POOL/FILE` that has got thin space in spite of a thick policy. It says nothing about any other file. */
+  thinFile?: string;
   vdc: string;
   /** The VM that it is attached to, which may be in the trash; null: none. */
   vmId: string | null;
@@ -212,6 +214,17 @@ export function diskVolumeId(vmId: string, { volumeId, target }: DiskDefinition)
 export function findAttachedVolume({ volumes }: VolumeRows, vmId: string, disk: DiskDefinition): Volume | undefined {
   const volume = volumes.get(diskVolumeId(vmId, disk));
   return volume?.vmId === vmId ? volume : undefined;
+}
+
+/** The TPM state that outlives a VM with its volumes, because a guest may have sealed their keys in it. */
+export function findKeptTpm(view: VolumeRows, { id, desired }: Vm): Volume | undefined {
+  const row = desired.deleted && desired.keepTpm === true ? view.volumes.get(implicitVolumeId(id, "tpm")) : undefined;
+  return row?.vmId === id && row.writtenSince !== undefined ? row : undefined;
+}
+
+/** True if its policy is thick, but some of its space has not been allocated. */
+export function isPartlyThin(volume: Volume): boolean {
+  return volume.policy?.thick === true && volume.thinFile === volumeReference(volume);
 }
 
 /** Includes the volumes of disks that the VM is about to get or lose. */

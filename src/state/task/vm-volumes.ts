@@ -2,13 +2,28 @@
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { NVRAM_TARGETS } from "../../model/volume/nvram.ts";
 import { deriveVolumeId, implicitVolumeId } from "../../model/volume/names.ts";
-import { diskVolumeId, volumeName, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/volume/volume.ts";
+import {
+  findAttachedVolume,
+  findKeptTpm,
+  isPartlyThin,
+  diskVolumeId,
+  volumeName,
+  volumeNodeId,
+  volumeReference,
+  buildVmVolumes,
+  type Volume,
+} from "../../model/volume/volume.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Change } from "../settle.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { getSourceId } from "../../model/volume/sources.ts";
 import type { Transaction } from "../transaction.ts";
+import { toVolumeRows } from "../volume/uses.ts";
+import { HAS_DATA } from "../volume/content.ts";
+import { isNameTaken } from "../volume/volumes.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { hasPolicies } from "../../model/pool/storage-policy.ts";
 
 /** @param key distinguishes the volumes that one command creates */
 export function newVolumeId(tx: Transaction, key: string): string {
@@ -119,6 +134,38 @@ export function removeVolumes(tx: Transaction, vm: Vm): void {
     if (row?.role.kind === "standalone" || (isHomeRemoved && row?.vmId === vm.id)) detach(tx, vm, row.id);
     else if (row !== undefined) tx.put("volumes", volume.id, null);
   }
+  const tpm = findKeptTpm(toVolumeRows(tx), vm);
   for (const id of NVRAM_TARGETS.map((target) => implicitVolumeId(vm.id, target)))
     if (tx.get("volumes", id)?.vmId === vm.id) tx.put("volumes", id, null);
+  if (tpm !== undefined) keepAsVolume(tx, vm, tpm);
+}
+
+/** It gets another ID, because that of TPM state is derived from its VM's. */
+function keepAsVolume(tx: Transaction, vm: Vm, { measured: _, ...tpm }: Volume): void {
+  const id = newVolumeId(tx, `${tpm.id}/kept`);
+  const name = chooseKeptName(tx, vm, "tpm");
+  tx.put("volumes", id, { ...tpm, ...HAS_DATA, id, name, role: { kind: "standalone" } });
+  detach(tx, vm, id);
+}
+
+/** Leaves room for the rest of the name. */
+const MAX_NAME_PREFIX = 40;
+
+/** An unused name for a volume that keeps data which the VM leaves behind. */
+export function chooseKeptName(tx: Transaction, { definition }: Vm, suffix: string): string {
+  const name = `${definition.name.slice(0, MAX_NAME_PREFIX)}-${suffix}`;
+  return isNameTaken(tx, getVdcName(definition), name) ? `${name}-${tx.index % 10_000}` : name;
+}
+
+/** Space can be allocated only while nothing else can write to the volume, which rules out a running guest and a shareable disk. */
+export function markThinGrowth(tx: Transaction, { before, after }: Change<Vm>): void {
+  if (before === undefined || after === undefined || before.definition.disks === after.definition.disks) return;
+  const isRunning = before.plugging !== undefined;
+  for (const disk of after.definition.disks) {
+    if (disk.policy?.thick !== true || !hasPolicies(tx.state, disk.pool) || !(isRunning || disk.shareable === true)) continue;
+    const earlier = before.definition.disks.find(({ volumeId }) => volumeId === disk.volumeId);
+    const volume = findAttachedVolume(toVolumeRows(tx), after.id, disk);
+    if (earlier !== undefined && volume?.state === "ready" && (disk.sizeBytes ?? 0) > (earlier.sizeBytes ?? 0) && !isPartlyThin(volume))
+      tx.put("volumes", volume.id, { ...volume, thinFile: volumeReference(volume) });
+  }
 }

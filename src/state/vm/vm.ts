@@ -42,6 +42,7 @@ import { toTrialSpec, toStoppedSpec } from "../../model/vm/next-run.ts";
 import { isStoppedInCloud } from "../../model/cloud/cloud.ts";
 import { cancelPlannedStart, deferPower, dropDeferredPower, mayStillStop } from "./deferred-power.ts";
 import { applyUnlessBusy } from "./overlaps.ts";
+import { isLeftOffByCrash } from "../../model/health/vms.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -134,9 +135,9 @@ export function applyDesire(tx: Transaction, command: Command<"vm.desire">): Com
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
-/** Otherwise the VM would get its claim back when its cloud starts it again. */
+/** Otherwise the VM would get its claim back when its cloud starts it again, or would still be reported as crashed. */
 function keepStopped(tx: Transaction, vm: Vm, action: VmAction): void {
-  if (!isStoppedInCloud(vm)) return;
+  if (!isStoppedInCloud(vm) && !isLeftOffByCrash(vm)) return;
   const why = msg("action-requested-by", { action, actor: tx.envelope.actor });
   const entry = { state: vm.state, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
   tx.putVm({ ...vm, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) });
@@ -162,7 +163,11 @@ function initialNodeId(tx: Transaction, { desired, history }: Vm): string | null
 }
 
 /** @returns the task that does it. */
-function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: Command<"vm.desire">): Task {
+function enqueueAction(
+  tx: Transaction,
+  vm: Vm,
+  { action, nodeId, keepDisks = false, keepVolumes: keepsVolumes }: Command<"vm.desire">,
+): Task {
   const who = tx.envelope.actor;
   const same = tx.listOpenTasks(vm.id).at(-1);
   switch (action) {
@@ -200,7 +205,9 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     case "delete": {
       const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm);
       if (keeps) requireTrashSpace(tx, getVdcName(vm.definition));
-      const desired = { ...vm.desired, power: "off" as const, how: "force" as const, deleted: true };
+      const { keepTpm: _, ...earlier } = vm.desired;
+      const tpm = keepsVolumes === true && { keepTpm: true as const };
+      const desired = { ...earlier, ...tpm, power: "off" as const, how: "force" as const, deleted: true };
       const row: Vm = { ...vm, desired: keeps ? { ...desired, keepDisks: true } : desired };
       tx.putVm(row);
       const task = addSaveJobs(tx, enqueue(tx, { action, vm: row, cause: msg("asked") }), row);

@@ -13,15 +13,12 @@ import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { swapFile } from "./copy-rows.ts";
 import { findObstacle } from "./attachments.ts";
-import { isNameTaken } from "./volumes.ts";
+import { chooseKeptName } from "../task/vm-volumes.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { HAS_DATA } from "./content.ts";
 import { pick } from "../../base/pick.ts";
 import { recordReplacedDisks } from "../backup/replacement.ts";
-
-/** Leaves room for the rest of the name. */
-const MAX_NAME_PREFIX = 40;
 
 export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume): CommandResult {
   const { name } = vm.definition;
@@ -45,8 +42,7 @@ export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume
     throw precondition("volume-not-ready", `volume ${volumeName(volume)} is in the trash, or has not been restored completely`, hint);
   }
 
-  const keptName = `${name.slice(0, MAX_NAME_PREFIX)}-${target}-replaced`;
-  const previous = isNameTaken(tx, old.vdc, keptName) ? `${keptName}-${tx.index % 10_000}` : keptName;
+  const previous = chooseKeptName(tx, vm, `${target}-replaced`);
   const sizeBytes = isTpmState({ target }) ? volume.sizeBytes : toDiskSize(volume.sizeBytes);
   const file = { ...volume, sizeBytes, nodeId: old.role.kind === "standalone" ? volume.nodeId : null };
   swapFile(

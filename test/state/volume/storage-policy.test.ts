@@ -1,7 +1,7 @@
 /** A volume's storage policy is checked when it is created, follows it into copies, and never changes. */
 import t from "tap";
 import { listDataPools, type StoragePolicy } from "../../../src/model/pool/storage-policy.ts";
-import { inheritVolumeIds } from "../../../src/model/volume/volume.ts";
+import { inheritVolumeIds, isPartlyThin } from "../../../src/model/volume/volume.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
@@ -84,6 +84,18 @@ await t.test("a disk keeps its policy, and its copies inherit it", async (t) => 
   t.same(clone("other", { policy: {} }), {});
   log.ok({ type: "snapshot.create", id: "s", name: "s", kind: "vm", description: "", sourceId: "v" });
   t.same([...log.state.volumes.values()].find(({ role }) => role.kind === "snapshot")?.policy, { replicas: 2 }, "snapshots are thin");
+});
+
+await t.test("a thick volume that grows under a running guest is known to be partly thin", async (t) => {
+  const log = cluster();
+  const thick = { disks: [{ ...diskIn("cluster"), policy: { thick: true as const } }] };
+  log.running("live", "n2", thick);
+  log.create("idle", thick, "off");
+  for (const id of ["live", "idle"]) log.ok({ type: "volume.resize", volumeId: log.volume(id).id, sizeBytes: 2 ** 20 });
+  t.notOk(isPartlyThin(log.volume("live")), "it has not grown yet");
+  log.done("live", "reconfigure");
+  t.same([isPartlyThin(log.volume("live")), isPartlyThin(log.volume("idle"))], [true, false]);
+  t.notOk(isPartlyThin({ ...log.volume("live"), file: "copy.raw" }), "a copy is allocated again");
 });
 
 /** Runs the one job of a copy. */

@@ -29,6 +29,7 @@ import {
 import { getPoolDriver } from "../../../model/pool/drivers.ts";
 import { getCacheMode, getSpaceLevel, hasFiles } from "../../../model/pool/pool.ts";
 import {
+  findKeptTpm,
   diskFileName,
   findAttachedVolume,
   mayHoldData,
@@ -288,7 +289,7 @@ async function removeVolume(pool: StoragePool, name: string, options: (VolumeCal
 }
 
 /**
- * Deletes the volumes that `prepareDisks` created for the VM, and its marks. Standalone volumes and sources that are used in place stay.
+ * Deletes the volumes that `prepareDisks` created for the VM, and its marks. Standalone volumes, the TPM state that is kept with them, and sources that are used in place stay.
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
@@ -307,7 +308,8 @@ export async function cleanDisks(view: Rows, vm: Vm, pools: Pools, options?: Vol
   for (const { disk, pool } of own) {
     const volume = findAttachedVolume(view, vm.id, disk);
     const isKept = disk.volumeId !== undefined && (volume === undefined || volume.role.kind === "standalone");
-    if (!isKept) await removeVolume(pool, diskFileName(view, vm.id, disk), options);
+    const isKeptTpm = volume !== undefined && volume === findKeptTpm(view, vm);
+    if (!isKept && !isKeptTpm) await removeVolume(pool, diskFileName(view, vm.id, disk), options);
   }
   // Delete the marks last, so that they still block a stale generation after a crash in between.
   for (const pool of marked) await pool.marks.remove(owner, generation);

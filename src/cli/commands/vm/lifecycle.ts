@@ -197,7 +197,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
   addBatchCommand(vm, "delete")
     .description("Delete VMs. Their disks stay in the trash for a while, so that `roost vm undelete` can restore them.")
     .option("--now", "Delete the disks immediately, bypassing the trash")
-    .option("--keep-volumes", "Keep the volumes for use by other VMs; UEFI and TPM state is still deleted")
+    .option("--keep-volumes", "Keep the volumes and the TPM state for use by other VMs")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { now?: boolean; keepVolumes?: boolean }) => {

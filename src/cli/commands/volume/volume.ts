@@ -35,7 +35,7 @@ function formatVolume(volume: Volume__Output): string {
     ["File", volume.name.includes("/") ? "" : `${volume.pool}/${volume.file}`],
     ["Size", volume.sizeBytes === 0 ? "unknown" : formatBytes(volume.sizeBytes)],
     ["Format", volume.format],
-    ["Policy", volume.policy === null ? "" : formatStoragePolicy(volume.policy)],
+    ["Policy", volume.policy === null ? "" : formatStoragePolicy(volume.policy, volume.partlyThin)],
     ["Node", volume.node],
     ["VM", volume.vm],
     ["Disk", volume.attachment === "attached" || volume.target === "" ? volume.target : `${volume.target} (${volume.attachment})`],

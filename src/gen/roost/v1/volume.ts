@@ -66,6 +66,8 @@ export interface Volume__Output {
   capturedAtMs: number;
   /** Set only in the cluster storage. */
   policy: StoragePolicy__Output | null;
+  /** Its policy is thick, but the space that was added while a guest could write to it is allocated only as the guest writes. */
+  partlyThin: boolean;
 }
 export type Volume = Sent<Volume__Output>;
 
