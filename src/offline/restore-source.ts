@@ -49,7 +49,7 @@ export async function readBackup(source: RestoreSource, node: string | null, rec
     stack.defer(() => backend.close?.());
     return await readNewestBackup(backend, key, beforeMs);
   }
-  if (beforeMs !== Infinity) throw invalid("--before", "applies only to a backup store");
+  if (beforeMs !== Infinity) throw invalid("--until", "applies only to a backup store");
   const backup =
     found?.isFile() === true && (await isSealed(location))
       ? await openSealedStateBackup(await readFile(location), `backup ${location}`, requireKey())
@@ -94,7 +94,8 @@ async function openBucket(url: string, { secretAccessKey, ...fields }: Required<
 async function readNewestBackup(backend: Backend, key: KeyPair, beforeMs: number): Promise<FoundBackup> {
   const { description } = backend;
   const all = await listStateBackups(backend);
-  if (all.length === 0) throw precondition("no-backups", `${description} has no state backups`, "use the cluster's first backup store");
+  if (all.length === 0)
+    throw precondition("no-backups", `${description} has no state backups`, "try the cluster's other backup stores, the oldest first");
   const keyId = computeKeyId(key.publicKey);
   const clusterId = all.find((one) => one.keyId === keyId)?.clusterId;
   if (clusterId === undefined)
@@ -114,7 +115,7 @@ async function readNewestBackup(backend: Backend, key: KeyPair, beforeMs: number
       if (withOtherKey > 0) warnings.push(`skipped ${formatCount(withOtherKey, "newer backup")} for another recovery key`);
       if (stored.generation !== Math.min(...own.map(({ generation }) => generation)))
         warnings.push(
-          `this backup is of a recovered or restored cluster (generation ${stored.generation}); if that was a drill, pass \`--before\``,
+          `this backup is of a recovered or restored cluster (generation ${stored.generation}); if that was a drill, pass \`--until\``,
         );
       return { ...backup, lastGeneration, warnings };
     } catch (thrown) {

@@ -1,7 +1,7 @@
 /** What only an admin may do with a network. A subnet becomes a route on every host, and the hosts send the network's DNS queries. */
 import { checkOverlap } from "../../model/network/conflicts.ts";
 import { listInfrastructureHosts } from "../../model/network/infrastructure.ts";
-import { type IpRange, parseCidr, parseIp } from "../../model/network/ipv4.ts";
+import { NON_PUBLIC_CIDRS, type IpRange, parseCidr, parseIp } from "../../model/network/ipv4.ts";
 import { DEFAULT_NETWORK, formatSubnet, hasExternalDhcp, type Network, subnetRange } from "../../model/network/network.ts";
 import { getNetworkVdc, listNetworkVdcs, TENANT_PREFIX } from "../../model/network/tenancy.ts";
 import { resolveSettings } from "../../model/settings.ts";
@@ -9,17 +9,6 @@ import type { View } from "../../model/view.ts";
 import type { CallContext } from "../context.ts";
 import { requireRole } from "./authorize.ts";
 import { unfiltered } from "./vdc-scope.ts";
-
-const NON_PUBLIC = [
-  "0.0.0.0/8",
-  "10.0.0.0/8",
-  "100.64.0.0/10",
-  "127.0.0.0/8",
-  "169.254.0.0/16",
-  "172.16.0.0/12",
-  "192.168.0.0/16",
-  "224.0.0.0/3",
-];
 
 /** @param network the same as `before` for a delete */
 export function authorizeNetwork(network: Network, before: Network | undefined, view: View, { identity }: CallContext): void {
@@ -39,7 +28,8 @@ function findAdminAction(network: Network, before: Network | undefined, view: Vi
   const subnet = subnetRange(network);
   // The hosts can reach what the network's guests cannot.
   const isReachable = (ip: string): boolean =>
-    contains(subnet, ip) || !(hosts.includes(ip) || NON_PUBLIC.some((block) => contains(parseCidr(block), ip)) || isInNetwork(view, ip));
+    contains(subnet, ip) ||
+    !(hosts.includes(ip) || NON_PUBLIC_CIDRS.some((block) => contains(parseCidr(block), ip)) || isInNetwork(view, ip));
   const server = network.dns?.find((ip) => before?.dns?.includes(ip) !== true && !isReachable(ip));
   if (server !== undefined) return `using the DNS server ${server}, which is neither public nor in this network,`;
   if (before !== undefined) return null;

@@ -82,12 +82,18 @@ async function writeToDir(
   return bytes;
 }
 
+/** True if the directory is on the root file system, or on that of the data directory. */
+export async function isOnLocalDisk(dir: string, data: string): Promise<boolean> {
+  const [place, ...here] = await Promise.all([dir, "/", data].map((path) => stat(path)));
+  return here.some(({ dev }) => dev === place?.dev);
+}
+
 /** An unmounted share still has its directory, on the very disk that the backup is meant to outlive. */
 async function requireMount(dir: string, data: string): Promise<void> {
-  const [place, ...here] = await Promise.all([dir, "/", data].map((path) => stat(path))).catch((thrown: Error) => {
+  const isLocal = await isOnLocalDisk(dir, data).catch((thrown: Error) => {
     throw precondition("not-mounted", thrown.message);
   });
-  if (here.some(({ dev }) => dev === place?.dev)) {
+  if (isLocal) {
     const hint = "mount the share, or configure a backup command, which can write anywhere";
     throw precondition("not-mounted", `${dir} is on a local disk because nothing is mounted there`, hint);
   }

@@ -1,8 +1,8 @@
-/** Backs up the cluster state into the first backup store, and to this node's own destination if it has one. */
+/** Backs up the cluster state into a backup store, and to this node's own destination if it has one. */
 import { asRoostError } from "../../base/errors.ts";
 import { logFailure } from "../../base/failures.ts";
 import { HOUR_MS } from "../../base/units.ts";
-import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persistence/state-backup-target.ts";
+import { openStateBackupTarget, deleteStagedBackup, isOnLocalDisk } from "../../cluster/persistence/state-backup-target.ts";
 import type { RaftStore } from "../../cluster/raft-store.ts";
 import type { Requeue } from "../../cluster/controller.ts";
 import { isStateBackupDue } from "../../model/cluster/state-backup.ts";
@@ -12,10 +12,12 @@ import type { BackupStores } from "../../agent/backup/stores.ts";
 import { describeState } from "../../cluster/persistence/state-backup.ts";
 import { createStoreBackupController } from "../../controllers/cluster/state-backups.ts";
 import { createKeyCopyController } from "../../controllers/backup/key-copies.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 
 const CHECK_INTERVAL_MS = 60_000;
 /** After a failure. */
 const RETRY_MS = 600_000;
+const STAT_TIMEOUT_MS = 5_000;
 
 export function startStateBackups(
   { config, identity, controllers, clock, log }: PartContext,
@@ -67,6 +69,8 @@ export function startStateBackups(
     reconcile,
   });
   const deps = { nodeId, store, clock, snapshotTables: () => store.snapshotTables(), useStore: backupStores.use.bind(backupStores) };
-  controllers.start({ ...createStoreBackupController(deps), startsAfter: ready });
+  const checkDisk = (path: string): Promise<boolean> =>
+    withTimeout(isOnLocalDisk(path, config.data), STAT_TIMEOUT_MS, `examining ${path}`, clock);
+  controllers.start({ ...createStoreBackupController({ ...deps, isOnLocalDisk: checkDisk }), startsAfter: ready });
   controllers.start({ ...createKeyCopyController(store, deps), startsAfter: ready });
 }

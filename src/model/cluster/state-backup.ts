@@ -1,12 +1,13 @@
-/** Automatic backups of the cluster state: into the first backup store, and to the nodes' own destinations. Any voter may make the next one. */
+/** Automatic backups of the cluster state: into a backup store, and to the nodes' own destinations. Any voter may make the next one. */
 import { formatDuration, HOUR_MS } from "../../base/units.ts";
 import type { Problem } from "../health/alert.ts";
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { listNodes } from "../node/choose.ts";
-import type { BackupStoreRow } from "../backup/store.ts";
+import { type BackupStoreRow, formatStoreAddress } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
 import { isCanary } from "../self-test/canaries.ts";
+import { nodeName } from "../node/name.ts";
 
 /** The latest report on one destination. */
 export interface StateBackupStatus {
@@ -21,6 +22,10 @@ export interface StateBackupStatus {
   problem?: string;
   /** For a store: since when every attempt has failed. */
   failingSinceMs?: number;
+  /** The store is on the disk of the node that wrote to it, so the backup would be lost with the state. */
+  isLocal?: true;
+  /** A store that got the backups until it failed. A restore from there would return an older state. */
+  left?: { storeId: string; problem: string };
 }
 
 /** All nodes share one row for the backup store. The row of a node's own destination has the node's ID. */
@@ -36,9 +41,18 @@ const LASTING_FAILURE_MS = (MAX_TURNS + 1) * STORE_STAGGER_MS;
 
 type BackupsView = Pick<View, "backups" | "cluster" | "backupStores">;
 
-/** The oldest store. */
-export function findStateBackupStore({ backupStores }: Pick<View, "backupStores">): BackupStoreRow | undefined {
-  return sortedRows(backupStores).toSorted((a, b) => a.createdAtMs - b.createdAtMs)[0];
+export function listStoresByAge({ backupStores }: Pick<View, "backupStores">): BackupStoreRow[] {
+  return sortedRows(backupStores).toSorted((a, b) => a.createdAtMs - b.createdAtMs);
+}
+
+/** The store of the latest report, or else the oldest. */
+export function findStateBackupStore(view: Pick<View, "backups" | "backupStores">): BackupStoreRow | undefined {
+  return view.backupStores.get(view.backups.get(STORE_ROW)?.storeId ?? "") ?? listStoresByAge(view)[0];
+}
+
+/** With the address that `roost state restore` takes. */
+export function describeStorePlace({ name, address }: BackupStoreRow): string {
+  return `backup store ${name} (${(address.kind === "dir" ? address.nfs : undefined) ?? formatStoreAddress(address)})`;
 }
 
 /** Undefined if that store has had no report yet. */
@@ -140,8 +154,27 @@ export function stateBackupProblems(view: View, nowMs: number): Problem[] {
     checkDestination(view, ofNodes!, { everyMs, nowMs, subject: "state backups", todo: "fix the backup destination (`--backup-to`)" }),
     checkDestination(view, inStore!, { everyMs, nowMs, subject: "state backups in the backup store", todo: "fix the backup store" }),
   ].filter((problem) => problem !== null);
-  if (failures.length > 0 || latestStateBackup(view, nowMs) !== undefined) return failures;
-  return view.vms.values().some((vm) => !isCanary(vm)) ? [describeMissingBackup(view)] : [];
+  const isOutside = listCurrentBackups(view, nowMs).some(({ isLocal }) => isLocal !== true);
+  // A store on a node's own disk is no destination outside the cluster, even while it fails.
+  const hasFailure = failures.length > (findStoreStatus(view)?.isLocal === true && ofNodes!.length === 0 ? 1 : 0);
+  const isMissing = !isOutside && !hasFailure && view.vms.values().some((vm) => !isCanary(vm));
+  return [...failures, ...checkMove(view), ...(isMissing ? [describeMissingBackup(view)] : [])];
+}
+
+function checkMove(view: View): Problem[] {
+  const { left, place } = findStoreStatus(view) ?? {};
+  const name = view.backupStores.get(left?.storeId ?? "")?.name;
+  if (left === undefined || name === undefined) return [];
+  return [
+    {
+      code: "state-backup-moved",
+      severity: "warning",
+      where: "cluster",
+      subject: "state backups",
+      what: `the latest is in ${place}, and those in backup store ${name} are out of date: ${left.problem}`,
+      do: `restore from ${place} if you have to; fix or delete backup store ${name}`,
+    },
+  ];
 }
 
 function checkDestination(
@@ -170,16 +203,18 @@ function checkDestination(
 
 function describeMissingBackup(view: View): Problem {
   const store = findStateBackupStore(view);
+  const { isLocal = false, nodeId = "" } = findStoreStatus(view) ?? {};
+  const why = isLocal ? `, because backup store ${store?.name} is on ${nodeName(view, nodeId)}'s own disk` : "";
   const steps = [
     ...(view.cluster?.keyring?.recovery === undefined ? ["run `roost cluster recovery-key create` as root on a voter"] : []),
-    ...(store === undefined ? ["create a backup store outside the cluster with `roost backup store create`"] : []),
+    ...(store === undefined || isLocal ? ["create a backup store outside the cluster with `roost backup store create`"] : []),
   ];
   return {
     code: "no-state-backup",
     severity: "warning",
     where: "cluster",
     subject: "state backups",
-    what: "if all voters are lost, so are the definitions of the VMs, networks and users",
+    what: `if all voters are lost, so are the definitions of the VMs, networks and users${why}`,
     do: steps.length > 0 ? steps.join("; ") : `wait for the first backup into store ${store?.name}`,
   };
 }

@@ -1,15 +1,19 @@
-/** What is open because it predates a safer default. Closing it could cut something off, so that is left to the operator. Pure. */
+/** What is open because it predates a safer default, or has none. Closing it could cut something off, so that is left to the operator. Pure. */
 import { isExposedStore } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { type Finding, findingSubject } from "./finding.ts";
 import { isOpenToOutside } from "../network/network.ts";
+import { isInCidr, NON_PUBLIC_CIDRS, parseIp } from "../network/ipv4.ts";
+import { isInCidr6, isIpv6 } from "../network/ipv6.ts";
+import { listNodes } from "../node/choose.ts";
+import { splitHostPort } from "../../base/host-port.ts";
 
 const CLUSTER_WARNING = { severity: "warning", where: "cluster" } as const;
 
 export function exposureHints(view: View): Finding[] {
-  return [...transitFindings(view), ...networkFindings(view), ...storeFindings(view)];
+  return [...transitFindings(view), ...networkFindings(view), ...encryptionFindings(view), ...storeFindings(view)];
 }
 
 function transitFindings({ cluster, networks }: View): Finding[] {
@@ -36,6 +40,26 @@ function networkFindings({ networks }: View): Finding[] {
       const todo = `${first}; then run \`roost network set ${name} --no-unfiltered\``;
       return { code: "network-unfiltered", ...CLUSTER_WARNING, ...findingSubject("network", name), what, do: todo };
     });
+}
+
+/** Between private addresses, the operator controls the path. Setting `none` by hand says so for public ones. */
+function encryptionFindings({ cluster, networks, nodes }: View): Finding[] {
+  if (cluster?.settings["network.encryption"] !== undefined || networks.values().every(({ lan }) => lan !== undefined)) return [];
+  const hosts = listNodes(nodes.values(), { state: "member", role: "host" });
+  const exposed = hosts.find(({ peerAddress }) => isPublicAddress(splitHostPort(peerAddress).host));
+  if (hosts.length < 2 || exposed === undefined) return [];
+  const what = `${exposed.name} has a public address, so the traffic between VMs on different nodes may cross networks where others can read it`;
+  const todo =
+    "install wireguard-tools on every node, allow UDP port 7713 between them, and run `roost settings set network.encryption wireguard`; if you trust the network, run `roost settings set network.encryption none`";
+  return [{ code: "network-unencrypted", ...CLUSTER_WARNING, subject: "network.encryption", what, do: todo }];
+}
+
+/** For documentation and benchmarks. */
+const RESERVED_CIDRS = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "198.18.0.0/15"];
+
+function isPublicAddress(host: string): boolean {
+  if (isIpv6(host)) return isInCidr6(host, "2000::/3") && !isInCidr6(host, "2001:db8::/32");
+  return parseIp(host) !== null && ![...NON_PUBLIC_CIDRS, ...RESERVED_CIDRS].some((cidr) => isInCidr(host, cidr));
 }
 
 function storeFindings({ backupStores }: View): Finding[] {

@@ -48,3 +48,15 @@ export function isInCidr(address: string, cidr: string): boolean {
 export function rangesOverlap(a: IpRange, b: IpRange): boolean {
   return a.first <= b.last && b.first <= a.last;
 }
+
+/** The ranges that the internet does not route to a single host. */
+export const NON_PUBLIC_CIDRS: readonly string[] = [
+  "0.0.0.0/8",
+  "10.0.0.0/8",
+  "100.64.0.0/10",
+  "127.0.0.0/8",
+  "169.254.0.0/16",
+  "172.16.0.0/12",
+  "192.168.0.0/16",
+  "224.0.0.0/3",
+];

@@ -177,6 +177,10 @@ export const BACKUP_COMMANDS = {
     made: nullable(object({ bytes: wholeNumber, index: wholeNumber, name: text })),
     problem: nullable(text),
     lost: optional(text),
+    /** With `made`: the store is on the node's own disk. */
+    isLocal: optional(flag),
+    /** With `made`: the stores that would have been preferred. */
+    passedOver: optional(list(object({ storeId: text, problem: text }))),
   }),
 };
 

@@ -4,7 +4,7 @@ import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { STORE_ROW } from "../../model/cluster/state-backup.ts";
+import { describeStorePlace, STORE_ROW } from "../../model/cluster/state-backup.ts";
 import type { Node } from "../../model/node/node.ts";
 
 export function report(tx: Transaction, { nodeId, place, made, problem }: Command<"state-backup.report">): CommandResult {
@@ -29,17 +29,19 @@ export function report(tx: Transaction, { nodeId, place, made, problem }: Comman
 /** A store gets many backups a day, so only a change between working and failing is an event. */
 export function reportStore(
   tx: Transaction,
-  { nodeId, storeId, made, problem, lost }: Command<"state-backup.report-store">,
+  { nodeId, storeId, made, problem, lost, isLocal, passedOver = [] }: Command<"state-backup.report-store">,
 ): CommandResult {
   const node = requireReporter(tx, nodeId);
   const store = tx.get("backupStores", storeId);
   if (store === undefined) throw notFound("backup store", storeId);
-  const place = `backup store ${store.name}`;
+  const place = describeStorePlace(store);
   const row = tx.get("backups", STORE_ROW);
   const before = row?.storeId === storeId ? row : undefined;
   if (made !== null) {
     const last = (before?.last?.index ?? 0) > made.index ? before!.last! : { atMs: tx.atMs, ...made };
-    tx.put("backups", STORE_ROW, { nodeId, place, storeId, last });
+    const formerIds = [row?.left?.storeId, row?.last && row.storeId];
+    const left = passedOver.find((one) => formerIds.includes(one.storeId));
+    tx.put("backups", STORE_ROW, { nodeId, place, storeId, last, ...(isLocal === true && { isLocal }), ...(left && { left }) });
     if (before === undefined || before.problem !== undefined)
       tx.emit("cluster.backup", nodeId, node.name, msg("state-backed-up", { place }), nodeId);
   } else {

@@ -50,7 +50,7 @@ async function setUp(t: Test) {
   server.subsystems.backupStores = stores;
   const clock = { after: () => () => {}, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs };
   const deps = { nodeId, store, clock, snapshotTables: () => snapshotTables(store.state), useStore: stores.use.bind(stores) };
-  const controller = createStoreBackupController(deps);
+  const controller = createStoreBackupController({ ...deps, isOnLocalDisk: async (path) => path.endsWith("local") });
   return {
     root,
     store,
@@ -146,6 +146,51 @@ t.test("a damaged backup is skipped and replaced, and a store that fails is a fi
   await pass(1);
   t.same(listCodes(), []);
   t.same((await restore("nas", key)).vms, ["db", "web"]);
+});
+
+t.test("a store on the node's own disk gets backups, but only one outside the cluster counts", async (t) => {
+  const { store, dir, pass, createKey, createVm, createStore, listCodes, restore } = await setUp(t);
+  const key = await createKey();
+  await createVm("web");
+  await createStore({ name: "local", path: join(dir, "local") });
+  await pass(5);
+  t.same((await restore("local", key)).vms, ["web"]);
+  t.match(stateBackupProblems(store.state, store.nowMs), [{ code: "no-state-backup", what: /own disk/, do: /store create/ }]);
+  await createStore({ name: "nas", path: join(dir, "nas") });
+  await pass(5);
+  t.same(listCodes(), []);
+  t.same((await restore("nas", key)).vms, ["web"]);
+});
+
+t.test("backups go to the next store while the first one fails, say so, and return by themselves", async (t) => {
+  const { root, store, dir, pass, createKey, createVm, createStore, listFiles, listCodes, restore } = await setUp(t);
+  const key = await createKey();
+  for (const name of ["first", "second"]) await createStore({ name, path: join(dir, name) });
+  await pass(1);
+  const header = join(dir, "first", "roost-store.json");
+  const content = readFileSync(header);
+  rmSync(header);
+  await createVm("web");
+  await pass(5);
+  t.same((await restore("second", key)).vms, ["web"]);
+  t.match(stateBackupProblems(store.state, store.nowMs), [{ code: "state-backup-moved", what: join(dir, "second") }]);
+  t.match(await root.call("ClusterService", "GetCluster", {}, LIMITS), { stateBackup: { destination: join(dir, "second") } });
+  await pass(20);
+  t.equal(listFiles("second").length, 1, "trying the first store writes nothing to the second");
+  writeFileSync(header, content);
+  await pass(5);
+  t.same(listCodes(), []);
+  t.same((await restore("first", key)).vms, ["web"]);
+});
+
+t.test("a first store that has never taken a backup is passed over without a finding", async (t) => {
+  const { dir, pass, createKey, createVm, createStore, listCodes, restore } = await setUp(t);
+  for (const name of ["first", "second"]) await createStore({ name, path: join(dir, name) });
+  writeFileSync(join(dir, "first", "state"), "");
+  const key = await createKey();
+  await createVm("web");
+  await pass(5);
+  t.same([listCodes(), (await restore("second", key)).vms], [[], ["web"]]);
 });
 
 t.test("a cluster that never stops changing is pruned, and every voter is due within five minutes", async (t) => {

@@ -14,6 +14,9 @@ import type { HistoryEntry, Vm } from "../../../src/model/vm/vm.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import { testNode, testPool, testView as createView, testVm } from "../../support/cluster/builders.ts";
 import { createCa } from "../../../src/cluster/certificates/ca.ts";
+import { exposureHints } from "../../../src/model/health/exposure.ts";
+import { CommandLog } from "../../state/log.ts";
+import { createNetwork } from "../../support/cluster/commands.ts";
 
 const ca = await createCa({ clusterId: "c", nowMs: 0, serial: new Uint8Array(16).fill(1) });
 const testView: typeof createView = (...args) => {
@@ -105,6 +108,33 @@ t.test("a VM that keeps crashing is reported for an hour, and one that stays off
   t.match(find(withVm({ state: "running", history }), "vm-crashed", 21 * MINUTE_MS), [{ what: "3 times" }]);
   t.same(find(withVm({ state: "running", history }), "vm-crashed", 61 * MINUTE_MS), []);
   t.match(find(withVm({ state: "stopped", history: [entry("stopped", 0, why)] }), "vm-crashed"), [{ do: "roost vm start web" }]);
+});
+
+t.test("a VM that a crash has left off is reported until someone starts or stops it", async (t) => {
+  const log = CommandLog.withNodes(1);
+  log.create("web", {}, "off");
+  log.state.write({ table: "vms", key: "web", row: { ...log.vm("web"), history: [entry("stopped", 0, msg("crashed", { detail: "" }))] } });
+  const laterMs = 30 * 24 * 60 * MINUTE_MS;
+  t.match(find(log.state, "vm-crashed", laterMs), [{ do: "roost vm stop web" }]);
+  const stop = () => log.ok({ type: "vm.desire", vmId: "web", action: "shutdown", nodeId: null });
+  stop();
+  t.same(find(log.state, "vm-crashed", laterMs), []);
+  const stopped = log.vm("web");
+  stop();
+  t.equal(log.vm("web"), stopped, "a repeated request writes nothing");
+});
+
+t.test("unencrypted traffic between nodes on the internet is reported, until someone has decided", async (t) => {
+  const log = CommandLog.withNodes(2);
+  log.ok(createNetwork({ id: "net", name: "net", base: "10.9.0.0", size: 250, prefix: 24, mtu: 1450 }));
+  const findAt = (peerAddress: string) => {
+    log.state.write({ table: "nodes", key: "n2", row: { ...log.state.nodes.get("n2")!, peerAddress } });
+    return exposureHints(log.state).filter(({ code }) => code === "network-unencrypted");
+  };
+  for (const address of ["10.1.0.2:7711", "100.64.0.2:7711", "[fd00::2]:7711", "n2.example.org:7711"]) t.same(findAt(address), [], address);
+  for (const address of ["[2a00::2]:7711", "172.32.0.2:7711"]) t.match(findAt(address), [{ what: /n2 has a public address/ }], address);
+  log.ok({ type: "setting.set", key: "network.encryption", value: "none" });
+  t.same(findAt("172.32.0.2:7711"), []);
 });
 
 t.test("a VM that no other node has the memory for is reported, although no capacity is reserved", async (t) => {

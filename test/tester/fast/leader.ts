@@ -36,7 +36,14 @@ export function startLeader(agent: Agent): void {
     createTaskWatchdog(store, { clock }),
     createTrashController(store, { clock }),
     createBackupStoreController(store, { clock, newId }),
-    createStoreBackupController({ nodeId, store, clock, snapshotTables: () => snapshotTables(store.view() as State), useStore }),
+    createStoreBackupController({
+      nodeId,
+      store,
+      clock,
+      snapshotTables: () => snapshotTables(store.view() as State),
+      useStore,
+      isOnLocalDisk: async () => false,
+    }),
     createImageController(store, { clock, newId }),
     createScheduleController(store, { clock, newId }),
   ];

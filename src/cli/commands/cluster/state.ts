@@ -111,7 +111,7 @@ function addStateBackup(state: RoostCommand, io: Io): void {
     });
 }
 
-type SourceOption = "before" | "region" | "accessKeyId" | "secretAccessKeyFile";
+type SourceOption = "until" | "region" | "accessKeyId" | "secretAccessKeyFile";
 type RestoreOptions = Partial<Record<ConfigKey | SourceOption | "node" | "recoveryKeyFile" | "off" | "generation", string>> & {
   yes?: boolean;
 };
@@ -123,7 +123,7 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     .description(
       "Create a one-node cluster from a state backup in an empty data directory. The source is a file, or a backup store: its directory, its NFS export or its S3 URL. Without --yes, only show what would happen.",
     )
-    .option("--before <time>", "Take the newest backup from before this time out of the store, such as 2h or 2026-12-23T10:00")
+    .option("--until <time>", "Take the newest backup from before this time out of the store, such as 2h or 2026-12-23T10:00")
     .option("--region <region>", "Region of the S3 bucket")
     .option("--access-key-id <id>", "Access key ID for the S3 bucket")
     .option("--secret-access-key-file <file>", "Read the secret access key from this file, or - for standard input (default: prompt)")
@@ -148,8 +148,8 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
 }
 
 async function readSource(io: Io, location: string, options: RestoreOptions): Promise<RestoreSource> {
-  const { before, region = "", accessKeyId, secretAccessKeyFile } = options;
-  const source = { location, ...(before !== undefined && { beforeMs: parseTime("--before", before, io.nowMs()) }) };
+  const { until, region = "", accessKeyId, secretAccessKeyFile } = options;
+  const source = { location, ...(until !== undefined && { beforeMs: parseTime("--until", until, io.nowMs()) }) };
   if (!/^https?:\/\//.test(location)) {
     if (accessKeyId === undefined && secretAccessKeyFile === undefined && region === "") return source;
     throw invalid("source", "expected https://HOST/BUCKET[/PREFIX] with the options for an S3 bucket");

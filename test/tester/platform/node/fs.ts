@@ -37,7 +37,17 @@ export function toStats(inode: Inode, { bigint = false } = {}): object {
   const { kind, number, size, modifiedNs, pages, filesystem } = inode;
   const mode = kind === "directory" ? 0o40755 : inode.isExecutable ? 0o100700 : 0o100600;
   const mtimeMs = Number(modifiedNs / 1_000_000n);
-  const numbers = { ino: number, dev: filesystem === PROC ? 0 : 1, size, blocks: pages.size * 8, mode, nlink: 1, uid: 0, gid: 0, mtimeMs };
+  const numbers = {
+    ino: number,
+    dev: filesystem === PROC ? 0 : filesystem.type === "nfs4" ? 2 : 1,
+    size,
+    blocks: pages.size * 8,
+    mode,
+    nlink: 1,
+    uid: 0,
+    gid: 0,
+    mtimeMs,
+  };
   return {
     ...(bigint ? Object.fromEntries(Object.entries(numbers).map(([name, value]) => [name, BigInt(value)])) : numbers),
     mtimeNs: modifiedNs,
