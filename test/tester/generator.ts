@@ -148,6 +148,8 @@ export class Generator {
     }
     if (hasFaults && pick.chance(12))
       return view.ceph.size > 0 ? REPAIR_STORAGE : [...(view.index % 2 === 0 ? ["check-health"] : []), "repair"];
+    if (!hasFaults && this.#run.health.hasUncheckedFaults && view.index % 4 === 0 && this.#run.testbed.canRun("check-health"))
+      return ["check-health"];
     if (view.vms.size > 0 && pick.chance(hasFaults ? this.#faultPercent / 3 : this.#faultPercent)) return this.#aimFault(pick);
     if (view.ceph.size > 0 && view.vms.size > 0 && pick.chance(15)) return this.#chooseStorageStep(pick);
     if (view.clouds.size > 0 && pick.chance(20)) return this.#chooseFrom(CLOUD_OPERATIONS, pick);

@@ -11,7 +11,7 @@ import { listBrokenPools, listLostFileUsers, listNeededIds } from "./damage.ts";
 import { DataModel } from "./data-model.ts";
 import { checkSentences, compareRefusals, findUnnamedLoss, isBackupMissingOrBack, takeInventory } from "./dry-run.ts";
 import { isExcused } from "./excuses.ts";
-import { type FaultName, FAULTS, isFault } from "./faults.ts";
+import { FAULTS, isFault } from "./faults.ts";
 import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
 import { countTrashedVersions, findLeak, INVARIANTS, isOverQuota, isTenant } from "./invariants.ts";
@@ -37,7 +37,7 @@ import {
 } from "./testbed.ts";
 import { RetentionModel } from "./retention.ts";
 import { asState } from "../../src/state/state.ts";
-import { checkHealth } from "./health.ts";
+import { HealthModel } from "./health.ts";
 import { SETTINGS, SETUP } from "./setup.ts";
 import { checkFailover, watchEffects } from "./forecasts.ts";
 
@@ -113,7 +113,7 @@ export class Run {
   /** The first broken promise. Its kind comes before the colon. */
   violation: string | null = null;
   hasFaults = false;
-  lastingFaults: [FaultName, ...string[]][] = [];
+  readonly health = new HealthModel(this);
   /** A fault may have cut work short. Unlike `hasFaults`, it stays true after a repair, and counts faults that need none. */
   mayHaveLeftovers = false;
   /** The commands and their output, and the cluster's events and warnings. */
@@ -171,7 +171,7 @@ export class Run {
     this.seed = seed;
     this.view = view;
     this.#state.watchers.push(this.foreignDisks.watch, ...INVARIANTS.map((watch) => watch(view, fail)));
-    this.#state.watchers.push(this.retention.watch, this.locks.watch, this.#restoreChoices.watch);
+    this.#state.watchers.push(this.retention.watch, this.locks.watch, this.#restoreChoices.watch, this.health.watch);
     this.#state.watchers.push(({ command, actor }) => ({ changes, events }) => {
       const agent = command.type === "node.hello" && this.testbed?.findAgent(view.nodes.get(command.nodeId)!.name);
       if (agent) this.#registeredAgents.add(agent);
@@ -216,14 +216,14 @@ export class Run {
     else if (name === "interrupt") for (const running of this.#background) running.interrupt();
     else if (name === "fail-over") await this.#checkFailover(args[0]!);
     else if (name === "check-protection") await checkProtection(this);
-    else if (name === "check-health") await checkHealth(this);
+    else if (name === "check-health") await this.health.check();
     else if (name === "disaster") await stageDisaster(this, args[0]!);
     else if (name === "repair") await this.#repair();
     else if (isProcedure(name)) await runProcedure(this, name, args);
     else if (isFault(name)) {
+      this.health.noteFault(name, args);
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);
-      if (FAULTS[name].isInstant !== true) this.lastingFaults.push([name, ...args]);
       if (FAULTS[name].isInstant !== true) this.#restoreChoices.noteFault(name, args);
       // The cluster is not idle until it has noticed.
       if (name === "guest-shutdown" || name === "kill-qemu") this.#lastTaskChangeMs = this.#nowMs;
@@ -322,10 +322,10 @@ export class Run {
   }
 
   async #repair(): Promise<void> {
+    this.health.noteRepair();
     await this.testbed.repair();
     if (this.hasFaults) this.#repairedAtMs = this.#nowMs;
     this.hasFaults = false;
-    this.lastingFaults = [];
     this.#restoreChoices.noteRepair();
     this.#lastTaskChangeMs = this.#nowMs;
   }

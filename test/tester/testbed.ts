@@ -3,6 +3,7 @@
  * (lab/). The generator and the model are the same.
  */
 import type { LogFields, LogLevel } from "../../src/base/log.ts";
+import type { Volume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { DataModel } from "./data-model.ts";
 import type { FaultName } from "./faults.ts";
@@ -183,6 +184,8 @@ export interface Testbed {
   listGuests(): Guest[];
   /** Shows the model what the volumes hold that no guest has open. False if the storage does not respond. */
   checkIdleVolumes(): boolean;
+  /** What faults have done to a volume's file. Absent if the testbed cannot tell. */
+  inspectFile?(volume: Volume): "missing" | "damaged" | null;
   /** The names of the files in a pool, as the node sees it. */
   listPoolFiles(node: string, pool: "local" | "shared"): string[];
   close(): Promise<void> | void;

@@ -1,4 +1,5 @@
 /** The simulated hosts as a testbed. Import ../platform/loader.ts first, and then this file dynamically. */
+import { volumeReference } from "../../../src/model/volume/volume.ts";
 import { listFiles } from "../platform/filesystem.ts";
 import { currentProcess, outsideProcesses } from "../platform/kernel.ts";
 import { DISK_FILE, type Drivers, type OpenTestbed, PATHS } from "../testbed.ts";
@@ -85,6 +86,11 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     checkIdleVolumes() {
       guests.checkIdleVolumes();
       return true;
+    },
+    inspectFile(volume) {
+      const file = guests.findFile(volume);
+      if (file !== undefined) return guests.files.damaged.has(file) ? "damaged" : null;
+      return guests.destroyed.has(`${guests.locate(volume)?.machine.name} ${volumeReference(volume)}`) ? "missing" : null;
     },
     listPoolFiles(node, pool) {
       const { root } = cluster.getMachine(node).mounts.findFilesystem(PATHS[pool]);
