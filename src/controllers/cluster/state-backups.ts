@@ -10,7 +10,7 @@ import type { TableSnapshot } from "../../cluster/persistence/digest.ts";
 import { sealStateBackup } from "../../cluster/persistence/sealed-state-backup.ts";
 import { describeState } from "../../cluster/persistence/state-backup.ts";
 import type { Change, Store } from "../../cluster/store.ts";
-import { type BackupStoreRow, checkStoreOnNode } from "../../model/backup/store.ts";
+import { type BackupStoreRow, checkStoreOnNode, findPlainDirectory } from "../../model/backup/store.ts";
 import { formatStoredName } from "../../storage/backup/state-backup-names.ts";
 import {
   findStateBackupStore,
@@ -89,9 +89,8 @@ export function createStoreBackupController({
 
   /** @param ifUnknown the answer for a directory that cannot be examined */
   async function isLocal({ address }: BackupStoreRow, ifUnknown: boolean): Promise<boolean> {
-    return (
-      address.kind === "dir" && address.nfs === undefined && (await isOnLocalDisk(address.path).catch(ignore(ANY_OPERATIONAL, ifUnknown)))
-    );
+    const path = findPlainDirectory(address);
+    return path !== undefined && (await isOnLocalDisk(path).catch(ignore(ANY_OPERATIONAL, ifUnknown)));
   }
 
   /** The oldest first, but those outside this node before those on its own disk. */

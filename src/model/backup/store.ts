@@ -112,6 +112,16 @@ export function isRemoteAddress(address: StoreAddress): boolean {
   return address.kind === "s3" || address.nfs !== undefined;
 }
 
+/** The path of a directory that roost does not mount, which may be on a node's own disk. */
+export function findPlainDirectory(address: StoreAddress): string | undefined {
+  return address.kind === "dir" && address.nfs === undefined ? address.path : undefined;
+}
+
+/** What `roost state restore` takes on a host that has mounted nothing. */
+export function formatRestoreAddress(address: StoreAddress): string {
+  return (address.kind === "dir" ? address.nfs : undefined) ?? formatStoreAddress(address);
+}
+
 /** Whoever runs its server can read the backups, and nobody has decided that they may. */
 export function isExposedStore({ address, secrets, encryptionChoice }: BackupStoreSpec): boolean {
   return isRemoteAddress(address) && secrets.key === undefined && encryptionChoice !== "none";

@@ -4,7 +4,7 @@ import type { Problem } from "../health/alert.ts";
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { listNodes } from "../node/choose.ts";
-import { type BackupStoreRow, formatStoreAddress } from "../backup/store.ts";
+import { type BackupStoreRow, formatRestoreAddress } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
 import { isCanary } from "../self-test/canaries.ts";
 import { nodeName } from "../node/name.ts";
@@ -52,7 +52,7 @@ export function findStateBackupStore(view: Pick<View, "backups" | "backupStores"
 
 /** With the address that `roost state restore` takes. */
 export function describeStorePlace({ name, address }: BackupStoreRow): string {
-  return `backup store ${name} (${(address.kind === "dir" ? address.nfs : undefined) ?? formatStoreAddress(address)})`;
+  return `backup store ${name} (${formatRestoreAddress(address)})`;
 }
 
 /** Undefined if that store has had no report yet. */

@@ -329,8 +329,7 @@ export interface DesiredState {
   deleted: boolean;
   /** For a deleted VM: its disks go into the trash. Absent: they are deleted at once. */
   keepDisks?: true;
-  /** Its last deletion was asked to keep its volumes. Read it with `findKeptTpm`. */
-  keepTpm?: true;
+  keepTpm?: true; // Its last deletion keeps its volumes. Read it with `findKeptTpm`.
   /** The scheduler does not place the VM until a user deploys it by hand. */
   hold: boolean;
   /** The node requested with `--node`. */

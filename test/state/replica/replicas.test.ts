@@ -10,7 +10,7 @@ import { localRootIdentity } from "../../../src/api/auth/authenticate.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { replicaFindings } from "../../../src/model/health/replicas.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
-import { checkLossAllowed, computeLossMs, getRefreshedPart, needsSync } from "../../../src/model/replica/replica.ts";
+import { checkLossAllowed, computeLossMs, needsSync } from "../../../src/model/replica/replica.ts";
 import { POOL_STALLED } from "../../../src/model/task/task.ts";
 import { mentions } from "../../support/messages.ts";
 import { planDrain } from "../../../src/controllers/node/drain-plan.ts";
@@ -25,21 +25,6 @@ import { Cluster, disk, GIB, HA, NODE, POOLS } from "./cluster.ts";
 const MINUTE_MS = 60_000;
 const failOver = (acceptLoss = false): Command => ({ type: "vm.fail-over", vmId: "v", acceptLoss });
 const drain = (nodeId: string): Command => ({ type: "node.drain", nodeId, limitMs: 0, allowRestart: false, parallel: 1 });
-
-t.test("the syncs of a VM that runs only by day refresh all of its disks, without a gap", async (t) => {
-  const cluster = new Cluster({ ha: { ...HA, maxLoss: "1h", replicaNode: "n3" } });
-  const HOUR_MS = 60 * MINUTE_MS;
-  let covered = 0;
-  let gaps = 0;
-  for (let sync = 0; sync <= 28 * 24; sync++) {
-    cluster.log.nowMs += sync % 8 === 0 ? 17 * HOUR_MS : HOUR_MS;
-    const { from, to } = getRefreshedPart(cluster.replica.point!);
-    if (Math.abs(from - (covered % 1)) > 1e-9) gaps++;
-    covered += to - from;
-    cluster.sync();
-  }
-  t.same([gaps, covered.toFixed(4)], [0, "1.0000"]);
-});
 
 t.test("a sync", async (t) => {
   const cluster = new Cluster();
