@@ -9,7 +9,6 @@ import type { ListUsageResponse__Output, NodeUsage__Output } from "../../../gen/
 import { nodes, PERIODIC, type QueryResult, useQuery } from "../../client/store.ts";
 import { StatusBadge } from "../basics.tsx";
 import { isNodeDown } from "../../view-models/node-state.ts";
-import { getPoolDriver } from "../../../model/pool/drivers.ts";
 
 /** The latest measurements of the nodes that respond. */
 export function useNodeUsage(): NodeUsage__Output[] {
@@ -29,10 +28,8 @@ export function ClusterUsage(): JSX.Element {
   const measured = useNodeUsage().flatMap(({ usage, ...node }) => (usage === null ? [] : [{ ...node, ...usage }]));
   const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool", "node"]).value.value?.pools ?? [];
   const cluster = useStorage().value?.storage ?? null;
-  // A pool with a backing pool takes its space from that one.
-  const storage = pools
-    .filter(({ managed, driver }) => !managed && getPoolDriver({ kind: driver }).checkBacking === undefined)
-    .flatMap(distinctStorage);
+  // A pool with a backing pool takes its space from that one. Asking its driver would add all drivers to the first page.
+  const storage = pools.filter(({ managed, settings }) => !managed && !("backing" in settings)).flatMap(distinctStorage);
   return (
     <section class="usage" aria-label="Resource usage">
       <UsageMeter
