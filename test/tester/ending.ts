@@ -309,7 +309,9 @@ async function stopUnfitResumes(run: Run): Promise<void> {
 
 async function deleteVmsWithoutSource(run: Run): Promise<void> {
   for (const { state, reason, definition } of run.view.vms.values()) {
-    if (state !== "failed" || !run.isAboutUnimportedFile(formatText(reason))) continue;
+    const why = formatText(reason);
+    const isSourceLost = [...run.testbed.lostFiles].some((lost) => isNamedFile(lost) && why.includes(`${basename(lost)}"`));
+    if (state !== "failed" || !(run.isAboutUnimportedFile(why) || isExcused("failure over a lost file", isSourceLost))) continue;
     if (definition.protected === true) await run.roost(`vm unprotect ${definition.name} --yes`);
     await run.acceptAnyLoss(`vm delete ${definition.name} --yes`);
   }

@@ -1,5 +1,4 @@
 /** Every volume has its file. This says which ones are exempt, and what to do about each kind if the file is gone. Pure. */
-import { findPoolByName, hasFiles } from "../pool/pool.ts";
 import { describeSnapshot } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
 import { isGeneratedFileName } from "../volume/names.ts";
@@ -25,7 +24,7 @@ export function mustHaveFile(view: View, volume: Volume): boolean {
   if (vmId !== null && (!view.trash.has(vmId) || writtenSince === undefined)) return false;
   // Until it is in the trash, a move or migration is working on it.
   if (role.kind === "copy" && removed === undefined) return false;
-  return isGeneratedFileName(file) || (role.kind === "imported" && !file.includes("/") && hasFiles(findPoolByName(view, volume.pool)));
+  return isGeneratedFileName(file) || (role.kind === "imported" && !file.includes("/"));
 }
 
 export function describeHolder(view: View, volume: Volume): { subject: string; giveUp: string } {

@@ -199,6 +199,13 @@ t.test("the files of snapshots, images and the trash must exist too", async (t) 
   }
 });
 
+t.test("an imported file must exist under the name that its user gave it, also in a pool without files", async (t) => {
+  const row = { id: "v", pool: "images", file: "cd.raw", nodeId: null, vmId: null, state: "ready", role: { kind: "imported" } } as Volume;
+  const view = testView(createNodes({}), [], POOLS);
+  const pools = new Map([...view.pools].map(([id, pool]) => [id, { ...pool, kind: "rbd" as const }]));
+  t.match(volumeFindings({ ...view, pools, volumes: new Map([["v", row]]) }, inspect({})), [{ code: "lost-detached-volume" }]);
+});
+
 t.test("a firewall is not in force on a node that has only an earlier revision", async (t) => {
   const firewalls = new Map([["web", { name: "web", revision: 7 }]]) as unknown as View["firewalls"];
   const view = { ...testView(createNodes({}), [testVm("web", {}, { claim: "n1" })], POOLS), firewalls };
