@@ -14,7 +14,6 @@ import { isLocalPool } from "../volume/disk-transfer.ts";
 import { findInPlaceFile } from "../volume/own-disk.ts";
 import type { ObjectRef } from "../object-ref.ts";
 import { findTakeOver, isPoolAvailable } from "./pools.ts";
-import { findStoreStatus } from "../cluster/state-backup.ts";
 
 /** The web UI has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
@@ -98,7 +97,7 @@ export function listRemedies(view: View, { code, where, what, about, item = "" }
     case "key-unconfirmed":
       return item === "vpn-peer" ? [] : keyRemedies(view, about);
     case "no-state-backup":
-      return view.backupStores.size === 0 || findStoreStatus(view)?.isLocal === true ? [remedy("backup store create", [])] : [];
+      return view.backupStores.size === 0 || [...view.backups.values()].some(({ isLocal }) => isLocal) ? [remedy("backup store create", [])] : [];
     case "room":
       return [remedy("token create", [])];
     default:

@@ -21,7 +21,7 @@ import { getSourceId } from "../../model/volume/sources.ts";
 import type { Transaction } from "../transaction.ts";
 import { toVolumeRows } from "../volume/uses.ts";
 import { HAS_DATA } from "../volume/content.ts";
-import { isNameTaken } from "../volume/volumes.ts";
+import { isNameTaken } from "../volume/names.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { hasPolicies } from "../../model/pool/storage-policy.ts";
 
