@@ -7,7 +7,7 @@ import { ManualClock } from "../../support/fakes/manual-clock.ts";
 
 setFlagsFromString("--allow-natives-syntax");
 /** Bits of `%GetOptimizationStatus`: by any of the optimizing compilers. */
-const OPTIMIZED = 1 << 4;
+const OPTIMIZED = 1 << 3;
 const statusOf = runInThisContext("(f) => %GetOptimizationStatus(f)") as (f: unknown) => number;
 const isOptimized = (f: unknown): boolean => (statusOf(f) & OPTIMIZED) !== 0;
 
