@@ -21,7 +21,7 @@ import { findOwnerId, holdsName, type Volume, volumeNodeId, volumeReference, dis
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
-import { isNameTaken } from "../volume/volumes.ts";
+import { isNameTaken } from "../volume/names.ts";
 import { getSourceId } from "../../model/volume/sources.ts";
 import { listDataDisks } from "../../model/volume/data-disks.ts";
 

@@ -26,7 +26,7 @@ import { findKeptLocalDisk, requireRestartable, requireStoppable } from "./switc
 import { deriveDefinition } from "../../model/vm/inheritance.ts";
 import { planBoot, planDiskInPlace, type Return } from "./returning-files.ts";
 import { findAvailableSource, resolveSource } from "./sources.ts";
-import { isNameTaken } from "./volumes.ts";
+import { isNameTaken } from "./names.ts";
 import { isValidName } from "../../model/vm/validator.ts";
 import { mapSources, type Source } from "../../model/volume/sources.ts";
 

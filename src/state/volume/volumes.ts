@@ -19,6 +19,7 @@ import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../task/queue.ts";
+import { isNameTaken } from "./names.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNameAvailable, takeName } from "./foreign-files.ts";
 import { requireUnused, requireUsesCompatible } from "./uses.ts";
@@ -109,10 +110,6 @@ function prepareCapture(
 export function requireVolumeNameFree(tx: Transaction, vdc: string, name: string, hint = "choose another name"): void {
   if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
   if (isNameTaken(tx, vdc, name)) throw alreadyExists("volume", name, hint);
-}
-
-export function isNameTaken(tx: Transaction, vdc: string, name: string): boolean {
-  return tx.rows("volumes", (volume) => volume.name === name && volume.vdc === vdc && holdsName(volume)).length > 0;
 }
 
 /** The row of a volume that leaves the trash because a VM uses it. It loses its name if another volume has taken that since. */
