@@ -157,7 +157,7 @@ export function stateBackupProblems(view: View, nowMs: number): Problem[] {
   const isOutside = listCurrentBackups(view, nowMs).some(({ isLocal }) => isLocal !== true);
   // A store on a node's own disk is no destination outside the cluster, even while it fails.
   const hasFailure = failures.length > (findStoreStatus(view)?.isLocal === true && ofNodes!.length === 0 ? 1 : 0);
-  const isMissing = !isOutside && !hasFailure && view.vms.values().some((vm) => !isCanary(vm));
+  const isMissing = !isOutside && !hasFailure && [...view.vms.values()].some((vm) => !isCanary(vm));
   return [...failures, ...checkMove(view), ...(isMissing ? [describeMissingBackup(view)] : [])];
 }
 

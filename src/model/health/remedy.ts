@@ -97,7 +97,9 @@ export function listRemedies(view: View, { code, where, what, about, item = "" }
     case "key-unconfirmed":
       return item === "vpn-peer" ? [] : keyRemedies(view, about);
     case "no-state-backup":
-      return view.backupStores.size === 0 || [...view.backups.values()].some(({ isLocal }) => isLocal) ? [remedy("backup store create", [])] : [];
+      return view.backupStores.size === 0 || [...view.backups.values()].some(({ isLocal }) => isLocal)
+        ? [remedy("backup store create", [])]
+        : [];
     case "room":
       return [remedy("token create", [])];
     default:

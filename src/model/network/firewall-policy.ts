@@ -58,15 +58,19 @@ export class PolicyResolver {
   /** What a NIC in this network enforces, given the policy of its VM's firewalls. */
   applyDefault(network: Network, policy: FirewallPolicy | undefined): FirewallPolicy | undefined {
     if (!isClosedByDefault(network, policy)) return policy;
-    return this.#closedPolicies.getOrInsertComputed(policy, () => {
-      const toRule = (protocol: "any" | "icmp", block?: string): ResolvedRule => {
-        const ref = { firewall: "", direction: "inbound", action: "allow", rule: "default" } as const;
-        return { ...ref, protocol, ports: null, peers: block === undefined ? null : [block] };
-      };
-      const inside = ["0.0.0.0/0", LINK_LOCAL_SUBNET, ...sortedRows(this.#view.networks).flatMap(({ subnet6 }) => subnet6 ?? [])];
-      const allow = [...inside.map((block) => toRule("any", block)), toRule("icmp")];
-      return { outbound: policy?.outbound ?? OPEN, inbound: { deny: policy?.inbound.deny ?? [], layers: [{ allow, closedBy: [] }] } };
-    });
+    const closed = this.#closedPolicies.get(policy) ?? this.#close(policy);
+    this.#closedPolicies.set(policy, closed);
+    return closed;
+  }
+
+  #close(policy: FirewallPolicy | undefined): FirewallPolicy {
+    const toRule = (protocol: "any" | "icmp", block?: string): ResolvedRule => {
+      const ref = { firewall: "", direction: "inbound", action: "allow", rule: "default" } as const;
+      return { ...ref, protocol, ports: null, peers: block === undefined ? null : [block] };
+    };
+    const inside = ["0.0.0.0/0", LINK_LOCAL_SUBNET, ...sortedRows(this.#view.networks).flatMap(({ subnet6 }) => subnet6 ?? [])];
+    const allow = [...inside.map((block) => toRule("any", block)), toRule("icmp")];
+    return { outbound: policy?.outbound ?? OPEN, inbound: { deny: policy?.inbound.deny ?? [], layers: [{ allow, closedBy: [] }] } };
   }
 
   /** For many VMs, this is much faster than asking about each. @param isWanted the other VMs are left out, but keep their index in use */

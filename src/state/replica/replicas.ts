@@ -3,7 +3,14 @@ import { conflict, denied, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { advanceRefresh, type DiskReplica, isLate, isSameSource, type ReplicaDisk, type RecoveryPoint } from "../../model/replica/replica.ts";
+import {
+  advanceRefresh,
+  type DiskReplica,
+  isLate,
+  isSameSource,
+  type ReplicaDisk,
+  type RecoveryPoint,
+} from "../../model/replica/replica.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
 import { successorFileName } from "../../model/volume/names.ts";
