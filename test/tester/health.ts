@@ -132,7 +132,9 @@ const SYMPTOMS: Readonly<Record<FaultName, Symptom | string>> = {
       // Whoever has asked for something since knows its state, and a restart that fails is reported as any start that fails.
       const isAsked = vm.history.some(({ why, atMs }) => atMs > was.stateSinceMs && isMessage(why, "action-requested-by"));
       if (isUp || isAsked || vm.generation !== was.generation || vm.state === "pending" || vm.state === "recovering") return null;
-      return (found) => isAbout(`vm ${vm.definition.name}`)(found) || hasGap(found, view.nodes.get(was.claim?.nodeId ?? "")?.name);
+      return (found) =>
+        found.findings.some(({ code, subject }) => code.startsWith("vm-") && subject === `vm ${vm.definition.name}`) ||
+        hasGap(found, view.nodes.get(was.claim?.nodeId ?? "")?.name);
     },
   },
   "power-off": NODE_DOWN,

@@ -37,6 +37,26 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "false green",
     script: "alert-outlasts-a-silent-node.txt",
   },
+  "a truncated file is not reported": {
+    edits: [["model/health/volume-files.ts", "problem === null || isReported", "MUTATED || $&"]],
+    causes: "false green",
+    script: "each-fault-shows.txt",
+  },
+  "a VM that a crash has left off is not reported": {
+    edits: [["model/health/vms.ts", "isLeftOffByCrash({ state, history }) ?", "!MUTATED && $&"]],
+    causes: "false green",
+    script: "each-fault-shows.txt",
+  },
+  "an alert ends although its check fails": {
+    edits: [["controllers/alert/changes.ts", '!problems.has(key) && judge(alert).is === "pass"', "MUTATED || ($&)"]],
+    causes: "false green",
+    script: "alerts-outlast-storage-faults.txt",
+  },
+  "a wrong clock is not reported": {
+    edits: [["model/health/clock-skew.ts", "size <= SKEW_WARNING_MS + boundMs", "MUTATED || $&"]],
+    causes: "false green",
+    script: "each-fault-shows.txt",
+  },
   "a guest that powers off while its agent is down counts as crashed": {
     edits: [["agent/vm/missed-ends.ts", "if (end) ends", "if (!MUTATED && end) ends"]],
     causes: "restart policy",
