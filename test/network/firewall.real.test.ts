@@ -184,6 +184,8 @@ t.test("firewalls", async (t) => {
       await site.apply();
       t.ok((await listRules()) === intact, edit);
     }
+    // The next test cannot load rules, so it could not remove these.
+    await lab.setFirewalls();
   });
 
   t.test("outbound rules that fail to load leave the NIC closed", async (t) => {
