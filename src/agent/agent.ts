@@ -565,6 +565,8 @@ export class Agent {
       this.#cache.recordGone(event, toGone(this.#stoppedForShutdown.has(event.vmId) ? { ...event, cause: "host" } : event));
       if (event.cause === "host") this.checkHostShutdown().catch(logFailure(this.#log, "failed to check for a host shutdown"));
     }
+    // A hypervisor that has restarted may have another configuration or version.
+    if (event.kind === "resync") this.requestReport();
     if (event.kind === "disconnected") this.#log.warn("hypervisor is unreachable", { reason: event.reason });
     else this.requestReconcile();
   }

@@ -1,4 +1,6 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
+import { waitFor } from "../../scripts/lab/wait.ts";
 import { initialKeeperState } from "../../src/agent/keeper/machine.ts";
 import { exhausted, RoostError } from "../../src/base/errors.ts";
 import { openMigrationSink } from "../../src/hypervisor/simulated/migration.ts";
@@ -27,6 +29,18 @@ t.test("a claimed VM starts, shuts down and is deleted", limits, async (t) => {
   t.strictSame(done, [`prepare ${ID}`, `prepare ${ID}`, `clean ${ID}`], "where disks are is asked again before the start");
   await agent.stop();
   t.equal(driver.sessions(), 0, "every session logged out");
+});
+
+t.test("a node reports its information as soon as its hypervisor has restarted", limits, async (t) => {
+  const info = { hypervisor: "before" };
+  const { agent, driver, store } = await oneNode(t, { info, pollMs: 60_000 });
+  agent.start();
+  await agent.ready;
+  await sleep(100);
+  driver.disconnect("restarting");
+  info.hypervisor = "after";
+  driver.reconnect();
+  await t.resolves(waitFor("the report", async () => store.view().nodes.get("n1")?.info?.hypervisor === "after", 5_000));
 });
 
 t.test("a VM that exits unexpectedly is reported, and its next generation starts", limits, async (t) => {

@@ -99,6 +99,7 @@ export interface OneNodeOptions {
   driver?: Driver;
   volumes?: Partial<VmVolumes>;
   info?: Partial<NodeInfo>;
+  pollMs?: number;
 }
 
 export async function oneNode(t: { teardown: (end: () => Promise<void>) => void }, options: OneNodeOptions = {}) {
