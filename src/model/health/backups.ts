@@ -170,7 +170,9 @@ function failureFindings(view: View, store: BackupStoreRow, nowMs: number): Find
   const [latest] = failures.toSorted(compareBackups);
   if (latest === undefined) return [];
   const what = `the last backup of ${formatVms([...new Set(failures.map(({ vm }) => vm))])} failed: ${formatText(latest.message)}`;
-  const remedy = view.tasks.get(latest.taskId)?.error?.hint || "fix the cause";
+  // The hint may be to replace a disk, with which the VM has started since.
+  const isOutdated = latest.vm.state === "running" && latest.vm.stateSinceMs > latest.atMs;
+  const remedy = (!isOutdated && view.tasks.get(latest.taskId)?.error?.hint) || "fix the cause";
   const { name } = latest.vm.definition;
   const isUnplaced = latest.vm.claim === null && latest.vm.pendingReasons.length > 0;
   const first = isUnplaced ? `; a backup waits for its pending start, so make room for it or run \`roost vm stop ${name}\`` : "";

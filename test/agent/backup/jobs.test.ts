@@ -121,11 +121,14 @@ t.test("an agent that is killed after the commit neither loses nor repeats the b
 });
 
 t.test("an unreachable store fails a backup at once, and the finding lasts until the next one", async (t) => {
-  const { backUp, faults, findings, state, store } = await setUp(t);
+  const { backUp, faults, findings, state, store, vmId } = await setUp(t);
   faults.gate = () => Promise.reject(unavailable("injected", "the mount is gone", "mount it"));
   t.match((await backUp("one"))(), { state: "failed", error: { message: /the mount is gone/ } });
   t.same(findings(), ["backup-failed"]);
   t.match(backupFindings(state, store.nowMs, listPastTicks), [{ code: "backup-failed", do: /mount it/ }]);
+  const vms = new Map([[vmId, { ...state.vms.get(vmId)!, state: "running" as const, stateSinceMs: store.nowMs + 1 }]]);
+  const restarted = Object.create(state, { vms: { value: vms } }) as typeof state;
+  t.notMatch(backupFindings(restarted, store.nowMs, listPastTicks)[0]!.do, /mount it/, "the hint may be outdated after a start");
   faults.gate = undefined;
   await backUp("two");
   t.same(findings(), []);
