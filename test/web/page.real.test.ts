@@ -85,6 +85,10 @@ t.test("the VM list shows HA, labels and uptime, and a bulk stop asks first", as
 });
 
 t.test("the capacity map is one tab stop, in which arrows move", async (t) => {
+  // With one more small VM, the map has captions, which are rows of links too.
+  const shell = await createShell(t, cluster);
+  await shell("roost vm stop later --force --yes");
+  await cluster.settle();
   const { page } = await web.open();
   await page.waitForSelector(".map a[tabindex='0']");
   await waitForRender(page);
@@ -102,6 +106,8 @@ t.test("the capacity map is one tab stop, in which arrows move", async (t) => {
   await page.keyboard.press("End");
   await page.keyboard.press("Tab");
   t.equal(await page.locator(".map :focus").count(), 0, "Tab leaves it");
+  await shell("roost vm start later");
+  await cluster.settle();
 });
 
 t.test("the keyboard moves through rows, selects and opens them, and ? lists the shortcuts", async (t) => {
