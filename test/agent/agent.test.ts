@@ -33,10 +33,10 @@ t.test("a claimed VM starts, shuts down and is deleted", limits, async (t) => {
 
 t.test("a node reports its information as soon as its hypervisor has restarted", limits, async (t) => {
   const info = { hypervisor: "before" };
-  const { agent, driver, store } = await oneNode(t, { info, pollMs: 60_000 });
+  const { agent, driver, store } = await oneNode(t, { info, pollMs: 86_400_000 });
   agent.start();
   await agent.ready;
-  await sleep(100);
+  await sleep(500);
   driver.disconnect("restarting");
   info.hypervisor = "after";
   driver.reconnect();

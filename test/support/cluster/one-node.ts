@@ -11,6 +11,7 @@ import { type Clock, systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { MemoryDomainStore } from "../fakes/domain-store.ts";
 import type { Driver } from "../../../src/hypervisor/driver.ts";
+import { pick } from "../../../src/base/pick.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
@@ -144,7 +145,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
   const agents: Agent[] = [];
   const make = (): Agent & { start(): void } => {
     const agent = new Agent(
-      { nodeId: "n1", apiAddress: "n1:1", peerAddress: "n1:2", run: `run ${++runs}`, parallel: 4 },
+      { nodeId: "n1", apiAddress: "n1:1", peerAddress: "n1:2", run: `run ${++runs}`, parallel: 4, ...pick(options, ["pollMs"]) },
       {
         store,
         driver: options.driver ?? driver,
