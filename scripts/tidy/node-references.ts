@@ -40,7 +40,7 @@ type Paths<Value, Depth extends unknown[] = []> = Depth["length"] extends 5
           }[keyof Value & string];
 
 /** Records, and copies of rows that this table covers: a VM in the trash is treated like any other, and a snapshot has a definition. */
-type Records = "nodeRemains" | "history" | "events" | "activity" | "audit" | "requests" | "trash" | "snapshots";
+type Records = "nodeRemains" | "differences" | "history" | "events" | "activity" | "audit" | "requests" | "trash" | "snapshots";
 
 type NamedReference = { [Table in Exclude<TableName, Records>]: `${Table}.${Paths<Rows[Table]>}` }[Exclude<TableName, Records>];
 

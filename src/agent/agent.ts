@@ -7,7 +7,7 @@ import type { Logger } from "../base/log.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { logFailure, runInBackground } from "../base/failures.ts";
 import type { Change, Store } from "../cluster/store.ts";
-import type { ControllerHandle, Controllers } from "../cluster/controller.ts";
+import { type ControllerHandle, type Controllers, type Controller } from "../cluster/controller.ts";
 import type { DomainEvent, DomainRef, Driver, KillRecipe } from "../hypervisor/driver.ts";
 import { findClaim } from "../model/ha/claim.ts";
 import { getSettings } from "../model/placement/constraints.ts";
@@ -190,15 +190,12 @@ export class Agent {
     const isActive = (): boolean => this.#hasCurrentClaims && this.hypervisorError === null;
     this.#stopWatching = driver.watch((event) => this.#onEvent(event));
     this.#hypervisor.start(controllers);
+    const start = (controller: Omit<Controller, "duringReview">) => controllers.start({ ...controller, duringReview: "runs" });
     this.#loops = {
-      keeper: controllers.start({ name: "keeper-supervisor", resyncMs: KEEPER_CHECK_MS, reconcile: () => this.#checkKeeper() }),
-      replacer: controllers.start({
-        name: "keeper-replacer",
-        deadlineMs: MAX_TURN_MS,
-        reconcile: ({ signal }) => this.#replacer.reconcile(signal),
-      }),
-      reporter: controllers.start({ name: "node-reporter", resyncMs, reconcile: () => this.reportInfo() }),
-      reconciler: controllers.start({
+      keeper: start({ name: "keeper-supervisor", resyncMs: KEEPER_CHECK_MS, reconcile: () => this.#checkKeeper() }),
+      replacer: start({ name: "keeper-replacer", deadlineMs: MAX_TURN_MS, reconcile: ({ signal }) => this.#replacer.reconcile(signal) }),
+      reporter: start({ name: "node-reporter", resyncMs, reconcile: () => this.reportInfo() }),
+      reconciler: start({
         name: "vm-reconciler",
         watches: (change) => this.#isRelevant(change),
         resyncMs,
@@ -206,9 +203,9 @@ export class Agent {
         reconcile: () => this.#reconcile(),
       }),
       // Each pass of the reconciler wakes these.
-      affinity: controllers.start({ name: "cpu-confiner", isActive, reconcile: () => this.#confiner.update(store.view()) }),
-      shares: controllers.start({ name: "cpu-share-enforcer", isActive, reconcile: () => this.#shares.update() }),
-      devices: controllers.start({
+      affinity: start({ name: "cpu-confiner", isActive, reconcile: () => this.#confiner.update(store.view()) }),
+      shares: start({ name: "cpu-share-enforcer", isActive, reconcile: () => this.#shares.update() }),
+      devices: start({
         name: "device-watcher",
         // Only a guest on this host has a PCI bus, and can release a device by itself.
         isActive: () => isActive() && runsOnHost(driver.kind),

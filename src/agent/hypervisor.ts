@@ -69,6 +69,7 @@ export class Hypervisor {
     // Each of the driver's checks has its own time limit.
     this.#loop = controllers.start({
       name: "hypervisor-prober",
+      duringReview: "runs",
       retryMs,
       deadlineMs: Infinity,
       reconcile: ({ signal }) => this.#probe(signal),

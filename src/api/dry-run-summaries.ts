@@ -183,6 +183,7 @@ const SUMMARIES: Summaries = {
   DeleteBackups: ({ backups }) => `delete ${named("backup", backups)}`,
   UndeleteBackups: ({ backups }) => `bring ${named("backup", backups)} back from the trash`,
   UndeleteSnapshot: (_request, response) => `bring snapshot ${response?.snapshot?.name} back from the trash`,
+  FinishRecovery: () => "take over the records that are newer than the state, and end the review",
   ReleaseDeletionHold: () => "release the hold on automatic deletion",
   VerifyBackups: ({ backups, store }) => `verify ${backups.length > 0 ? named("backup", backups) : `all backups${clause("in", store)}`}`,
   ShowBackupStoreKey: ({ store }) => `show the key of backup store ${store}`,

@@ -326,6 +326,10 @@ const RULES = {
     ListComponents: allowNodes(view("cluster", "GET /status/components")),
   },
   DoctorService: { Diagnose: view("cluster", "GET /doctor"), Repair: admin("cluster", "POST /doctor/repair") },
+  RecoveryService: {
+    GetRecovery: admin("cluster", "GET /recovery"),
+    FinishRecovery: admin("cluster", "POST /recovery/finish"),
+  },
   RetentionService: {
     GetRetention: view("cluster", "GET /retention"),
     ReleaseDeletionHold: admin("cluster", "POST /retention/release"),

@@ -69,6 +69,7 @@ import { hostService } from "./internal/host.ts";
 import { diskService } from "./internal/disks.ts";
 import { withTakenNames } from "./auth/taken-names.ts";
 import { withLossWarnings } from "./protection/losses.ts";
+import { recoveryService } from "./recovery/recovery.ts";
 
 export interface ApiOptions {
   /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
@@ -132,6 +133,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   ResourceService: resourceService,
   SchedulerService: schedulerService,
   ProtectionService: protectionService,
+  RecoveryService: recoveryService,
   RetentionService: retentionService,
   ScheduleService: scheduleService,
   SelfTestService: selfTestService,

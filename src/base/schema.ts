@@ -15,7 +15,7 @@ export type SchemaNode =
   | { kind: "value"; among: readonly unknown[] }
   | { kind: "nullable" | "optional" | "list" | "record"; of: SchemaNode }
   | { kind: "tuple" | "either"; of: readonly SchemaNode[] }
-  | { kind: "object"; fields: readonly (readonly [name: string, form: SchemaNode])[] }
+  | { kind: "object"; fields: readonly (readonly [name: string, form: SchemaNode])[]; isOpen?: true }
   /** A union, discriminated by the field `tag`. */
   | { kind: "tagged"; tag: string; members: ReadonlyMap<unknown, SchemaNode> };
 
@@ -51,6 +51,9 @@ export const number: Schema<number> = { kind: "number" };
 export const wholeNumber: Schema<number> = { kind: "whole" };
 export const flag: Schema<boolean> = { kind: "flag" };
 export const bytes: Schema<Uint8Array> = { kind: "bytes" };
+
+/** An object whose schema depends on other values, and is checked by whoever reads it. `dropUnknownFields` leaves it alone. */
+export const openObject: Schema<{}> = { kind: "object", fields: [], isOpen: true };
 
 export function oneOf<const T extends string | number | boolean>(...among: readonly T[]): Schema<T> {
   return { kind: "value", among };
@@ -171,6 +174,7 @@ export function dropUnknownFields(form: SchemaNode, value: unknown): unknown {
     case "record":
       return Object.fromEntries(Object.entries(fields).map(([name, entry]) => [name, dropUnknownFields(form.of, entry)]));
     case "object": {
+      if (form.isOpen === true) return value;
       const present = form.fields.filter(([name]) => Object.hasOwn(fields, name));
       return Object.fromEntries(present.map(([name, one]) => [name, dropUnknownFields(one, fields[name])]));
     }

@@ -54,6 +54,7 @@ const ROOT: Overview = {
         config: "Show the configuration of this host's agent",
         driver: "List drivers and plugins, and test a plugin",
         state: "Back up and restore the cluster state",
+        recovery: "Review what has changed since a restored state",
         datacenter: "Show the health of all datacenters",
       },
     },

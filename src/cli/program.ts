@@ -77,6 +77,7 @@ export async function buildProgram(
   if (needs("template")) (await import("./commands/snapshot/template.ts")).addTemplateCommands(program);
   if (needs("service")) (await import("./commands/service/service.ts")).addServiceCommands(program);
   if (needs("lease")) (await import("./commands/network/network.ts")).addLeaseCommands(program);
+  if (needs("recovery")) (await import("./commands/recovery.ts")).addRecoveryCommands(program);
   if (needs("retention")) (await import("./commands/retention.ts")).addRetentionCommands(program, io);
   if (needs("trash")) (await import("./commands/vm/trash.ts")).addTrashCommands(program, io);
   if (needs("zone")) (await import("./commands/placement/policy.ts")).addZoneCommands(program, io);

@@ -22,12 +22,18 @@ import type { ControllerFailure } from "../model/node/node.ts";
 import type { ControllerStatus } from "../model/health/component.ts";
 import type { TableName } from "../state/tables.ts";
 import type { Change, Leadership, Store } from "./store.ts";
+import { findReview } from "../model/recovery/review.ts";
 
 export interface Controller<Item = void> {
   /** As shown by `roost status --components`. */
   readonly name: string;
   /** It runs only while this node is the leader, and has applied an entry of its own term. */
   readonly leaderOnly?: boolean;
+  /**
+   * Whether it runs while the review after a recovery is open. It must wait if it deletes or changes anything outside the state because of rows
+   * that may be older than the pools, the stores or the clouds.
+   */
+  readonly duringReview: "runs" | "waits";
   readonly startsAfter?: Promise<void>;
   /** Asked after every change of the state. While it is false, the controller has no timers, so that an idle node sleeps. */
   isActive?(): boolean;
@@ -92,14 +98,14 @@ const NO_STORE = { leading: false, term: 0, silentMs: 0 };
 export class Controllers {
   readonly #deps: ControllersDeps;
   readonly #loops = new Set<Loop<unknown>>();
-  #store: Pick<Store, "leadership"> | null = null;
+  #store: Pick<Store, "leadership" | "view"> | null = null;
 
   constructor(deps: ControllersDeps) {
     this.#deps = deps;
   }
 
   /** Until this is called, no change wakes a controller, and this node is not the leader. */
-  follow(store: Pick<Store, "subscribe" | "leadership">): this {
+  follow(store: Pick<Store, "subscribe" | "leadership" | "view">): this {
     this.#store = store;
     store.subscribe((change) => {
       for (const loop of this.#loops) loop.notify(change);
@@ -111,7 +117,14 @@ export class Controllers {
   start<Item>(controller: Controller<Item>): ControllerHandle {
     const { clock, log, onStart } = this.#deps;
     const leadership: LoopDeps["leadership"] = () => this.#store?.leadership() ?? NO_STORE;
-    const loop: Loop<unknown> = new Loop<unknown>(controller, { clock, log, leadership, onStop: () => this.#loops.delete(loop) });
+    const isReviewOpen = (): boolean => this.#store !== null && findReview(this.#store.view()) !== undefined;
+    const loop: Loop<unknown> = new Loop<unknown>(controller, {
+      clock,
+      log,
+      leadership,
+      isReviewOpen,
+      onStop: () => this.#loops.delete(loop),
+    });
     this.#loops.add(loop);
     onStart?.(loop);
     loop.start();
@@ -136,6 +149,7 @@ export class Controllers {
 
 interface LoopDeps extends ControllersDeps {
   leadership: () => Pick<Leadership, "leading" | "term" | "silentMs">;
+  isReviewOpen: () => boolean;
   onStop: () => void;
 }
 
@@ -243,9 +257,10 @@ class Loop<Item> implements ControllerHandle {
     const [worst] = failing.map(({ key, firstError, error, sinceMs }) => ({ key, firstError, error, forMs: nowMs - sinceMs }));
     // Standbys without an active instance count as a failure, so one that the leader does not need either is inactive.
     const isStandby = leaderOnly === true && this.#controller.isActive?.() !== false;
+    const idle = this.#isNeededHere() && this.#awaitsReview() ? "waiting" : isStandby ? "standby" : "inactive";
     return {
       name,
-      state: this.#phase === "active" ? (stuck.length > 0 ? "stuck" : "active") : isStandby ? "standby" : "inactive",
+      state: this.#phase === "active" ? (stuck.length > 0 ? "stuck" : "active") : idle,
       lastRun: this.#lastRun && { ageMs: nowMs - this.#lastRun.endedMs, tookMs: this.#lastRun.tookMs },
       failingKeys: new Set(failing.map(({ key }) => key)).size,
       failure: worst ?? null,
@@ -253,6 +268,14 @@ class Loop<Item> implements ControllerHandle {
   }
 
   #shouldRun(): boolean {
+    return this.#isNeededHere() && !this.#awaitsReview();
+  }
+
+  #awaitsReview(): boolean {
+    return this.#controller.duringReview === "waits" && this.#deps.isReviewOpen();
+  }
+
+  #isNeededHere(): boolean {
     return (this.#controller.leaderOnly !== true || this.#deps.leadership().leading) && this.#controller.isActive?.() !== false;
   }
 

@@ -26,6 +26,7 @@ export function createIdentityController(
   let known: SyncedFields = identity;
   return {
     name: "identity-recorder",
+    duringReview: "runs",
     watches: ["nodes"],
     async reconcile() {
       const changes = diffIdentity(known, store.view(), identity.nodeId);

@@ -31,6 +31,7 @@ import type { PolicyService } from "./roost/v1/policy.ts";
 import type { PoolService } from "./roost/v1/pool.ts";
 import type { PricingService } from "./roost/v1/pricing.ts";
 import type { ProtectionService } from "./roost/v1/protection.ts";
+import type { RecoveryService } from "./roost/v1/recovery.ts";
 import type { ResourceService } from "./roost/v1/resource.ts";
 import type { RetentionService } from "./roost/v1/retention.ts";
 import type { ScheduleService } from "./roost/v1/schedule.ts";
@@ -81,6 +82,7 @@ export interface Services {
   PoolService: PoolService;
   PricingService: PricingService;
   ProtectionService: ProtectionService;
+  RecoveryService: RecoveryService;
   ResourceService: ResourceService;
   RetentionService: RetentionService;
   ScheduleService: ScheduleService;

@@ -16,6 +16,7 @@ import type { AddressRequest, EdgeRequest } from "./edge/edge.ts";
 import type { Field, Questions } from "./resource-fields.ts";
 import type { Vm } from "./vm/vm.ts";
 import type { View } from "./view.ts";
+import type { OnRecovery } from "./cluster/on-recovery.ts";
 
 export interface ResourceSpec {
   name: string;
@@ -91,6 +92,8 @@ export interface ResourceKind<
   description: string;
   /** `prefix` starts the table's keys on disk and is never reused. `keyedByName`: other rows look it up by name, and its spec has no ID. */
   table: { prefix: string; readByScheduler?: true; keyedByName?: true };
+  /** What a recovery or a state restore does to its rows. */
+  onRecovery: OnRecovery<Row>;
   /** The most that a cluster can have, or with the scope `owner`, a user. */
   limit: number;
   scope: Scope<Spec>;

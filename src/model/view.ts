@@ -31,6 +31,7 @@ import type { StoredUserData } from "./vm/stored-user-data.ts";
 import type { ScheduleRun } from "./schedule/run.ts";
 import type { TrashClock, TrashTimer } from "./retention/trash.ts";
 import type { NodeRemains } from "./node/remains.ts";
+import type { Difference, Review } from "./recovery/review.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
 type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
@@ -44,6 +45,10 @@ export interface View extends ResourceTables {
   readonly nodes: ReadonlyMap<string, Node>;
   /** By the ID of a removed node. */
   readonly nodeRemains: ReadonlyMap<string, NodeRemains>;
+  /** One row, `self`, while a review is open. */
+  readonly review: ReadonlyMap<string, Review>;
+  /** By the name of the record. */
+  readonly differences: ReadonlyMap<string, Difference>;
   readonly vms: ReadonlyMap<string, Vm>;
   /** By id. */
   readonly services: ReadonlyMap<string, Service>;

@@ -54,7 +54,8 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
     : identity.tls;
   const seen = new Map(await Promise.all(others.map(async (node) => [node.id, await inspect(tls, cluster.id, node)] as const)));
   requireRecoverable(state, identity.name, log, seen, { acceptLoss });
-  const generation = nextGeneration(Math.max(cluster.generation, identity.leftOut ?? 0, identity.generation ?? 0), me.id);
+  const known = [cluster.generation, cluster.passedGeneration, identity.leftOut, identity.generation];
+  const generation = nextGeneration(Math.max(...known.map((one) => one ?? 0)), me.id);
   const row = (node: Node): RecoverNode => ({
     name: node.name,
     fate: node.id === me.id ? "goes on" : seen.get(node.id) !== null ? "survives" : offIds.includes(node.id) ? "off" : "unknown",

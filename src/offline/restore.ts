@@ -59,7 +59,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const old = asId === null ? undefined : state.nodes.get(asId);
   const place = resolveNodeAttributes(old === undefined ? config : { ...config, name: old.name });
   // Different each time, because nodes from an earlier restore on this host may still exist with another history.
-  const generation = options.generation ?? nextGeneration(lastGeneration, newId());
+  const generation = options.generation ?? nextGeneration(Math.max(lastGeneration, cluster.passedGeneration ?? 0), newId());
   const nodeId = asId ?? newId();
   const report: RestoreReport = {
     done: yes,

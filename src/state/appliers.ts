@@ -73,6 +73,8 @@ import { reportFailure } from "./backup/store-failures.ts";
 import { place } from "./vm/place.ts";
 import { applyUnlessBusy } from "./vm/overlaps.ts";
 import { recordStall } from "./task/stalls.ts";
+import * as differences from "./recovery/differences.ts";
+import * as review from "./recovery/finish.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -183,6 +185,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "trash.tick": trashExpiry.tick,
   "trash.expire": trashExpiry.expire,
   "retention.release": hold.release,
+  "recovery.report": differences.report,
+  "recovery.rival": differences.reportRival,
+  "recovery.finish": review.finish,
+  "recovery.end": review.end,
   "vm.set": changes.change,
   "vm.devices": deviceReports.recordDevices,
   "vm.unplugs": deviceReports.recordUnplugs,

@@ -15,7 +15,7 @@ import { msg } from "../model/messages/message.ts";
 import { FINAL_REACTIONS, REACTIONS } from "./reactions.ts";
 import { conclude, recordBug, settle } from "./settle.ts";
 import { mirrorMembership } from "./node/node.ts";
-import { type Command, type Envelope, validateCommand } from "./commands.ts";
+import { type Command, type Envelope, validateCommand, COMMANDS } from "./commands.ts";
 import { recordHistory } from "./history.ts";
 import type { Event, Outcome } from "./outcome.ts";
 import { eventKey, isNotable } from "./events.ts";
@@ -23,12 +23,13 @@ import { isKnownCommand, unknownCommandError } from "./feature-levels.ts";
 import { requireSupportedLevel } from "./migrations/migrations.ts";
 import { recordAudit } from "./access/audit-log.ts";
 import { checkRequestAge, findCachedOutcome, recordOutcome } from "./requests/deduplication.ts";
-import { authorizeProposal, checkActorUnchanged, isRefusable } from "./authorization.ts";
+import { authorizeProposal, checkActorUnchanged, isRefusable, isNodeReport } from "./authorization.ts";
 import type { RowChange, State } from "./state.ts";
 import { Transaction } from "./transaction.ts";
 import { type Destruction, enforceConsent, findDestruction } from "./destruction.ts";
 import { runApplier } from "./appliers.ts";
 import { requireWithinLimits } from "./limits.ts";
+import { dropUnknownFields } from "../base/schema.ts";
 
 export interface ApplyResult {
   outcome: Outcome;
@@ -92,7 +93,9 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
   try {
     const violation = validateCommand(command);
     if (violation !== null) throw new TypeError(violation);
-    const result = runApplier(tx, command);
+    // Appliers spread parts of reports into rows, and any node can send one.
+    const known = isNodeReport(type) ? ({ ...(dropUnknownFields(COMMANDS[type].fields, command) as object), type } as Command) : command;
+    const result = runApplier(tx, known);
     settle(tx, REACTIONS);
     conclude(tx, type, FINAL_REACTIONS);
     const [failure] = tx.failures;

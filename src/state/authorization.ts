@@ -17,6 +17,8 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "node.info",
   "node.park",
   "node.survey",
+  "recovery.report",
+  "recovery.rival",
   "node.reboot-report",
   // With a join token's secret.
   "node.readmit",
@@ -109,8 +111,10 @@ function listVoters(view: View): Node[] {
 
 /**
  * Reports say what has happened already, and the leader carries out earlier requests, so refusing those would not help. Fences keep a VM from
- * running twice.
+ * running twice. The data that a recovery finds exists, whatever the quotas say.
  */
 export function isRefusable(type: CommandType): boolean {
-  return !isNodeReport(type) && !COMMANDS[type].byLeader && type !== "node.fence" && type !== "fence.begin" && type !== "cluster.recover";
+  return (
+    !isNodeReport(type) && !COMMANDS[type].byLeader && !["node.fence", "fence.begin", "cluster.recover", "recovery.finish"].includes(type)
+  );
 }

@@ -27,6 +27,7 @@ import { SCHEDULE_COMMANDS } from "./schedule/commands.ts";
 import { REBALANCE_COMMANDS } from "./placement/commands.ts";
 import { SELF_TEST_COMMANDS } from "./self-test/commands.ts";
 import { RETENTION_COMMANDS } from "./retention/commands.ts";
+import { RECOVERY_COMMANDS } from "./recovery/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -45,6 +46,7 @@ export const COMMANDS = {
   ...VM_BACKUP_COMMANDS,
   ...RESTORE_COMMANDS,
   ...RETENTION_COMMANDS,
+  ...RECOVERY_COMMANDS,
   ...IMPORT_COMMANDS,
   ...POLICY_COMMANDS,
   ...VM_COMMANDS,

@@ -44,6 +44,7 @@ import { nodeName } from "../model/node/name.ts";
 import { savesOverSource } from "../model/volume/sources.ts";
 import { isOwnDisk } from "../model/volume/own-disk.ts";
 import { toVolumeRows } from "./volume/uses.ts";
+import { listTakeBackLosses } from "./recovery/take-back.ts";
 
 export interface Destruction {
   losses: Loss[];
@@ -81,6 +82,7 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   backups: null,
   bench: null,
   callers: null,
+  differences: null,
   digests: null,
   edges: null,
   endedSessions: null,
@@ -93,6 +95,7 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   nodeRemains: null,
   provider: null,
   requests: null,
+  review: null,
   selfTests: null,
   tokens: null,
   trashClock: null,
@@ -146,6 +149,7 @@ export function findDestruction(tx: Transaction, command: Command, { taskIds = [
     ...changed,
     ...expiring,
     ...listTakeOverLosses(tx),
+    ...listTakeBackLosses(tx),
     ...listCascades(tx, command),
   ];
   return {

@@ -61,6 +61,7 @@ export type SpecificEventKind =
   | "cluster.ca"
   | "cluster.rebalance"
   | "cluster.recovered"
+  | "cluster.reviewed"
   | "cluster.self-test"
   | "cluster.diverged"
   /** A bug in roost, or a command that no correct node sends. All nodes refused the command, or skipped one of its reactions. */

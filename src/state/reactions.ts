@@ -2,7 +2,7 @@
 import { findOwnerId } from "../model/volume/volume.ts";
 import { forgetBackupStatus } from "./backup/backups.ts";
 import { renameBackups } from "./backup/names.ts";
-import { deleteFinishedTest } from "./backup/restore.ts";
+import { deleteFinishedTest, deleteInterruptedTests } from "./backup/restore.ts";
 import { recallExpiredBackups } from "./backup/trash.ts";
 import { recordLayouts } from "./ceph/layouts.ts";
 import { advanceStorageTasks, followStorageNode } from "./ceph/tasks.ts";
@@ -118,6 +118,7 @@ export const REACTIONS: Reactions = {
   backupSchedules: { forgetRuns },
   ceph: { advanceStorageTasks },
   leases: { markCanary: markCanary("leases"), meter: (tx, { key }) => meterRow(tx, "leases", key) },
+  review: { deleteInterruptedTests },
   users: { revokeJoinTokens },
   cluster: { updateRates, settleClusterRuns },
 };

@@ -32,12 +32,14 @@ import type { CommandResult } from "./outcome.ts";
 import type { Transaction } from "./transaction.ts";
 import { deriveVolumeId } from "../model/volume/names.ts";
 import { forgetWriter } from "./volume/foreign-files.ts";
+import { forgetPoolRecords } from "./recovery/differences.ts";
 
 /** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
 const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
   backupStores: forgetStore,
   pools(tx, pool) {
     forgetPoolVolumes(tx, pool);
+    forgetPoolRecords(tx, pool);
     revokePoolGrants(tx, pool);
   },
   receivers: forgetReceiver,

@@ -40,6 +40,18 @@ import type { TrashClock, TrashTimer } from "../model/retention/trash.ts";
 import type { UsageByVdc } from "../model/access/vdc.ts";
 import { isCanary } from "../model/self-test/canaries.ts";
 import type { NodeRemains } from "../model/node/remains.ts";
+import type { Difference, Review } from "../model/recovery/review.ts";
+import type { OnRecovery } from "../model/cluster/on-recovery.ts";
+import {
+  recoverCeph,
+  recoverCephDisk,
+  recoverCluster,
+  recoverEdge,
+  recoverReplica,
+  recoverTrashedBackup,
+  recoverVm,
+  recoverVolume,
+} from "./cluster/recovered-rows.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Its key prefix on disk. Never reuse one. */
@@ -50,6 +62,8 @@ interface TableSpec<Rows extends TableRows<unknown>> {
   bookkeeping?: boolean;
   /** What filters, scores and reasons read from it. The history stores these fields. */
   scheduler: SchedulerReads<keyof RowType<Rows> & string>;
+  /** What a recovery or a state restore does to each row. What concerns several rows is in cluster/recovery.ts. */
+  onRecovery: OnRecovery<RowType<Rows>>;
 }
 
 type RowType<Rows> = Rows extends TableRows<infer Row> ? Row : never;
@@ -77,6 +91,7 @@ function resourceTable(kind: ResourceKind): TableSpec<Table<ResourceRow>> {
         count: (usage, before, after) => usage.replaceResource(name, toVdc(before), toVdc(after)),
       }),
     scheduler: readByScheduler === true ? "all" : "nothing",
+    onRecovery: kind.onRecovery,
   };
 }
 
@@ -93,7 +108,12 @@ const resources = Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind
 /** Nodes compare their digests in this order. */
 export const TABLES = {
   /** One row, `self`. */
-  cluster: table({ prefix: "10", rows: () => new Table<Cluster>(), scheduler: { only: ["settings", "vdcSettings"] } }),
+  cluster: table({
+    prefix: "10",
+    rows: () => new Table<Cluster>(),
+    scheduler: { only: ["settings", "vdcSettings"] },
+    onRecovery: recoverCluster,
+  }),
   nodes: table({
     prefix: "11",
     rows: () => new Table<Node>({ getName: (node) => node.name, isPast: (node) => node.state === "removed" }),
@@ -116,6 +136,7 @@ export const TABLES = {
         "revision",
       ],
     },
+    onRecovery: "keep",
   }),
   vms: table({
     prefix: "12",
@@ -150,26 +171,28 @@ export const TABLES = {
         failover: null,
       },
     },
+    onRecovery: recoverVm,
   }),
-  tasks: table({ prefix: "19", rows: () => new TaskRows(), scheduler: "nothing" }),
+  /** A recovery ends the open ones (cluster/open-work.ts). */
+  tasks: table({ prefix: "19", rows: () => new TaskRows(), scheduler: "nothing", onRecovery: "keep" }),
   /** By the zone's name. */
-  zoneRoles: table({ prefix: "17", rows: () => new Table<ZoneRole>(), scheduler: "all" }),
+  zoneRoles: table({ prefix: "17", rows: () => new Table<ZoneRole>(), scheduler: "all", onRecovery: "keep" }),
   /** By number. */
-  rebalanceMoves: table({ prefix: "52", rows: () => new Table<RebalanceMove>(), scheduler: "nothing" }),
+  rebalanceMoves: table({ prefix: "52", rows: () => new Table<RebalanceMove>(), scheduler: "nothing", onRecovery: "keep" }),
   /** By the node's id. Has secrets. */
-  fencing: table({ prefix: "18", rows: () => new Table<Fencing>(), scheduler: "nothing" }),
-  tokens: table({ prefix: "14", rows: () => new Table<JoinToken>(), scheduler: "nothing" }),
+  fencing: table({ prefix: "18", rows: () => new Table<Fencing>(), scheduler: "nothing", onRecovery: "keep" }),
+  tokens: table({ prefix: "14", rows: () => new Table<JoinToken>(), scheduler: "nothing", onRecovery: "keep" }),
   /** Outcomes of nodes' own proposals, stored in batches (src/state/codec.ts). */
-  requests: table({ prefix: "15", rows: () => new NodeResults(), bookkeeping: true, scheduler: "nothing" }),
+  requests: table({ prefix: "15", rows: () => new NodeResults(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
   /** Outcomes of callers' requests. */
-  callers: table({ prefix: "81", rows: () => new CallerResults(), bookkeeping: true, scheduler: "nothing" }),
+  callers: table({ prefix: "81", rows: () => new CallerResults(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
   /** The notable events, which outlast the others. */
-  activity: table({ prefix: "89", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing" }),
-  events: table({ prefix: "82", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing" }),
+  activity: table({ prefix: "89", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
+  events: table({ prefix: "82", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
   /** The inputs of the scheduler before each command. */
-  history: table({ prefix: "20", rows: () => new HistoryRows(), scheduler: "nothing" }),
-  digests: table({ prefix: "83", rows: () => new Table<DigestRow>(), bookkeeping: true, scheduler: "nothing" }),
-  bench: table({ prefix: "90", rows: () => new BenchRows(), bookkeeping: true, scheduler: "nothing" }),
+  history: table({ prefix: "20", rows: () => new HistoryRows(), scheduler: "nothing", onRecovery: "keep" }),
+  digests: table({ prefix: "83", rows: () => new Table<DigestRow>(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
+  bench: table({ prefix: "90", rows: () => new BenchRows(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
   volumes: table({
     prefix: "21",
     rows: () =>
@@ -179,38 +202,41 @@ export const TABLES = {
         count: (usage, before, after) => usage.replaceVolume(before, after),
       }),
     scheduler: "nothing",
+    onRecovery: recoverVolume,
   }),
   /** By the VM's id. */
-  trash: table({ prefix: "22", rows: () => new TrashRows(), scheduler: "nothing" }),
+  trash: table({ prefix: "22", rows: () => new TrashRows(), scheduler: "nothing", onRecovery: "keep" }),
   /** One row, `self`. */
-  trashClock: table({ prefix: "26", rows: () => new Table<TrashClock>(), bookkeeping: true, scheduler: "nothing" }),
+  trashClock: table({ prefix: "26", rows: () => new Table<TrashClock>(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
   /** By `toTimerKey`. */
-  trashTimers: table({ prefix: "29", rows: () => new Table<TrashTimer>(), bookkeeping: true, scheduler: "nothing" }),
+  trashTimers: table({ prefix: "29", rows: () => new Table<TrashTimer>(), bookkeeping: true, scheduler: "nothing", onRecovery: "drop" }),
   /** By the leased address. */
-  leases: table({ prefix: "35", rows: () => new LeaseRows(), scheduler: "nothing" }),
-  edges: table({ prefix: "69", rows: () => new Table<Edge>(), scheduler: "nothing" }),
+  leases: table({ prefix: "35", rows: () => new LeaseRows(), scheduler: "nothing", onRecovery: "keep" }),
+  edges: table({ prefix: "69", rows: () => new Table<Edge>(), scheduler: "nothing", onRecovery: recoverEdge }),
   users: table({
     prefix: "23",
     rows: () => new Table<User>({ getName: (user) => user.name, isPast: (user) => user.deletedAtMs !== undefined }),
     scheduler: "nothing",
+    onRecovery: "keep",
   }),
   /** By session id. */
-  endedSessions: table({ prefix: "57", rows: () => new Table<RevokedSession>(), scheduler: "nothing" }),
+  endedSessions: table({ prefix: "57", rows: () => new Table<RevokedSession>(), scheduler: "nothing", onRecovery: "keep" }),
   /** One row, `self`. Has a secret. */
-  provider: table({ prefix: "24", rows: () => new Table<Provider & { revision: number }>(), scheduler: "nothing" }),
+  provider: table({ prefix: "24", rows: () => new Table<Provider & { revision: number }>(), scheduler: "nothing", onRecovery: "keep" }),
   /** By revision. */
-  audit: table({ prefix: "28", rows: () => new AuditRows(), bookkeeping: true, scheduler: "nothing" }),
-  alerts: table({ prefix: "44", rows: () => new Table<Alert>(), scheduler: "nothing" }),
+  audit: table({ prefix: "28", rows: () => new AuditRows(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
+  alerts: table({ prefix: "44", rows: () => new Table<Alert>(), scheduler: "nothing", onRecovery: "keep" }),
   /** By the id of the node that makes them, or `STORE_ROW`. */
-  backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing" }),
+  backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing", onRecovery: "keep" }),
   /** One row, `self`. */
-  selfTests: table({ prefix: "91", rows: () => new Table<SelfTest>(), scheduler: "nothing" }),
+  selfTests: table({ prefix: "91", rows: () => new Table<SelfTest>(), scheduler: "nothing", onRecovery: "keep" }),
   snapshots: table({
     prefix: "60",
     rows: () => new Table({ indexes: indexReferences(({ config }: Snapshot) => (config === null ? [] : [config.definition])) }),
     scheduler: "nothing",
+    onRecovery: "keep",
   }),
-  nodeRemains: table({ prefix: "98", rows: () => new Table<NodeRemains>(), scheduler: "nothing" }),
+  nodeRemains: table({ prefix: "98", rows: () => new Table<NodeRemains>(), scheduler: "nothing", onRecovery: "keep" }),
   vmBackups: table({
     prefix: "61",
     rows: () =>
@@ -223,6 +249,7 @@ export const TABLES = {
         count: countBackup,
       }),
     scheduler: "nothing",
+    onRecovery: "keep",
   }),
   backupTrash: table({
     prefix: "25",
@@ -236,19 +263,21 @@ export const TABLES = {
         count: (usage, before, after) => countBackup(usage, before?.backup ?? null, after?.backup ?? null),
       }),
     scheduler: "nothing",
+    onRecovery: recoverTrashedBackup,
   }),
   /** By the VM's id. */
-  vmBackupStatus: table({ prefix: "64", rows: () => new Table<VmBackupStatus>(), scheduler: "nothing" }),
+  vmBackupStatus: table({ prefix: "64", rows: () => new Table<VmBackupStatus>(), scheduler: "nothing", onRecovery: "keep" }),
   /** One row, `self`. Has a secret. */
-  ceph: table({ prefix: "65", rows: () => new Table<Ceph>(), scheduler: "nothing" }),
-  cephDisks: table({ prefix: "66", rows: () => new Table<CephDisk>(), scheduler: "nothing" }),
+  ceph: table({ prefix: "65", rows: () => new Table<Ceph>(), scheduler: "nothing", onRecovery: recoverCeph }),
+  cephDisks: table({ prefix: "66", rows: () => new Table<CephDisk>(), scheduler: "nothing", onRecovery: recoverCephDisk }),
   /** By the VM's id. */
-  diskReplicas: table({ prefix: "68", rows: () => new Table<DiskReplica>(), scheduler: "nothing" }),
+  diskReplicas: table({ prefix: "68", rows: () => new Table<DiskReplica>(), scheduler: "nothing", onRecovery: recoverReplica }),
   scheduleRuns: table({
     prefix: "97",
     rows: () => new Table({ indexes: { bySchedule: ({ scheduleId }: ScheduleRun) => [scheduleId] } }),
     bookkeeping: true,
     scheduler: "nothing",
+    onRecovery: "keep",
   }),
   services: table({
     prefix: "48",
@@ -258,16 +287,28 @@ export const TABLES = {
         indexes: indexReferences(({ roles }: Service) => roles.map(({ definition }) => definition)),
       }),
     scheduler: "nothing",
+    onRecovery: "keep",
   }),
   /** One row, `self`. */
-  meteringClock: table({ prefix: "54", rows: () => new Table<MeteringClock>(), bookkeeping: true, scheduler: "nothing" }),
-  meters: table({ prefix: "55", rows: () => new Table<Meter>(), bookkeeping: true, scheduler: "nothing" }),
-  usageRecords: table({ prefix: "84", rows: () => new Table<UsageRecord>(), bookkeeping: true, scheduler: "nothing" }),
+  meteringClock: table({
+    prefix: "54",
+    rows: () => new Table<MeteringClock>(),
+    bookkeeping: true,
+    scheduler: "nothing",
+    onRecovery: "keep",
+  }),
+  meters: table({ prefix: "55", rows: () => new Table<Meter>(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
+  usageRecords: table({ prefix: "84", rows: () => new Table<UsageRecord>(), bookkeeping: true, scheduler: "nothing", onRecovery: "keep" }),
   userData: table({
     prefix: "33",
     rows: () => new Table<StoredUserData>({ count: (usage, before, after) => usage.replaceUserData(before, after) }),
     scheduler: "nothing",
+    onRecovery: "keep",
   }),
+  /** One row, `self`, while a review is open. A recovery replaces it. */
+  review: table({ prefix: "92", rows: () => new Table<Review>(), scheduler: "nothing", onRecovery: "keep" }),
+  /** By the name of the record. */
+  differences: table({ prefix: "93", rows: () => new Table<Difference>(), scheduler: "nothing", onRecovery: "drop" }),
   ...resources,
 };
 

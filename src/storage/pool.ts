@@ -14,6 +14,7 @@
  */
 import type { GenerationMarks } from "./generation-marks.ts";
 import type { OwnerProblem } from "./ownership.ts";
+import type { PoolRecords } from "./records.ts";
 import type { HostDirs } from "./dir/allowed-paths.ts";
 import { exhausted, invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node/node.ts";
@@ -27,6 +28,8 @@ import type { IscsiHost } from "./iscsi/host.ts";
 export interface StoragePool {
   readonly pool: Pool;
   readonly marks: GenerationMarks;
+  /** Absent if the volumes are somebody else's. */
+  readonly records?: PoolRecords;
   /**
    * Set if the last `status` has found that the storage is somebody else's (./ownership.ts). It can be a constant only in a driver whose
    * volumes cannot be confused with those of another pool.

@@ -102,6 +102,7 @@ const PAGES: readonly Page[] = [
   { path: "/backup-schedules", entry: "Backups", name: "Backup schedules", keywords: "cron retention", isVisible: canViewCluster, kinds: ["backup-schedule"], view: lazyView("KindTables") },
   { path: "/files", entry: "Backups", docs: "how-to/restore", view: lazyView("Files") },
   { path: "/backup-stores", entry: "Backups", name: "Backup stores", keywords: "s3 nfs", kinds: ["backup-store"], view: lazyView("BackupStores") },
+  { path: "/recovery", entry: "Backups", name: "Recovery", keywords: "state review", isVisible: isAdmin, docs: "how-to/state-backups", view: lazyView("Recovery") },
   { path: "/networks", entry: "Networks", name: "Networks", keywords: "subnets vlans", docs: "how-to/networks", kinds: ["network"], view: lazyView("KindTables") },
   { path: "/reachability", entry: "Networks", name: "Reachability", keywords: "why blocked paths connection test", docs: "how-to/reachability", view: lazyView("Reachability") },
   { path: "/firewalls", entry: "Networks", name: "Firewalls", keywords: "security rules", docs: "how-to/firewalls", kinds: ["firewall"], view: lazyView("KindTables") },

@@ -116,6 +116,7 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["trash show old", "/trash", "vms.0"],
   ["zone list", "/zones", "zones"],
   ["zone show east", "/zones", "zones.0"],
+  ["recovery show", "/recovery"],
   ["retention show", "/retention?withPending=true"],
   ["ha show", "/ha?inspect=true"],
   ["ha forecast", "/ha/forecast", "forecasts"],

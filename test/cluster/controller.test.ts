@@ -10,12 +10,21 @@ import { createControllers } from "../support/cluster/controllers.ts";
 import { ManualClock } from "../support/fakes/manual-clock.ts";
 import { errorWith } from "../support/messages.ts";
 
-function start<Item>(t: Test, controller: Omit<Controller<Item>, "name">, lead: Partial<Leadership> = {}) {
+function start<Item>(
+  t: Test,
+  controller: Omit<Controller<Item>, "name" | "duringReview"> & Partial<Controller<Item>>,
+  lead: Partial<Leadership> = {},
+) {
   const clock = new ManualClock();
   const leadership: Leadership = { leading: true, leaderNodeId: "n1", term: 1, silentMs: 0, ageMs: 0, ...lead };
   let listener = (_change: Change): void => {};
-  const controllers = createControllers(t, clock, { subscribe: (one) => ((listener = one), () => {}), leadership: () => leadership });
-  const loop = controllers.start({ name: "test", ...controller });
+  const state = new State();
+  const controllers = createControllers(t, clock, {
+    subscribe: (one) => ((listener = one), () => {}),
+    leadership: () => leadership,
+    view: () => state,
+  });
+  const loop = controllers.start({ name: "test", duringReview: "runs", ...controller });
   const pass = async (ms = 0): Promise<void> => {
     for (let left = ms; left >= 0; left -= 50) {
       await nextTurn();
@@ -24,9 +33,9 @@ function start<Item>(t: Test, controller: Omit<Controller<Item>, "name">, lead: 
     }
   };
   const notify = (change: Partial<Change> = {}): void =>
-    listener({ view: new State(), events: [], changedIds: new Set(), tables: new Set(["vms"]), ...change });
+    listener({ view: state, events: [], changedIds: new Set(), tables: new Set(["vms"]), ...change });
   const change = (fields?: Partial<Change>): Promise<void> => (notify(fields), pass());
-  return { clock, leadership, controllers, loop, pass, notify, change };
+  return { clock, state, leadership, controllers, loop, pass, notify, change };
 }
 
 t.test("only a watched table or a reset causes a run, and changes during a run cause one more", async (t) => {
@@ -192,4 +201,28 @@ t.test("a select that throws is retried, and harms no other listener", async (t)
   t.match(loop.status().failure, { error: "bad row" });
   await pass(500);
   t.same([runs, loop.status().failure], [1, null]);
+});
+
+t.test("a controller that waits for a review is healthy meanwhile, and runs when the review ends", async (t) => {
+  const review = { cause: "restore", beganAtMs: 0, revision: 1, firstVmNumber: 1, searched: [] as string[] } as const;
+  for (const duringReview of ["waits", "runs"] as const) {
+    let runs = 0;
+    const reconcile = (): void => void runs++;
+    const { state, leadership, loop, pass, change } = start(
+      t,
+      { duringReview, leaderOnly: true, resyncMs: 100, reconcile },
+      { leading: false },
+    );
+    state.write({ table: "review", key: "self", row: review });
+    t.equal(loop.status().state, "standby");
+    leadership.leading = true;
+    await change();
+    await pass(500);
+    t.equal(runs > 0, duringReview === "runs", duringReview);
+    t.equal(assessController(loop.status())?.health, "healthy");
+    state.write({ table: "review", key: "self", row: null });
+    await change({ tables: new Set(["review"]) });
+    await pass(100);
+    t.ok(runs > 0);
+  }
 });

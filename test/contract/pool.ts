@@ -7,6 +7,7 @@ import { generationMarksContract } from "./generation-marks.ts";
 import { ownershipContract, type OwnershipUnderTest } from "./ownership.ts";
 import { expectVolume } from "../../src/model/volume/expected-file.ts";
 import { growVolume, openVolume } from "../../src/storage/open-volume.ts";
+import { poolRecordsContract } from "./pool-records.ts";
 
 export interface PoolUnderTest {
   name: string;
@@ -232,6 +233,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
   await t.test(`${under.name}: generation marks`, async (t) => {
     const { a, b } = await under.open(t);
     await generationMarksContract(t, a.marks, b.marks);
+    await poolRecordsContract(t, under);
     t.same(await a.list(), [], "marks are not volumes");
   });
 }

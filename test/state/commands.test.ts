@@ -122,6 +122,7 @@ t.test("join tokens are created and revoked", (t) => {
     expiresAtMs: log.nowMs + 60_000,
     usesLeft: 2,
     createdBy: "user:alice",
+    revision: log.state.index,
     scope: { zone: "", voter: "yes" },
   });
   log.ok({ type: "token.delete", id: "t" });

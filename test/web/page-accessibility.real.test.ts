@@ -12,6 +12,7 @@ const PATHS = [
   "/rebalancing",
   "/self-test",
   "/reboot",
+  "/recovery",
   "/vms/reports?tab=where",
   "/vms/shop1?tab=hardware",
   "/vms/web1?tab=network",

@@ -1,6 +1,8 @@
 /** Cases of form-cases.ts. They need the backup that its case `deleteBackup` has put in the trash, and the snapshot `clean`. */
 import type { State } from "../../src/state/state.ts";
 import type { Case } from "../support/web/form-case.ts";
+import { listReachablePlaces } from "../../src/model/recovery/places.ts";
+import { toPlaceKey } from "../../src/model/recovery/review.ts";
 
 const BACKUP = "b0b0b0b0b0b1";
 
@@ -22,6 +24,16 @@ export function listRetentionCases(state: State, run: (line: string) => Promise<
       row: "clean",
       press: ["More", "Undelete clean"],
       would: /clean/,
+    },
+    finishRecovery: {
+      async before() {
+        const row = { cause: "recovery", beganAtMs: 0, revision: state.index, firstVmNumber: 1 } as const;
+        const searched = listReachablePlaces(state).map(toPlaceKey);
+        state.write({ table: "review", key: "self", row: { ...row, searched } });
+      },
+      at: "/recovery",
+      press: ["Finish review"],
+      would: /review/,
     },
     releaseDeletionHold: {
       async before() {

@@ -22,7 +22,6 @@ import { describeStandalone } from "../../model/snapshot/snapshot.ts";
 import type { View } from "../../model/view.ts";
 import { findAttachedVolume } from "../../model/volume/volume.ts";
 import { describeLeftOutDisks, getBackupVolumeId } from "../../model/backup/contents.ts";
-import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
 import { formatCount } from "../../base/text/words.ts";
 
@@ -45,9 +44,7 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
     }),
 
   /** Never fails, or an unreachable store would block the VM's other backups. A manifest that stays is a complete backup, which a scan imports. */
-  async undo({ backupStores, task, view, log }, { storeId, backupId }) {
-    // A restored state does not know that the task succeeded later.
-    if (predatesRecovery(view().cluster, task.createdAtMs)) return;
+  async undo({ backupStores, task, log }, { storeId, backupId }) {
     try {
       await backupStores.use(storeId, async (store) => {
         if ((await store.read(backupId))?.vmId === task.object.id) await store.delete(backupId);
@@ -73,8 +70,6 @@ async function writeBackup(
 ): Promise<{ manifest: BackupManifest | null; check: PendingBackup["check"] }> {
   const { view, signal, step, progress, clock } = context;
   const { backupId: id, storeId, schedule = null, description = "", isRepair = false } = params;
-  // The task's backup may have been purged since. Its copies in other stores would then pass for copies of this one, and become the base of later ones.
-  requireTaskSinceRecovery(view(), context.task, "back the VM up again");
   const vm = requireVm(context);
   const incomplete = checkRestored(view(), vm);
   if (incomplete !== null) throw incomplete;

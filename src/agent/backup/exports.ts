@@ -30,6 +30,7 @@ interface Entry {
 
 export class BackupExports implements Controller {
   readonly name = "backup-exporter";
+  readonly duringReview = "runs";
   readonly resyncMs = 3_000;
   readonly #nodeId: string;
   readonly #deps: ExportDeps;

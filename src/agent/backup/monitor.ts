@@ -26,6 +26,7 @@ export interface StoreMonitorOptions {
 
 export class StoreMonitor implements Controller<BackupStoreRow> {
   readonly name = "backup-store-monitor";
+  readonly duringReview = "runs";
   readonly watches = ["backupStores"] as const;
   readonly #options: StoreMonitorOptions;
   /** By store id. A deleted store stays until it is unmounted. */

@@ -76,6 +76,7 @@ export function createStoreProbe({ nodeId, store, stores, clock }: ProbeDeps): C
 
   return {
     name: "backup-store-probe",
+    duringReview: "runs",
     isActive: () => store.view().backupStores.size > 0,
     resyncMs: INTERVAL_MS,
     deadlineMs: DEADLINE_MS,

@@ -54,7 +54,7 @@ export class Captures {
   /** Ends the backup jobs of an earlier agent. Their scratch files are swept when the pools are opened. */
   start(controllers: Controllers): void {
     const retryMs = { first: LEFTOVER_RETRY_MS, max: LEFTOVER_RETRY_MS };
-    this.#leftovers = controllers.start({ name: "capture-sweeper", retryMs, reconcile: () => this.endLeftovers() });
+    this.#leftovers = controllers.start({ name: "capture-sweeper", duringReview: "runs", retryMs, reconcile: () => this.endLeftovers() });
     controllers.start(createCheckpointSweeper(this.#deps));
   }
 

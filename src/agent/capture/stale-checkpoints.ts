@@ -52,6 +52,7 @@ function isNeededBy(view: View, vmId: string, name: string): boolean {
 export function createCheckpointSweeper(deps: CaptureDeps): Controller {
   return {
     name: "checkpoint-sweeper",
+    duringReview: "waits",
     watches: ["vmBackups"],
     delayMs: 30_000,
     // Catches what the backups do not show, such as a disk that a rollback has replaced.

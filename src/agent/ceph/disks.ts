@@ -12,6 +12,7 @@ import { formatBytes } from "../../base/units.ts";
 import { POOL_DATA } from "../../model/pool/pool.ts";
 import { hasPoolData, requireReadable } from "../../storage/block/recognize.ts";
 import { listFabricPaths } from "../../storage/block/host.ts";
+import { toClusterSignature } from "../../model/ceph/ceph.ts";
 
 export interface BlockDevice {
   /** Such as `/dev/sdb`. It may name another disk after a reboot. */
@@ -54,6 +55,8 @@ const LIMIT = { timeoutMs: 8_000, package: "util-linux" };
 const ON_HOST = { ...LIMIT, privileges: PRIVILEGES.blockDevice };
 const ALIAS_DIRS = ["/dev/disk/by-id", "/dev/disk/by-path"];
 const BLUESTORE_LABEL = /^bluestore block device\n([0-9a-f-]{36})\n/;
+/** An entry of the label's metadata: its key, four bytes for the length of its value, and the value. */
+const LABEL_FSID = /ceph_fsid.{4}([0-9a-f-]{36})/s;
 const ERASE_BYTES = 16 * 2 ** 20;
 /** Ceph 19 keeps copies of the label here. If one survives, `ceph-osd --mkfs` takes the device for the old OSD. */
 const LABEL_COPIES = [1, 10, 100, 1_000].map((gib) => gib * 2 ** 30);
@@ -81,6 +84,14 @@ export async function findOsdDevice(uuid: string): Promise<string | null> {
 export async function readOsdUuid(path: string, timeoutMs = LIMIT.timeoutMs): Promise<string | null> {
   const { stdout } = await runProgram("head", ["--bytes=64", "--", path], { ...readOnly(path), what: `reading ${path}`, timeoutMs });
   return BLUESTORE_LABEL.exec(stdout)?.[1] ?? null;
+}
+
+/** Empty if `ceph-osd --mkfs` was interrupted before it wrote the FSID into the label. */
+async function readClusterSignature(path: string): Promise<string[]> {
+  const options = { ...readOnly(path), what: `reading ${path}`, timeoutMs: LIMIT.timeoutMs };
+  const { stdout } = await runProgram("head", [`--bytes=${LABEL_BYTES}`, "--", path], options);
+  const fsid = LABEL_FSID.exec(stdout)?.[1];
+  return fsid === undefined ? [] : [toClusterSignature(fsid)];
 }
 
 /** Both steps open the device exclusively, so they fail if it has been mounted in the meantime. */
@@ -141,7 +152,7 @@ async function inspect(device: ListedDevice, aliases: ReadonlyMap<string, string
       const uuid = await readOsdUuid(path);
       if (uuid !== null) found.osdUuids.push(uuid);
       const signatures = await readSignatures(path);
-      found.signatures.push(...(uuid === null ? [] : [`Ceph OSD ${uuid}`]), ...signatures);
+      found.signatures.push(...(uuid === null ? [] : [`Ceph OSD ${uuid}`, ...(await readClusterSignature(path))]), ...signatures);
       if (signatures.some((one) => /^(?:LVM2|zfs)_member/.test(one)) && (await hasPoolData(path))) found.signatures.push(POOL_DATA);
       // The kernel can mistake an OSD's label for an Atari partition table.
       if (uuid !== null && path === name && !found.signatures.some((one) => /^(gpt|dos)\b/.test(one))) found.partitions = [];

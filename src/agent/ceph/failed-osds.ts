@@ -41,6 +41,7 @@ const PROBE_STEP_MS = 50;
 
 export class OsdWatcher implements Controller {
   readonly name = "osd-watcher";
+  readonly duringReview = "runs";
   readonly #effects: OsdWatcherEffects;
   #leaderId: string | null;
   #formerLeader = { nodeId: "", untilMs: 0 };

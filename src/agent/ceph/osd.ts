@@ -8,7 +8,7 @@ import { runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
-import { type CephDisk, findCeph, hasGrown } from "../../model/ceph/ceph.ts";
+import { type CephDisk, findCeph, hasGrown, mayBeForgottenOsd, toClusterSignature } from "../../model/ceph/ceph.ts";
 import { TOO_FULL_TO_START } from "../../model/ceph/safety.ts";
 import type { View } from "../../model/view.ts";
 import { type BlockDevice, eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "./disks.ts";
@@ -164,10 +164,18 @@ async function format(workspace: Workspace, disk: CephDisk, labeled: string | nu
 }
 
 /** Why the device must not be formatted, or null. It may have changed since the operator chose it, or the name may now mean another one. */
-export function checkFormat(view: Pick<View, "cephDisks">, { id, sizeBytes, wipe = [] }: CephDisk, device: BlockDevice): string | null {
-  if (device.osdUuids.some((uuid) => uuid !== id && view.cephDisks.has(uuid))) return "it holds another disk of the cluster storage";
+export function checkFormat(
+  view: Pick<View, "ceph" | "cephDisks">,
+  { id, sizeBytes, wipe = [] }: CephDisk,
+  device: BlockDevice,
+): string | null {
+  const ceph = view.ceph.get("self");
+  const isForgotten = mayBeForgottenOsd(ceph, device.signatures);
+  if (device.osdUuids.some((uuid) => uuid !== id && (isForgotten || view.cephDisks.has(uuid))))
+    return "it holds another disk of the cluster storage";
   if (device.obstacle !== "") return device.obstacle;
   if (device.sizeBytes !== sizeBytes) return `its size has changed to ${formatBytes(device.sizeBytes)}`;
-  const unconfirmed = device.signatures.filter((signature) => signature !== `Ceph OSD ${id}` && !wipe.includes(signature));
+  const own = [`Ceph OSD ${id}`, toClusterSignature(ceph?.fsid ?? "")];
+  const unconfirmed = device.signatures.filter((signature) => !own.includes(signature) && !wipe.includes(signature));
   return unconfirmed.length === 0 ? null : `it now contains ${formatList(unconfirmed)}`;
 }

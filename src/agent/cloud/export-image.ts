@@ -2,7 +2,6 @@
 import { deferAsync } from "../../base/defer.ts";
 import { notFound, RoostError } from "../../base/errors.ts";
 import type { CloudImages } from "../../cloud/driver.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type JobContext, type JobHandler, pause } from "../jobs/handler.ts";
 
 export const exportImageJob: JobHandler<"export-image"> = {
@@ -30,8 +29,6 @@ export const exportImageJob: JobHandler<"export-image"> = {
       return { imageId };
     }),
   async undo(context, { cloudId }) {
-    // A restored state does not know that the task succeeded later.
-    if (predatesRecovery(context.view().cluster, context.task.createdAtMs)) return;
     await useCloudImages(context, cloudId, (images) => images.discard(toKey(context)));
   },
 };

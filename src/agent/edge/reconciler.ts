@@ -100,6 +100,7 @@ export class EdgeReconciler {
   start(controllers: Controllers): void {
     this.#loop = controllers.start({
       name: "edge-reconciler",
+      duringReview: "runs",
       watches: ({ changedIds }) => {
         if (this.#locals.size > 0) this.#loop?.wake(COALESCE_MS);
         return [this.#deps.nodeId, ...this.#locals.keys()].some((id) => changedIds.has(id));

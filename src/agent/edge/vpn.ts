@@ -6,6 +6,7 @@ import type { View } from "../../model/view.ts";
 import { EdgeWireguard } from "../../network/edge/wireguard.ts";
 import { nftSet, quote } from "../../network/rules/syntax.ts";
 import type { EdgeContext, EdgeService } from "./service.ts";
+import { isSuspended } from "../../model/access/suspension.ts";
 
 export class VpnService implements EdgeService {
   readonly #context: Omit<EdgeContext, "log">;
@@ -27,7 +28,7 @@ export class VpnService implements EdgeService {
     const { device } = wireguard;
     const address = getTunnelAddress(vpn);
     const gateway = getGateway(inner) ?? "";
-    this.#peers = listPeers(view, id);
+    this.#peers = listPeers(view, id).filter(({ revision }) => !isSuspended(view, revision));
     const rules = formatRules({ device, address, gateway, port: vpn.port, reachable: listReachableAddresses(view, vpn) });
     const peers = this.#peers.map(
       ({ publicKey, ip, subnets }) => `[Peer]\nPublicKey = ${publicKey}\nAllowedIPs = ${[`${ip}/32`, ...subnets].join(", ")}\n`,

@@ -19,6 +19,7 @@ export class GuestManager {
   start(controllers: Controllers): void {
     const loop = controllers.start<Guest>({
       name: "guest-poller",
+      duringReview: "runs",
       resyncMs: () => (this.#guests.size === 0 ? IDLE_MS : POLL_MS),
       // Below the hypervisor's own concurrency limit, to leave capacity for user requests.
       concurrency: 3,

@@ -25,6 +25,7 @@ export function createFenceMonitor(deps: Deps): Controller<Fencing> {
   const testedAtMs = new Map<string, number>();
   return {
     name: "fence-monitor",
+    duringReview: "runs",
     isActive: () => store.view().fencing.size > 0,
     watches: ["fencing", "nodes"],
     resyncMs: INTERVAL_MS,

@@ -1,6 +1,5 @@
 /** Shuts down a VM in vSphere, and copies its disks (docs/design/import.md). */
 import { asRoostError, notFound, precondition, RoostError } from "../../base/errors.ts";
-import { requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import type { ImportSource } from "../../model/import/source.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { STEPS } from "../../model/task/definitions.ts";
@@ -20,7 +19,6 @@ type Original = Extract<ImportSource, { kind: "vsphere" }>;
 
 export async function openVsphereVm(context: JobContext, original: Original, targets: readonly ImportTarget[]): Promise<DiskSource> {
   const { view, signal, step } = context;
-  requireTaskSinceRecovery(view(), context.task, "see `roost doctor` for newer disks before you copy the VM again");
   const row = view().clouds.get(original.cloudId);
   if (row === undefined) throw notFound("cloud", original.cloudId);
   const session = new SoapSession(await context.decryptCloud(row), signal);

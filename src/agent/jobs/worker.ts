@@ -80,6 +80,7 @@ export class JobWorker {
   start(controllers: Controllers): void {
     this.#loop = controllers.start<Attempt>({
       name: "job-worker",
+      duringReview: "runs",
       watches: ["tasks"],
       // Each job has its own time limit.
       deadlineMs: Infinity,

@@ -20,6 +20,7 @@ export interface LeaseObserverDeps {
 
 export class LeaseObserver implements Controller {
   readonly name = "lease-observer";
+  readonly duringReview = "runs";
   readonly resyncMs = 3_000;
   readonly #deps: LeaseObserverDeps;
   /** The ports that were reported recently, with the monotonic time. */

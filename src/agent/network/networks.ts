@@ -119,6 +119,7 @@ export class NetworkReconciler {
     const { store, fabric, checkLink } = this.#deps;
     this.#loop = controllers.start({
       name: "network-reconciler",
+      duringReview: "runs",
       watches: (change) => this.#hasNewReports(change) || change.events.some(isRelevant),
       retryMs: { first: RETRY_MS, max: RESYNC_MS },
       reconcile: () => this.#reconcile(),
@@ -127,6 +128,7 @@ export class NetworkReconciler {
     if (checkLink !== undefined)
       controllers.start({
         name: "lan-link-monitor",
+        duringReview: "runs",
         isActive: hasLans,
         resyncMs: LINK_POLL_MS,
         reconcile: () => this.#pollLinks(checkLink),

@@ -43,6 +43,7 @@ const LINE_PATTERN = /^([A-Za-z_][A-Za-z0-9_]{0,62})=(.*)$/;
 /** Runs the probes now and every 30 s, and keeps their last results. */
 export class ProbeRunner implements Controller {
   readonly name = "probe-runner";
+  readonly duringReview = "runs";
   readonly resyncMs = 30_000;
   readonly deadlineMs = MAX_FILES * LIMITS.timeoutMs;
   readonly #dir: string;

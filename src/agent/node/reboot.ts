@@ -100,6 +100,7 @@ export function createHostRebootController(
   };
   return {
     name: "host-reboot",
+    duringReview: "waits",
     isActive: () => findRunningReboot(store.view())?.node.id === nodeId,
     watches: ["cluster"],
     deadlineMs: HOOK_TIMEOUT_MS,

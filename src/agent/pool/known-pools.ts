@@ -6,7 +6,7 @@ import { mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { ignoring } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
-import { flag, type Infer, object, optional, wholeNumber } from "../../base/schema.ts";
+import { type Infer, object, optional, wholeNumber } from "../../base/schema.ts";
 import { parseJsonAs } from "../../base/text/json.ts";
 import { newPoolSchema, type Pool } from "../../model/pool/pool.ts";
 
@@ -16,8 +16,6 @@ const knownPoolSchema = object({
   takenOverAt: wholeNumber,
   /** Absent if the file is damaged. */
   pool: optional(newPoolSchema),
-  /** An operator has since left this node out of the pool, which is possible only if it has no data there. */
-  isVacated: optional(flag),
 });
 
 export class KnownPools {
@@ -55,18 +53,9 @@ export class KnownPools {
   }
 
   async add({ id, name, kind, shared, path, settings }: Pool, takenOverAt: number): Promise<void> {
-    if (this.takenOverAt(id) === takenOverAt && !this.isVacated(id)) return;
+    if (this.takenOverAt(id) === takenOverAt) return;
     const known = { takenOverAt, pool: { id, name, kind, shared, ...(path !== undefined && { path }), ...(settings && { settings }) } };
     await this.#write(id, known);
-  }
-
-  isVacated(poolId: string): boolean {
-    return this.#pools.get(poolId)?.isVacated === true;
-  }
-
-  async markVacated(poolId: string): Promise<void> {
-    const known = this.#pools.get(poolId);
-    if (known !== undefined) await this.#write(poolId, { ...known, isVacated: true });
   }
 
   async remove(poolId: string): Promise<void> {

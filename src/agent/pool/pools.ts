@@ -120,7 +120,7 @@ export class PoolManager {
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #log: Logger;
-  readonly #opened = new Map<string, { revision: number; clusterGeneration: number | undefined; pool: StoragePool }>();
+  readonly #opened = new Map<string, { revision: number; pool: StoragePool }>();
   readonly byName = new Map<string, StoragePool>();
   /** By pool, as last counted. */
   readonly #provisioned = new Map<string, { totals: Pick<PoolStatus, "promisedBytes" | "snapshotBytes">; atMs: number }>();
@@ -159,29 +159,6 @@ export class PoolManager {
   async current(): Promise<Pools> {
     await this.refresh();
     return this.byName;
-  }
-
-  /** False for a pool whose storage this node has never seen, such as another host's volume group, or that it has left without data. */
-  mayHaveData(poolId: string): boolean {
-    return this.#known.takenOverAt(poolId) !== null && !this.#known.isVacated(poolId);
-  }
-
-  /**
-   * Opens a pool that this node has let go of, for as long as `work` reads it.
-   * @throws RoostError `unavailable` while the pool is being released, or if the node is using it
-   */
-  async borrow<T>(pool: Pool, work: (storage: StoragePool) => Promise<T>): Promise<T> {
-    await this.refresh();
-    const release = this.#releases.get(pool.id);
-    if (release === undefined || release.state === "running") throw unavailable("pool-unavailable", `pool ${pool.name} is busy`);
-    release.state = "running";
-    try {
-      release.storage = await this.#openStorage(pool, "never");
-      return await work(release.storage);
-    } finally {
-      release.state = "due";
-      await this.refresh();
-    }
   }
 
   async require(name: string): Promise<StoragePool> {
@@ -309,11 +286,7 @@ export class PoolManager {
 
   /** Starts the pool's release, or repeats one that has failed. */
   async #letGo(id: string, wanted: readonly Pool[]): Promise<void> {
-    const { cluster, pools } = this.#store.view();
     const opened = this.#opened.get(id);
-    // A restored state may leave a node out only because it is older than the node's data.
-    if (opened !== undefined && pools.has(id) && opened.clusterGeneration === cluster?.generation)
-      await this.#known.markVacated(id).catch(logFailure(this.#log, "failed to record that this node has left a pool"));
     this.#opened.delete(id);
     const pool = opened?.pool.pool ?? this.#releases.get(id)?.pool ?? this.#known.find(id);
     for (const [name, storage] of this.byName) if (storage.pool.id === id) this.byName.delete(name);
@@ -343,7 +316,7 @@ export class PoolManager {
     const opened = await this.#openStorage(pool, marking);
     const storage = hasFiles(pool) ? opened : withStaging(opened, await this.#openStaging());
     storage.openPrivate = () => this.#openStaging();
-    this.#opened.set(pool.id, { revision: pool.revision, clusterGeneration: this.#store.view().cluster?.generation, pool: storage });
+    this.#opened.set(pool.id, { revision: pool.revision, pool: storage });
     this.byName.set(pool.name, storage);
   }
 

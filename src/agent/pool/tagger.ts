@@ -28,6 +28,7 @@ export function createVolumeTagger({ nodeId, store, listPools, ready, clock, log
   const applied = new Map<string, { digest: string; atMs: number }>();
   return {
     name: "volume-tagger",
+    duringReview: "waits",
     startsAfter: ready,
     watches: ["volumes", "vms", "snapshots", "trash"],
     delayMs: 30_000,

@@ -14,6 +14,7 @@ import { copyIntoFile } from "../volume/new-file.ts";
 import { expectVolume } from "../../model/volume/expected-file.ts";
 import { verifyVolume } from "../../storage/open-volume.ts";
 import { createRecorder, toMeasurements } from "../volume/measure.ts";
+import { markLastSync } from "./sync-marks.ts";
 
 export interface ReceiverDeps {
   nodeId: string;
@@ -63,7 +64,7 @@ export class ReplicaReceiver {
       const outdated = new AbortController();
       using cleanup = new DisposableStack();
       cleanup.defer(store.subscribe((change) => isExpected(change.view) || outdated.abort(refusal())));
-      if (!(await this.#mergePoint(replica))) return { isLost: true };
+      if ((await this.#mergePoint(replica)) === null) return { isLost: true };
       await this.#stage(peerId, replica, request, AbortSignal.any([signal, outdated.signal]));
       return { isLost: false };
     });
@@ -77,11 +78,11 @@ export class ReplicaReceiver {
       const { revision, point, failover } = replica;
       const options = { actor: `node:${nodeId}` };
       try {
-        const isComplete = await this.#mergePoint(replica);
+        const merged = await this.#mergePoint(replica);
         // This ends the failover too, which would otherwise keep the VM from starting.
-        if (!isComplete && failover !== undefined)
+        if (merged === null && failover !== undefined)
           return void (await store.propose({ type: "replica.report", vmId, revision, isLost: true }, options));
-        if (!isComplete) {
+        if (merged === null) {
           const missing = unavailable("replica-file-missing", "a file of the replica is missing or damaged");
           // This makes a sync due. That gives up the other files only once it has opened the VM's own disks.
           if (replica.failure === undefined)
@@ -89,7 +90,7 @@ export class ReplicaReceiver {
           throw missing;
         }
         if (failover === undefined) return;
-        for (const { volume, increments } of await this.#findFiles(point.disks)) await increments.discard(volume.file, point.number + 1);
+        for (const { volume, increments } of await this.#findFiles(point.disks)) await increments.discard(volume.file, merged + 1);
         await store.propose({ type: "replica.promote", vmId, revision }, options);
       } catch (error) {
         // At other times, the next sync reports the error.
@@ -113,21 +114,25 @@ export class ReplicaReceiver {
     });
   }
 
-  /** Returns false if a file is missing or damaged. The others are still merged, because they go to the trash, where nothing completes a merge. */
-  async #mergePoint({ point }: DiskReplica): Promise<boolean> {
-    if (point?.nodeId !== this.#deps.nodeId) return true;
+  /**
+   * Returns the number of the sync that the files now hold, or null if one is missing or damaged. The others are still merged, because they go to
+   * the trash, where nothing completes a merge.
+   */
+  async #mergePoint({ point }: DiskReplica): Promise<number | null> {
+    if (point?.nodeId !== this.#deps.nodeId) return 0;
     const record = createRecorder(this.#deps.store, this.#deps.nodeId);
+    const files = (await this.#findFiles(point.disks)).filter(({ volume }) => volume.state === "ready");
+    const number = await markLastSync(files, point.number);
     let isComplete = true;
-    for (const { volume, pool, increments } of await this.#findFiles(point.disks)) {
-      if (volume.state !== "ready") continue;
+    for (const { volume, pool, increments } of files) {
       if ((await verifyVolume(pool, expectVolume(volume)).catch(ignore("volume-damaged", null))) === null) {
         isComplete = false;
         continue;
       }
-      await increments.merge(volume.file, point.number);
+      await increments.merge(volume.file, number);
       await record(await toMeasurements(pool, volume, await pool.stat(volume.file)));
     }
-    return isComplete;
+    return isComplete ? number : null;
   }
 
   async #stage(peerId: string, { disks, point }: DiskReplica, request: SyncRequest, signal: AbortSignal): Promise<void> {

@@ -88,6 +88,7 @@ export class Replicator {
     controllers.start({
       ...polling,
       name: "replica-syncer",
+      duringReview: "waits",
       select: () => this.#selectOwn(),
       reconcile: (run, id) => this.#update(run, id),
     });
@@ -95,6 +96,7 @@ export class Replicator {
     controllers.start<string>({
       ...polling,
       name: "replica-disk-prober",
+      duringReview: "runs",
       retryMs: { first: PROBE_INTERVAL_MS, max: PROBE_INTERVAL_MS },
       select: () => this.#selectOwn().filter(([, vmId]) => this.#isInDoubt(store.view(), vmId)),
       reconcile: (_run, vmId) => this.#probe(vmId).then(() => ({ afterMs: PROBE_INTERVAL_MS })),

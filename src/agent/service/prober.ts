@@ -26,6 +26,7 @@ interface MemberCheck extends PendingCheck {
 /** Each member has one request at a time, so a guest that stalls delays no other. */
 export class MemberProber implements Controller<MemberCheck> {
   readonly name = "member-prober";
+  readonly duringReview = "runs";
   /** A changed role, or a gateway that has moved, can also make a check due. */
   readonly watches = ["vms", "services", "edges", "nodes"] as const;
   readonly #deps: ProberDeps;

@@ -66,10 +66,15 @@ export class UsageMeter implements UsageSource {
       if (key === NODE_KEY) this.#nodeSeries = series;
       else this.#series.set(key, series);
     }
-    controllers.start({ name: "usage-meter", resyncMs: intervalMs, reconcile: () => this.measure() });
+    controllers.start({ name: "usage-meter", duringReview: "runs", resyncMs: intervalMs, reconcile: () => this.measure() });
     const { minMs, perSeriesMs, maxMs } = SAVE_PERIOD;
     const resyncMs = (): number => Math.min(maxMs, Math.max(minMs, perSeriesMs * this.#series.size));
-    controllers.start({ name: "usage-recorder", resyncMs, reconcile: () => (this.#node === null ? undefined : this.save()) });
+    controllers.start({
+      name: "usage-recorder",
+      duringReview: "runs",
+      resyncMs,
+      reconcile: () => (this.#node === null ? undefined : this.save()),
+    });
   }
 
   async save(): Promise<void> {

@@ -284,6 +284,7 @@ const MIGRATION_UNDECIDED = {
   cause: "fenced",
   detail: "a migration had paused it when the cluster was recovered, and its disks may have changed since",
 } as const;
+const SWITCH_UNDECIDED = { kind: "gone", cause: "fenced", detail: "a disk move had paused it when the cluster was recovered" } as const;
 const STRANDED = { kind: "gone", cause: "stranded", detail: "" } as const;
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
@@ -349,6 +350,10 @@ function planWithDomain(context: VmContext, domain: LiveState, stoppedBy: StopCa
   // The recovered state may have the wrong outcome of the migration, and the other copy may have written to the disks since.
   if (domain === "paused" && mayHaveLeft(vm, stoppedBy) && isFromBeforeRecovery(context))
     return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: MIGRATION_UNDECIDED }]);
+
+  // QEMU may have the disks' copies open, which the recovered state takes for unused.
+  if (domain === "paused" && getGuest(vm).interrupted === "disk-switch")
+    return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: SWITCH_UNDECIDED }]);
 
   const switching = job?.name === "power-off" || domain === "unseen" ? null : diskSwitchActions(vm);
   // It goes before any job, because nothing else may resume the guest.

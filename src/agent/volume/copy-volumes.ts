@@ -2,7 +2,6 @@
 import { deferAsync } from "../../base/defer.ts";
 import { notFound, RoostError } from "../../base/errors.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
-import { requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import type { DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
 import { diskFileName, diskVolumeId, listAttachedVolumes, type Volume, volumeNodeId } from "../../model/volume/volume.ts";
@@ -30,8 +29,6 @@ export const copyVolumesJob: JobHandler<"copy-volumes"> = {
   async run(context) {
     const { copy } = context.task;
     if (copy === undefined) throw new RoostError({ kind: "internal", reason: `task ${context.task.id} has nothing to copy` });
-    if (!mayRepeatAfterRecovery(context.view(), copy))
-      requireTaskSinceRecovery(context.view(), context.task, "see `roost doctor` for the disks that it may have created");
     const targets = copy.disks.map((disk): Target => {
       const volume = requireVolume(context, disk.volumeId);
       return { ...disk, volume, pool: requirePool(context.pools, volume.pool, "target of the copy"), sizeBytes: null };
@@ -53,12 +50,6 @@ export const copyVolumesJob: JobHandler<"copy-volumes"> = {
   },
   undo: null,
 };
-
-/** Any other copy may have been finished and written to since, and a second one would silently take its place. */
-function mayRepeatAfterRecovery({ vms }: View, { origin, destination }: VolumeCopy): boolean {
-  const isRestoreTest = destination.kind === "vm" && vms.get(destination.vmId)?.restoreTest !== undefined;
-  return isRestoreTest || destination.kind === "snapshot" || (origin.kind === "import" && origin.source.kind === "in-place");
-}
 
 /** An undo cannot bring these back. A file that this node cannot check is assumed to exist, so that its row is kept. */
 async function findMissing({ view, pools, job }: JobContext, { destination, disks }: VolumeCopy): Promise<string[]> {

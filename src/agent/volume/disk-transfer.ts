@@ -9,7 +9,6 @@ import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import { formatDiskAddress } from "../../model/volume/disk.ts";
 import { resolveTransfers } from "../../model/volume/disk-transfer.ts";
 import { findAttachedVolume, locateDisk, mustExist } from "../../model/volume/volume.ts";
-import { requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
@@ -31,8 +30,6 @@ const SYNC_TIMEOUT_MS = 3_600_000;
 /** Resolves when every copy is in sync. The reconciler then switches to them (agent/vm/disks/switch-disks.ts). */
 export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
   async run(context, { pool: name }) {
-    // The move may have ended since, and the guest would then be mirrored onto its own disk.
-    requireTaskSinceRecovery(context.view(), context.task, "check `roost doctor`, then move the disks again");
     const pool = requirePool(context.pools, name, "target of the move");
     const { vm, ref, transfers } = await confirmMove(context);
     const locations: VolumeLocation[] = [];

@@ -10,7 +10,6 @@ import { findClaim } from "../../model/ha/claim.ts";
 import { parsePoolName } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import { listDefinitions } from "../../model/vm/vm.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import {
   describeSource,
@@ -43,6 +42,7 @@ import { listOpenTasks } from "../../model/task/conflicts.ts";
 import { expectNewFile, expectSource, expectVolume } from "../../model/volume/expected-file.ts";
 import { growVolume, openVolume } from "../../storage/open-volume.ts";
 import { vmOwner } from "../../model/volume/names.ts";
+import { confirmDeletion } from "../pool/records.ts";
 
 type Call = JobContext;
 
@@ -209,9 +209,7 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
 async function undoCreate(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
   const owner = volumeMarkOwner(volume);
   const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
-  // A restored state does not know that the task succeeded later. An image is only read, so its stamp does not show that either.
-  const mayBeOnlyCopy = volume.copy !== true && predatesRecovery(call.view().cluster, call.task.createdAtMs);
-  if (stamp !== undefined && !mayBeOnlyCopy && (await pool.delete(volume.file, { signal: call.signal, stamp })))
+  if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))
     call.step(STEPS.diskDeleted, volumeReference(volume));
   await deleteStagedSource(volume, pool);
   await pool.marks.remove(owner, GENERATION);
@@ -219,6 +217,7 @@ async function undoCreate(volume: Volume, pool: StoragePool, call: Call): Promis
 
 /** Throws `conflict` while another process has the file open. */
 async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
+  await confirmDeletion(call.view(), call.job.nodeId!, pool, [volume]);
   for (const { id, source } of volume.role.kind === "leftover" ? (volume.role.staged ?? []) : []) {
     const upload = parseUploadSource(source);
     await (upload === null ? pool.downloads?.drop(id) : pool.uploads?.drop(upload.name));

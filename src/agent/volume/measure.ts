@@ -97,6 +97,7 @@ export function createVolumeMeasurer({ nodeId, store, pools, ready }: Deps): Con
   };
   return {
     name: "volume-measurer",
+    duringReview: "runs",
     startsAfter: ready,
     watches: ["volumes", "vms", "nodes"],
     delayMs: 250,

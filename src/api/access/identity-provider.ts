@@ -28,6 +28,7 @@ import { fingerprints } from "../../cluster/certificates/ca.ts";
 import { trustedCas } from "../../model/cluster/cluster.ts";
 import { formatCallbackPath } from "../../model/access/login-callback.ts";
 import { requireCluster } from "../lookup.ts";
+import { requireNotSuspended } from "../../model/access/suspension.ts";
 
 const TICKET_TTL_MS = 10 * 60_000;
 const MAX_RULES = 500;
@@ -169,6 +170,8 @@ export const providerMethods: ApiHandlers<
     const checks = verifySigned(ticket, context.nowMs(), sessionKey(context.vault, view)) as OidcChecks | null;
     if (checks === null) throw denied("login-expired", "the login timed out or was started elsewhere", "start the login again");
     if (url.origin + url.pathname !== checks.redirectUri) throw denied("sso-failed", "the login was started for another address");
+    // Before the login creates or changes a user.
+    requireNotSuspended(view);
     const { provider, secret } = requireProvider(context, view);
     const claims = await exchangeCode(provider, secret, url, checks);
     const user = await upsertLoginUser(context, { ...mapClaims(provider, claims), providerRevision: provider.revision });

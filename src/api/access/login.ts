@@ -13,6 +13,7 @@ import { type ApiHandlers, type CallContext, propose, readState } from "../conte
 import { hashPassword, enqueueHashing, verifyPassword } from "../auth/password.ts";
 import { requireSecondFactor } from "../auth/second-factor.ts";
 import { type Session, sessionKey, sessionTtlMs, encodeSession } from "../auth/session.ts";
+import { requireNotSuspended } from "../../model/access/suspension.ts";
 
 const MIN_PASSWORD_LENGTH = 10;
 const MAX_PASSWORD_LENGTH = 256;
@@ -58,6 +59,7 @@ export function newSession(
     limitedTo,
   }: Partial<Session> & { name: string; of: Session["of"] },
 ): { session: string; expiresAtMs: number } {
+  requireNotSuspended(view, "rootOf" in of ? revision : 0);
   auditLogin(context, name);
   context.log.info("login", { user: name, from: context.from });
   return { session: encodeSession({ of, revision, endsMs, limitedTo }, sessionKey(context.vault, view)), expiresAtMs: endsMs };
@@ -79,6 +81,8 @@ export const loginMethods: ApiHandlers<"UserService", "Login" | "EndSession" | "
     // A stale read, so that people can still log in and investigate when quorum is lost.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
+    // Before the password is checked, so that no one-time code is used up.
+    requireNotSuspended(view);
     const user = findUserByName(view, name);
     // The state advances while the hash is computed. A new password or second factor in that time must end this session too.
     const revision = view.index;

@@ -10,6 +10,7 @@ import { resolveVdcLimit } from "../../model/access/vdc-identity.ts";
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import type { View } from "../../model/view.ts";
 import { sessionStartMs, identifySession, isSessionToken, decodeSession, type Session, sessionKey } from "./session.ts";
+import { requireNotSuspended } from "../../model/access/suspension.ts";
 
 export type Identity = UserIdentity | { kind: "node"; nodeId: string } | { kind: "anonymous" };
 
@@ -81,6 +82,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   const subject = parseCommonName(name);
   if (subject === null) throw denied("unknown-certificate", "the certificate does not belong to a user or node of this cluster");
   if (subject.kind === "node") return subject;
+  requireNotSuspended(view);
   // TLS checks expiry only during the handshake, and a connection can stay open indefinitely.
   if (endsMs <= nowMs)
     throw denied("certificate-expired", `the certificate for ${subject.name} has expired`, "issue a new one with `roost context create`");
@@ -167,6 +169,7 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   // Unknown, revoked and expired tokens all get the same error.
   if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
     throw denied("invalid-token", "the token is unknown, revoked or expired", "create a new one with `roost user token create`");
+  requireNotSuspended(view);
   const { name, expiresAtMs, only } = token;
   return {
     kind: "user",
@@ -186,6 +189,7 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   const over = (): RoostError => denied("session-expired", "your session has expired", "log in again with `roost login`");
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
+  requireNotSuspended(view, "rootOf" in of ? session.revision : 0);
   const sessionId = identifySession(session);
   if (view.endedSessions.has(sessionId)) throw over();
   const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;

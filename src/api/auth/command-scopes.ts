@@ -260,6 +260,11 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "self-test.start": CLUSTER,
   "service.scaling-problem": CLUSTER,
   "service.step": CLUSTER,
+  "recovery.end": CLUSTER,
+  "recovery.finish": CLUSTER,
+  // Its records reach no VM until an admin takes them over (model/recovery/adapt-definition.ts).
+  "recovery.report": { ...CLUSTER, definitions: () => [] },
+  "recovery.rival": CLUSTER,
   "retention.release": CLUSTER,
   "trash.expire": CLUSTER,
   "trash.tick": CLUSTER,

@@ -98,6 +98,9 @@ const SHARED = [
   // When the trash expires. A timer is read only by the id of a visible item.
   "trashClock",
   "trashTimers",
+  // Why a VM waits after a recovery. A difference is read only by the id of a visible VM or volume.
+  "review",
+  "differences",
   // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isEventVisible`.
   "users",
   "userIdByName",

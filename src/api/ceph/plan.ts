@@ -8,7 +8,7 @@ import type { HostDisk__Output, StoragePlan__Output, StorageProblem__Output } fr
 import type { Node } from "../../model/node/node.ts";
 import { getNodeLimits, sumHolds } from "../../model/placement/capacity.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { type Ceph, checkCephVersion, findCeph, VERSION_HINT } from "../../model/ceph/ceph.ts";
+import { type Ceph, checkCephVersion, findCeph, VERSION_HINT, mayBeForgottenOsd } from "../../model/ceph/ceph.ts";
 import { findFullestDisk } from "../../model/ceph/capacity.ts";
 import { getFullRatios } from "../../model/ceph/safety.ts";
 import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
@@ -111,6 +111,8 @@ export class StoragePlanner {
       const refuse = (why: string, hint?: string): void => this.addProblem(node, true, `cannot use ${device.path}: ${why}`, hint);
       const twin = this.#findOtherHost(node, device);
       if (disk.state === "member" || disk.state === "unusable") refuse(disk.reason);
+      else if (mayBeForgottenOsd(this.#view.ceph.get("self"), device.signatures))
+        refuse("it holds an OSD of this cluster storage, which the recovered state does not list", FORGOTTEN_OSD_HINT);
       else if (disk.state === "has-data" && !wipe) refuse(disk.reason, adviseOnData(device));
       else if ([...chosen].some(({ partitions }) => partitions.includes(device.path))) refuse("the whole disk is named as well");
       else if (
@@ -173,6 +175,9 @@ export class StoragePlanner {
       );
   }
 }
+
+const FORGOTTEN_OSD_HINT =
+  "bring it back with `roost storage recover`; if you are sure that its data is not needed, erase it on its host with `wipefs --all`";
 
 /** Never suggests erasing what may be the disks of this or another cluster's VMs. */
 function adviseOnData({ signatures, osdUuids }: BlockDevice): string {

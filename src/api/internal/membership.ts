@@ -30,7 +30,7 @@ export const membershipService: ApiHandlers<"InternalMembershipService"> = {
     const cluster = requireCluster(view);
     const nodeId = deriveNodeId(request.certificateRequest, request.tokenSecret);
     // An invalid token must not cost a signature or a log entry.
-    if (!view.nodes.has(nodeId)) requireUsable(view.tokens.get(request.tokenId), shown, context.nowMs());
+    if (!view.nodes.has(nodeId)) requireUsable(view, shown, context.nowMs());
     // The caller can try requests until its ID ends like another node's, and could then use up that node's request IDs.
     if ([...view.nodes.keys()].some((id) => id !== nodeId && nodeIdSuffix(id) === nodeIdSuffix(nodeId)))
       throw invalid("certificate_request", "yields a node ID that ends like that of another node", "join again with a new key");
@@ -87,7 +87,7 @@ export const membershipService: ApiHandlers<"InternalMembershipService"> = {
     if (request.tokenId === "") return await handleSigningRequest(request, state, stamp);
     const { nodeId, tokenId, tokenSecret } = request;
     const shown = { tokenId, secretHash: hashSecret(tokenSecret) };
-    requireUsable(view.tokens.get(tokenId), shown, context.nowMs());
+    requireUsable(view, shown, context.nowMs());
     const node = view.nodes.get(nodeId);
     if (node === undefined) throw denied("not-a-member", `node ${nodeId} is not a member of this cluster`);
     requireCertificateInvalid(node, state.cluster);

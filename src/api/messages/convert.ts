@@ -20,7 +20,7 @@ import { describeAllowedValues } from "../../model/parse-settings.ts";
 import { resolveSettings, SETTING_RULES, type SettingKey, type Settings } from "../../model/settings.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC, getSystemUuid, type HistoryEntry, type Vm } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, getSystemUuid, type HistoryEntry, type PendingReason, type Vm } from "../../model/vm/vm.ts";
 import type { Identity } from "../auth/authenticate.ts";
 import type { Failover as FailoverMessage, Setting as SettingMessage, Token as TokenMessage } from "../../gen/roost/v1/cluster.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
@@ -46,6 +46,7 @@ import { getGuest } from "../../model/vm/guest.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { toDefinition, toBriefDefinition } from "../../model/vm/definition-message.ts";
 import { listOpenTasks } from "../../model/task/conflicts.ts";
+import { describeHold, findPlacementHold } from "../../model/recovery/holds.ts";
 
 /** Replaces node IDs in stored text with names: `by node:00000003-…` becomes `by node:n2`. */
 export function resolveNodeNames(view: View, text: Text): string {
@@ -100,6 +101,13 @@ export function toCloudInstance(view: View, { instance }: Vm): CloudInstance | n
   };
 }
 
+/** The scheduler does not look at a VM that is held back, so its own reasons are outdated then. */
+function toPendingReasons(view: View, vm: Vm): PendingReason[] {
+  const hold = findPlacementHold(unfiltered(view), vm);
+  if (hold === null) return formatPendingReasons(vm.pendingReasons);
+  return [{ code: "recovery", nodes: 0, detail: `waiting for ${describeHold(view, hold)}` }];
+}
+
 /** What the lists of the CLI and the web UI show. */
 export function toBriefVm(view: View, vm: Vm): VmMessage {
   const { backupAtMs, provenAtMs } = getBackupTimes(unfiltered(view), vm.id);
@@ -121,7 +129,7 @@ export function toBriefVm(view: View, vm: Vm): VmMessage {
     replica: toDiskReplica(view, vm),
     haEnabled: vm.underHa,
     warnings: [...describeBackupUse(view, vm), ...deviceWarnings(vm), ...vm.warnings.map(formatText)],
-    pendingReasons: formatPendingReasons(vm.pendingReasons),
+    pendingReasons: toPendingReasons(view, vm),
     desired: vm.desired.deleted ? "deleted" : vm.desired.power,
     createdAtMs: vm.createdAtMs,
     revision: vm.revision,

@@ -37,6 +37,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "cluster.reboot": "Rolling reboot",
   "cluster.power": "Cluster power state changed",
   "cluster.rebalance": "Rebalancing",
+  "cluster.reviewed": "The recovery was reviewed",
   "cluster.recovered": ["The cluster was recovered", "warning"],
   "cluster.secrets": "Encryption keys changed",
   "cluster.self-test": "Self-test of the cluster",

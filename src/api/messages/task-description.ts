@@ -26,6 +26,7 @@ import { formatText } from "../../model/messages/format.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { describeBusyVm } from "../../model/health/tasks.ts";
 import { findAwaitedImageCopy } from "../../model/task/awaited-image.ts";
+import { describeHold, findPlacementHold } from "../../model/recovery/holds.ts";
 
 export interface Wait {
   /** Path of the job; empty: the task as a whole. */
@@ -155,6 +156,8 @@ type WaitFactory = (kind: Wait["kind"], text: string, more?: Partial<Wait>) => W
 function placementWaits(vm: Vm | undefined, view: View, wait: WaitFactory, nowMs: number): Wait[] {
   if (vm === undefined) return [];
   if (vm.desired.hold) return wait("scheduler", "the VM is on hold, so the scheduler skips it");
+  const hold = findPlacementHold(unfiltered(view), vm);
+  if (hold !== null) return wait("scheduler", `the VM is waiting for ${describeHold(view, hold)}`);
   if (vm.retryAtMs > nowMs)
     return wait("back-off", `retrying placement${vm.reason === null ? "" : ` after an error: ${formatText(vm.reason)}`}`, {
       untilMs: vm.retryAtMs,

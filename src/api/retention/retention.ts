@@ -5,6 +5,8 @@ import { sortedRows } from "../../model/resource.ts";
 import { listBackupRuleLosses, listHeldLosses } from "../../model/retention/losses.ts";
 import { type ApiHandlers, proposeOnce, serveRead } from "../context.ts";
 import type { View } from "../../model/view.ts";
+import { findReview } from "../../model/recovery/review.ts";
+import { finishReview } from "../recovery/recovery.ts";
 
 export const retentionService: ApiHandlers<"RetentionService"> = {
   GetRetention: serveRead((view, { withPending }) => {
@@ -15,6 +17,8 @@ export const retentionService: ApiHandlers<"RetentionService"> = {
   }),
 
   async ReleaseDeletionHold({ requestId }, context) {
+    if (findReview(context.store.view()) !== undefined)
+      await finishReview({ requestId: "", revision: 0, discard: false, withoutFirewalls: false, skip: [] }, context);
     await proposeOnce(context, requestId, () => ({ type: "retention.release" }));
     return {};
   },

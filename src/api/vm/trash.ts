@@ -11,7 +11,6 @@ import type { View } from "../../model/view.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState, serveRead } from "../context.ts";
 import { toVm, resolveNodeNames } from "../messages/convert.ts";
 import { findSnapshot } from "../snapshot/snapshot.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { getSystemUuid, type Vm } from "../../model/vm/vm.ts";
 import { mapSliced } from "../../base/async/time-slicing.ts";
 import type { Command } from "../../state/commands.ts";
@@ -105,7 +104,9 @@ async function findPurged(
 ): Promise<Purged> {
   if (vms.length + snapshots.length === 0)
     return {
-      vmIds: [...view.trash.values()].filter(({ atMs }) => !predatesRecovery(view.cluster, atMs)).map(({ vm }) => vm.id),
+      vmIds: [...view.trash.values()]
+        .filter(({ vm }) => findTrashItem(view, { kind: "vm", id: vm.id }) !== undefined)
+        .map(({ vm }) => vm.id),
       snapshotIds: [...view.snapshots.values()]
         .filter(({ id }) => findTrashItem(view, { kind: "snapshot", id }) !== undefined)
         .filter((snapshot) => findUsedDisk(unfiltered(view), snapshot) === undefined)

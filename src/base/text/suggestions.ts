@@ -19,9 +19,9 @@ export interface Suggestion {
 export const COMMAND_GROUPS: ReadonlySet<string> = new Set([
   "alert", "audit", "backup", "backup schedule", "backup store", "certificate", "cloud", "cluster", "cluster address", "cluster recovery-key",
   "config", "context", "datacenter", "driver", "firewall", "ha", "host-device", "image", "ip", "lb", "lease", "limits", "nat-gateway", "network",
-  "node", "node fencing", "onehost", "onevm", "onevnet", "peering", "policy", "pool", "port-forward", "receiver", "retention", "schedule",
-  "scheduler", "service", "settings", "snapshot", "state", "storage", "storage disk", "subscription", "task", "template", "terraform", "token",
-  "trash", "usage", "user", "user provider", "user token", "user totp", "vdc", "vm", "volume", "vpn", "vpn peer", "zone",
+  "node", "node fencing", "onehost", "onevm", "onevnet", "peering", "policy", "pool", "port-forward", "receiver", "recovery", "retention",
+  "schedule", "scheduler", "service", "settings", "snapshot", "state", "storage", "storage disk", "subscription", "task", "template",
+  "terraform", "token", "trash", "usage", "user", "user provider", "user token", "user totp", "vdc", "vm", "volume", "vpn", "vpn peer", "zone",
 ]);
 
 /** Each command once, in the order of the texts. */

@@ -2,6 +2,7 @@
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
 import { formatTime } from "../output/time.ts";
+import { finishOpenReview } from "./recovery.ts";
 
 export function addRetentionCommands(program: RoostCommand, io: Io): void {
   const retention = program
@@ -32,10 +33,11 @@ export function addRetentionCommands(program: RoostCommand, io: Io): void {
     .command("release")
     .summary("Release the hold, so that automatic deletion resumes")
     .description(
-      "Release the hold, so that automatic deletion resumes. If anything would then expire, it names that, and asks for your consent first.",
+      "Release the hold, so that automatic deletion resumes. If anything would then expire, it names that, and asks for your consent first. After a recovery, it also does what `roost recovery finish` does.",
     )
-    .sessionAction(async ({ call }) => {
-      await call("RetentionService", "ReleaseDeletionHold", {});
+    .sessionAction(async (session) => {
+      await finishOpenReview(session);
+      await session.call("RetentionService", "ReleaseDeletionHold", {});
       io.out("Automatic deletion has resumed.\n");
     });
 }

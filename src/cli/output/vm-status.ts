@@ -13,7 +13,7 @@ export function formatVmStatus(vm: Vm__Output): string {
 }
 
 export function formatPendingReason({ nodes, code, detail }: Vm__Output["pendingReasons"][number]): string {
-  return code === "cloud" ? detail : `${detail} (${code}, ${formatCount(nodes, "node")})`;
+  return code === "cloud" || code === "recovery" ? detail : `${detail} (${code}, ${formatCount(nodes, "node")})`;
 }
 
 /** Returns the VM's warnings, plus one if it would lack HA protection for a reason that the user did not choose. */

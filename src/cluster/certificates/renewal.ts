@@ -51,6 +51,7 @@ export function renewAtMs(nodeId: string, endsMs: number, lifeMs: number): numbe
 
 export class CertificateRenewer implements Controller {
   readonly name = "certificate-renewer";
+  readonly duringReview = "runs";
   readonly retryMs = { first: 2 * RETRY_MS, max: CHECK_INTERVAL_MS };
   readonly startsAfter: Promise<void>;
   readonly #deps: RenewalDeps;

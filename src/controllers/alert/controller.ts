@@ -137,6 +137,7 @@ export function createAlertController(deps: AlertDeps): Controller {
 
   return {
     name: "alert-notifier",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: CHECK_INTERVAL_MS,
     async reconcile({ term }) {

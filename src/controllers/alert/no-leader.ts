@@ -53,7 +53,7 @@ export function createNoLeaderController(deps: NoLeaderDeps): Controller {
       }
     }
   };
-  return { name: "no-leader-notifier", resyncMs: CHECK_INTERVAL_MS, reconcile };
+  return { name: "no-leader-notifier", duringReview: "runs", resyncMs: CHECK_INTERVAL_MS, reconcile };
 }
 
 function noLeaderAlert(view: View, { nodeId, term, beganAtMs }: { nodeId: string; term: number; beganAtMs: number }): Alert {

@@ -20,6 +20,7 @@ interface KeyCopy {
 export function createKeyCopyController(store: Store, { nodeId, useStore }: KeyCopyDeps): Controller<KeyCopy> {
   return {
     name: "store-key-copies",
+    duringReview: "waits",
     isActive: () =>
       store
         .view()

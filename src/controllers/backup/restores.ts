@@ -35,6 +35,7 @@ export function createRestoreController({ store, readManifest, newId, clock, log
   const tried = new Map<string, number>();
   return {
     name: "restores",
+    duringReview: "waits",
     leaderOnly: true,
     resyncMs: 5_000,
     async reconcile({ term }) {

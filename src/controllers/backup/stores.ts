@@ -11,6 +11,7 @@ import { createCalendar } from "../schedule/cron.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { planScrub } from "../../model/backup/scrub.ts";
 import { RepairPlanner } from "./repairs.ts";
+import { findReview } from "../../model/recovery/review.ts";
 
 const ACTOR = "backup-store";
 /** Finds what other clusters wrote, and backups whose result was lost together with their VM. */
@@ -37,6 +38,8 @@ export function createBackupStoreController(
     if (isRecent(row.abortedAtMs, RETRY_MS)) return null;
     const action = findDueAction(view, row, nowMs);
     const maintenance = action && ({ type: "backup-store.maintain", storeId: row.id, action } as const);
+    // A scan only reads the store.
+    if (findReview(view) !== undefined) return action === "scan-backups" ? maintenance : null;
     // Maintenance that keeps failing must not hold up the copies.
     if ((action !== null && row.failures?.[action] === undefined) || isRecent(checkedAtMs.get(row.id), INDEX_CHECK_MS)) return maintenance;
     checkedAtMs.set(row.id, nowMs);
@@ -46,6 +49,7 @@ export function createBackupStoreController(
   };
   return {
     name: "backup-stores",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 500,
     select: () => [...store.view().backupStores.values()].map((row) => [row.name, row]),

@@ -15,6 +15,7 @@ interface ServedCloud {
 
 export class CloudController implements Controller {
   readonly name = "clouds";
+  readonly duringReview = "waits";
   readonly leaderOnly = true;
   readonly watches = "all";
   readonly resyncMs = POLL_MS;

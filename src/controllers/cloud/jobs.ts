@@ -18,9 +18,10 @@ import type { DeviceReconciler } from "./devices.ts";
 import { type CloudSession, POLL_MS } from "./session.ts";
 import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
 import { resolveGuestContext } from "../../model/vm/placeholders.ts";
-import { predatesRecovery, requireTaskSinceRecovery } from "../../model/volume/newer-data.ts";
+import type { TerminationRequest } from "../../model/cloud/termination.ts";
 
 const MAX_BACKOFF_MS = 30_000;
+const LAUNCH_WAIT_MS = 45_000;
 /** A listing does not show that a guest has run and stopped again, so a rollback trusts the snapshot that undoes it only for this long. */
 const MAX_UNDO_AGE_MS = 60_000;
 
@@ -32,10 +33,8 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   configure: {
     run: launch,
     async undo(run) {
-      // The instance of an earlier generation holds the VM's data. So may one whose launch a restored state shows as unfinished.
-      if (run.vm.instance.generation !== run.job.generation) return;
-      const mayHaveServed = predatesRecovery(run.session.effects.store.view().cluster, run.task.createdAtMs);
-      await (mayHaveServed ? findInstance(run) : terminate(run));
+      // The instance of an earlier generation holds the VM's data.
+      if (run.vm.instance.generation === run.job.generation) await dispose(run);
     },
   },
   "power-on": {
@@ -44,8 +43,6 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
       // If only the cloud was unreachable, the guest may have been serving for hours. The next start, or the monitor, gives it a claim.
       const isKept = run.task.jobs.some(({ name, state }) => name === "configure" && state === "done");
       if (run.task.cancel === null && (isKept || CLOUD_TRAITS[run.session.cloud.driver].hypervisor)) return;
-      // So may one whose start a restored state shows as unfinished.
-      if (run.vm.desired.power === "on" && predatesRecovery(run.session.effects.store.view().cluster, run.task.createdAtMs)) return;
       await powerOff(run);
     },
   },
@@ -57,9 +54,9 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   },
   "wait-for-power-off": { run: (run) => run.waitFor(async (instance) => isOff(instance)) },
   // Stopping an instance can take minutes, which is pointless right before it is terminated.
-  "power-off": { run: (run) => (run.task.action === "delete" ? terminate(run) : powerOff(run)) },
+  "power-off": { run: (run) => (run.task.action === "delete" ? dispose(run) : powerOff(run)) },
   reboot: { run: reboot },
-  unconfigure: { run: terminate },
+  unconfigure: { run: dispose },
   "create-snapshot": { run: createSnapshot },
   "revert-to-snapshot": { run: revertToSnapshot },
   "delete-snapshot": {
@@ -95,7 +92,7 @@ async function launch(run: CloudJob): Promise<void> {
 async function reclaimInstance(run: CloudJob): Promise<void> {
   const { session, vm } = run;
   const { cluster, clouds } = session.effects.store.view();
-  if (cluster === null || !predatesRecovery(cluster, vm.createdAtMs)) return;
+  if (cluster?.recoveredAtMs === undefined) return;
   const unwanted = clouds.get(session.cloud.id)?.unwanted ?? [];
   const [newest] = (await run.call(() => session.list()))
     .filter(({ vmId, generation }) => vmId === vm.id && isGrantedBeforeRecovery(generation, cluster.generation))
@@ -144,12 +141,35 @@ async function findInstance(run: CloudJob): Promise<void> {
   });
 }
 
-async function terminate(run: CloudJob): Promise<void> {
+/** Terminates the instance, or else stops it. It is listed as a stray once its VM has let go of it. */
+async function dispose(run: CloudJob): Promise<void> {
   await findInstance(run);
   const { id } = run.vm.instance;
   if (id === undefined) return;
-  while ((await run.call((driver) => driver.terminate(id))) !== "terminated") await run.session.sleep(POLL_MS);
-  run.step("instance terminated", id);
+  const request = toTerminationRequest(run);
+  for (;;) {
+    const state = await run.call(() => run.session.terminate(id, request));
+    if (state === "terminated") return run.step("instance terminated", id);
+    if (state === "refused") break;
+    await run.session.sleep(POLL_MS);
+  }
+  if (request.by !== "cleanup" || (await waitForLaunch(run, id))) await powerOff(run);
+}
+
+/** A pending instance cannot be stopped. Returns false for one that is stuck, which must not hold up its VM. The monitor stops it if it ever runs. */
+async function waitForLaunch(run: CloudJob, id: string): Promise<boolean> {
+  const { clock } = run.session.effects;
+  for (const endMs = clock.monotonicMs() + LAUNCH_WAIT_MS; clock.monotonicMs() < endMs;) {
+    const instance = (await run.call(() => run.session.list())).find((one) => one.id === id);
+    if (instance !== undefined && instance.state !== "pending") return true;
+  }
+  return false;
+}
+
+function toTerminationRequest({ task, vm, session }: CloudJob): TerminationRequest {
+  if (task.action !== "delete") return { by: "cleanup" };
+  const isPurged = session.effects.store.view().services.get(vm.member?.serviceId ?? "")?.isPurged === true;
+  return task.actor.startsWith("service:") && !isPurged ? { by: "service", generation: vm.instance.generation } : { by: "user" };
 }
 
 async function powerOn(run: CloudJob): Promise<void> {
@@ -188,7 +208,6 @@ async function createSnapshot(run: CloudJob): Promise<void> {
 async function revertToSnapshot(run: CloudJob): Promise<void> {
   const { session, task, job } = run;
   const hint = "check the guest's data, and roll it back again if you still need to";
-  requireTaskSinceRecovery(session.effects.store.view(), task, hint);
   const recorded = task.jobs[0]?.steps.findLast(({ name }) => name === CONTENT_RECORDED)?.detail;
   // The revert itself changes the disks, and may be repeated.
   if (recorded !== undefined && job.begunBy === null) {

@@ -11,9 +11,9 @@ import {
   parseInstanceUuid,
 } from "../../model/cloud/cloud.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { CloudSession } from "./session.ts";
 import type { View } from "../../model/view.ts";
+import { isGrantedBeforeRecovery } from "../../model/cluster/cluster.ts";
 
 /** The time between listings. Without VMs, only strays can turn up. */
 const INTERVALS_MS = { busy: 5_000, idle: 60_000 };
@@ -75,8 +75,7 @@ export class CloudMonitor {
         .slice(0, MAX_UNWANTED);
       status.missing = vms.filter(isMissing).map(({ id }) => id);
       for (const vm of vms) actions.push(() => this.#reconcile(vm, byId.get(vm.instance.id ?? "")));
-      for (const stray of strays.filter((one) => row.unwanted?.some((key) => key === one.id || key === formatLaunchKey(one))))
-        actions.push(async () => await (await this.#session.getDriver()).terminate(stray.id));
+      for (const stray of strays) actions.push(() => this.#dispose(stray, row.unwanted ?? []));
     } else if (++this.#failures >= CONFIRMATIONS.problem || instances.fault.kind === "denied") {
       // The first message stays, because the next ones may differ only in a request id.
       status.problem ??= instances.message.slice(0, MAX_PROBLEM_LENGTH);
@@ -84,6 +83,13 @@ export class CloudMonitor {
     if (!isDeepEqual(status, before)) actions.push(() => this.#session.propose({ type: "cloud.report", cloudId: cloud.id, ...status }));
     const failure = (await Promise.allSettled(actions.map((act) => act()))).find(({ status: result }) => result === "rejected");
     if (failure?.status === "rejected") throw failure.reason;
+  }
+
+  async #dispose(stray: Instance, unwanted: readonly string[]): Promise<void> {
+    const isNamed = unwanted.includes(stray.id);
+    if (!isNamed && !unwanted.includes(formatLaunchKey(stray))) return;
+    const state = await this.#session.terminate(stray.id, { by: isNamed ? "user" : "cleanup" });
+    if (state === "refused" && stray.state === "running") await (await this.#session.getDriver()).stop(stray.id, "force");
   }
 
   async #reconcile(vm: CloudVm, instance: Instance | undefined): Promise<void> {
@@ -97,7 +103,7 @@ export class CloudMonitor {
     if (!this.#confirm(`${instance.id} ${generation} ${instance.state}`, "change")) return;
     if (claim !== null) return await session.observe(vm, { kind: "stopped", claimGeneration: generation });
     const { hypervisor, restarts } = CLOUD_TRAITS[session.cloud.driver];
-    const mayHaveLostStart = predatesRecovery(session.effects.store.view().cluster, vm.stateSinceMs);
+    const mayHaveLostStart = isGrantedBeforeRecovery(generation, session.effects.store.view().cluster!.generation);
     if (hypervisor || mayHaveLostStart || (restarts && isStoppedInCloud(vm)))
       return await session.observe(vm, { kind: "started", vmGeneration: generation });
     // As on a host, nothing may run without a claim. It would also cost more than the cap allows.

@@ -3,12 +3,13 @@ import { delay, type Clock } from "../../base/clock.ts";
 import { asRoostError, isRetryable, unavailable } from "../../base/errors.ts";
 import { logFailure, settled } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
-import type { CloudDriver, Instance, InstanceSpec } from "../../cloud/driver.ts";
+import { type CloudDriver, type Instance, type InstanceSpec, type InstanceState } from "../../cloud/driver.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { Cloud, CloudVm } from "../../model/cloud/cloud.ts";
 import type { InstanceObservation } from "../../state/cloud/commands.ts";
 import type { Command } from "../../state/commands.ts";
 import type { ContextDefinition } from "../../model/vm/vm.ts";
+import { mayTerminate, type TerminationRequest } from "../../model/cloud/termination.ts";
 
 /** The shortest time between two requests for the same thing. */
 export const POLL_MS = 1_000;
@@ -77,6 +78,12 @@ export class CloudSession {
         await this.sleep(POLL_MS);
       }
     }
+  }
+
+  /** The only caller of the driver's `terminate`. */
+  async terminate(id: string, request: TerminationRequest): Promise<InstanceState | "refused"> {
+    const driver = await this.getDriver();
+    return mayTerminate(this.effects.store.view().cluster, request) ? await driver.terminate(id) : "refused";
   }
 
   observe({ id, instance }: CloudVm, observed: InstanceObservation): Promise<void> {

@@ -44,6 +44,7 @@ export function buildCaIssueCommand(view: View, vault: Vault): Command<"ca.issue
 export function createCaRotationController(store: Store, vault: Vault): Controller {
   return {
     name: "ca-rotator",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 1_000,
     async reconcile({ term }) {

@@ -8,6 +8,7 @@ export function createMaintenanceController(store: Store, clock: Clock): Control
   let comparedMs = clock.monotonicMs();
   return {
     name: "state-maintenance",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 500,
     async reconcile({ term }) {

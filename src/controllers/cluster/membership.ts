@@ -18,6 +18,7 @@ export function createMembershipController(store: RaftStore, vault: Pick<Vault, 
   const waitingSince = new Map<string, number>();
   return {
     name: "membership",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 200,
     async reconcile({ term }) {

@@ -53,6 +53,7 @@ export function createOutageController(
 
   return {
     name: "outage-recovery",
+    duringReview: "runs",
     leaderOnly: true,
     watches: "all",
     resyncMs: 500,

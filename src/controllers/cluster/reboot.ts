@@ -53,6 +53,7 @@ export function createRebootController(store: Store, { clock }: { clock: Clock }
 
   return {
     name: "reboot-controller",
+    duringReview: "waits",
     leaderOnly: true,
     isActive: () => findRunningReboot(store.view()) !== null,
     watches: ["cluster", "nodes"],

@@ -39,6 +39,7 @@ export function createSecretsController(
 ): Controller {
   return {
     name: "secrets-manager",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 1_000,
     async reconcile({ term }) {

@@ -95,6 +95,7 @@ export function createShutdownController(store: Store, { clock, log, nodeId }: {
 
   return {
     name: "shutdown-controller",
+    duringReview: "runs",
     leaderOnly: true,
     watches: "all",
     resyncMs: 500,

@@ -178,6 +178,7 @@ export function createStoreBackupController({
 
   return {
     name: "store-state-backups",
+    duringReview: "waits",
     isActive: () => mayBackUpToStore(store.view(), nodeId),
     watches: ["backupStores", "backups", "cluster"],
     deadlineMs: DEADLINE_MS,

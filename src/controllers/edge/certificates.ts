@@ -22,6 +22,7 @@ export function createCertificateController(
     row.webUi || listCertificateUsers(store.view(), row).some(({ id }) => describeEdge(store.view(), id)?.state === "active");
   return {
     name: "acme",
+    duringReview: "runs",
     leaderOnly: true,
     isActive: () => store.view().certificates.size > 0,
     watches: ["certificates", "loadBalancers", "edges"],

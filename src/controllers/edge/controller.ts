@@ -78,6 +78,7 @@ export function planEdges(view: View, nowMs: number): Command<"edge.place" | "ed
 export function createEdgeController(store: Store, { clock, nodeId }: { clock: Clock; nodeId: string }): Controller {
   return {
     name: "edge-controller",
+    duringReview: "runs",
     leaderOnly: true,
     watches: "all",
     resyncMs: 1_000,

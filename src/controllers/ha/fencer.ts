@@ -28,6 +28,7 @@ export function createFencingController({ nodeId, store, source, clock, log }: F
 
   return {
     name: "fencing-controller",
+    duringReview: "runs",
     leaderOnly: true,
     watches: "all",
     resyncMs: POLL_MS,

@@ -22,7 +22,7 @@ import { clonedHostFindings, differingHostFindings, hostCheckFindings } from "..
 import { recoveryKeyFindings } from "../../model/health/keys.ts";
 import type { Observations } from "../../model/health/observations.ts";
 import { reportedPoolFindings } from "../../model/health/pools.ts";
-import { awaitedSurveyFindings, heldTrashFindings, unsearchedPoolFindings } from "../../model/health/recovery.ts";
+import { heldTrashFindings } from "../../model/health/recovery.ts";
 import { removedNodeFindings } from "../../model/health/removed-nodes.ts";
 import { leftoverFindings } from "../../model/health/repairs.ts";
 import { replicaFindings } from "../../model/health/replicas.ts";
@@ -49,6 +49,7 @@ import {
   strandedFindings,
   unprotectedFindings,
 } from "./state-findings.ts";
+import { reviewFindings, supersededPoolFindings } from "../../model/health/review.ts";
 
 export type StateCheck = (view: View, nowMs: number, seen: Observations) => ScopedProblem[];
 
@@ -77,8 +78,6 @@ export const UNSTEADY_STATE_CHECKS: readonly StateCheck[] = [
   sharedFileFindings,
   removedNodeFindings,
   heldTrashFindings,
-  awaitedSurveyFindings,
-  unsearchedPoolFindings,
   holdFindings,
   taskFindings,
   secretsFindings,
@@ -108,6 +107,8 @@ export const STEADY_STATE_CHECKS: readonly StateCheck[] = [
   (view, _nowMs, { leftOut }) => listAlarms(view, leftOut),
   downFindings,
   recoveryProblems,
+  reviewFindings,
+  supersededPoolFindings,
   failedFindings,
   strandedFindings,
   vmDownFindings,

@@ -13,6 +13,7 @@ export function createImageController(store: Store, { clock, newId }: { clock: C
   const requestedMs = new Map<string, number>();
   return {
     name: "image-replicator",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 1_000,
     async reconcile({ term }) {

@@ -28,7 +28,14 @@ const PROPOSE_TIMEOUT_MS = 5_000;
 
 export function createDrainController(store: Store, effects: { clock: Clock; nodeId: string }): Controller {
   const drainer = new Drainer(store, effects.clock, `leader:${effects.nodeId}`);
-  return { name: "drain-controller", leaderOnly: true, watches: "all", resyncMs: 500, reconcile: ({ term }) => drainer.reconcile(term) };
+  return {
+    name: "drain-controller",
+    duringReview: "waits",
+    leaderOnly: true,
+    watches: "all",
+    resyncMs: 500,
+    reconcile: ({ term }) => drainer.reconcile(term),
+  };
 }
 
 /** All times are monotonic ms. */

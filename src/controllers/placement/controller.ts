@@ -112,6 +112,7 @@ export function createPlacementController(store: Store, effects: PlacementEffect
 
   return {
     name: "scheduler",
+    duringReview: "runs",
     leaderOnly: true,
     watches: "all",
     resyncMs: 250,

@@ -13,6 +13,7 @@ import { toMigrationDecision } from "../../state/vm/decisions.ts";
 import { loadPlanInputs } from "./replay.ts";
 import { nodesToAvoid } from "./request.ts";
 import type { Steps } from "../../base/async/steps.ts";
+import { describeHold, findPlacementHold } from "../../model/recovery/holds.ts";
 
 export interface VmExplanation {
   vm: Vm;
@@ -38,9 +39,11 @@ export function* explainVm(present: State, vm: Vm, revision: number | null): Ste
   const index = decision?.index ?? revision;
   const row = index === null ? undefined : [...present.history.values()].find((one) => one.index === index);
   const planRecord = row?.planRecord?.vms.includes(vm.id) === true ? row.planRecord : null;
-  const now = explainCurrent(present, vm);
+  const hold = revision === null ? findPlacementHold(present, vm) : null;
+  const now = hold === null ? explainCurrent(present, vm) : null;
   yield;
   const answer: VmExplanation = { vm, decision, planRecord, regenerated: null, same: false, problem: null, now };
+  if (hold !== null) return { ...answer, problem: `the VM is waiting for ${describeHold(present, hold)}` };
   if (decision?.moved !== undefined) return { ...answer, ...(yield* explainMigration(present, vm, decision)) };
   if (planRecord === null) {
     answer.problem =

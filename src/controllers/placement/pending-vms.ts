@@ -13,6 +13,7 @@ import { getSpaceLevel } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { getVmSize, type PendingReason, type Vm } from "../../model/vm/vm.ts";
 import type { Backoff } from "../task/backoff.ts";
+import { findHold } from "../../model/recovery/holds.ts";
 
 /** Initial backoff after a rejection or a conflict at commit. It doubles each time. */
 const BACKOFF_MIN_MS = 1_000;
@@ -101,6 +102,7 @@ export class PendingQueue {
         vm.state !== state ||
         vm.desired.hold ||
         isStartBlocked(view, vm) ||
+        findHold(view, vm) !== null ||
         (this.#backOff?.vmRetryAtMs(vm, nowMs) ?? vm.retryAtMs) > nowMs
       )
         continue;

@@ -17,6 +17,7 @@ const ROUNDS_PER_WINDOW = 10;
 export function createRebalanceController(store: Store, effects: { clock: Clock; measure: () => Promise<Loads> }): Controller {
   return {
     name: "rebalancer",
+    duringReview: "waits",
     leaderOnly: true,
     isActive: () => isAutomatic(store.view()) || store.view().rebalanceMoves.size > 0,
     watches: ["rebalanceMoves"],

@@ -17,6 +17,7 @@ export function createMeteringController(store: Store, { clock }: { clock: Clock
   let baseline: { lastWallMs: number | null; offsetMs: number } | undefined;
   return {
     name: "metering",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 5_000,
     async reconcile({ term }) {

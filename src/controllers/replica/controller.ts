@@ -33,6 +33,7 @@ import { Reservations } from "../../model/placement/reservations.ts";
 export function createReplicaController(store: Store, { clock, log }: { clock: Clock; log: Logger }): Controller {
   return {
     name: "disk-replicas",
+    duringReview: "waits",
     leaderOnly: true,
     resyncMs: 1_000,
     async reconcile({ term }) {

@@ -26,6 +26,7 @@ export function createTrashController(store: Store, { clock }: { clock: Clock })
   };
   return {
     name: "trash-purger",
+    duringReview: "waits",
     leaderOnly: true,
     resyncMs: 10_000,
     async reconcile({ term }) {

@@ -10,6 +10,7 @@ export function createScheduleController(store: Store, effects: ActionEffects): 
   const runBackups = createBackupRunner(store, effects);
   return {
     name: "schedules",
+    duringReview: "waits",
     leaderOnly: true,
     resyncMs: 1_000,
     *select() {

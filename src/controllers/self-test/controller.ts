@@ -30,6 +30,7 @@ export function createSelfTestController(deps: SelfTestDeps): Controller<{ id: s
   const { store } = deps;
   return {
     name: "self-test",
+    duringReview: "waits",
     leaderOnly: true,
     watches: ["selfTests"],
     // Every step has its own limit.

@@ -51,6 +51,7 @@ interface RoleState extends RoleLoad {
 
 export class Autoscaler implements Controller {
   readonly name = "autoscaler";
+  readonly duringReview = "waits";
   readonly leaderOnly = true;
   readonly resyncMs = 1_000;
   readonly #deps: AutoscalerDeps;

@@ -362,6 +362,7 @@ export function createServiceController(store: Store, { clock }: { clock: Clock 
 
   return {
     name: "service-controller",
+    duringReview: "waits",
     leaderOnly: true,
     watches: "all",
     resyncMs: 1_000,

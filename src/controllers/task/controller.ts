@@ -63,6 +63,7 @@ export function createTaskController(store: Store, { clock }: { clock: Clock }):
 
   return {
     name: "task-orchestrator",
+    duringReview: "runs",
     leaderOnly: true,
     watches: "all",
     resyncMs: 250,

@@ -49,6 +49,7 @@ export function createTaskWatchdog(store: Store, { clock }: { clock: Clock }): C
   let watch = new ProgressWatch();
   return {
     name: "task-watchdog",
+    duringReview: "runs",
     leaderOnly: true,
     isActive: () => store.view().tasksByObject.size > 0,
     resyncMs: CHECK_INTERVAL_MS,

@@ -27,6 +27,7 @@ export function createStartOrderController(store: Store, { clock, nodeId }: { cl
 
   return {
     name: "start-order",
+    duringReview: "runs",
     leaderOnly: true,
     resyncMs: 500,
     async reconcile({ term }) {

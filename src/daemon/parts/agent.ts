@@ -83,6 +83,9 @@ import { logFailure } from "../../base/failures.ts";
 import { growDiskInUse, locateCopy } from "../../agent/vm/disks/open-disk.ts";
 import { vmOwner } from "../../model/volume/names.ts";
 import { createStoreProbe } from "../../agent/backup/probe.ts";
+import { createPoolRecorder } from "../../agent/pool/recorder.ts";
+import { confirmDeletion, confirmStart } from "../../agent/pool/records.ts";
+import type { StoragePool } from "../../storage/pool.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -219,10 +222,18 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     controllers.start(health.probes);
     maintainSeeds(context, store, seeds, agent.ready);
     if (identity.witness === true) return;
+    const openPool = (name: string): Promise<StoragePool> => pools.require(name);
+    controllers.start(createPoolRecorder({ nodeId, store, openPool, clock }));
+    controllers.start(createPoolSurveyor({ nodeId, store, openPool }));
     controllers.start(createVolumeTagger({ nodeId, store, listPools, ready: agent.ready, clock, log }));
     controllers.start(createVolumeMeasurer({ nodeId, store, pools: () => pools.current(), ready: agent.ready }));
     controllers.start(overlays);
-    controllers.start({ name: "overlay-collector", startsAfter: agent.ready, reconcile: () => overlays.recordEndedRuns() });
+    controllers.start({
+      name: "overlay-collector",
+      duringReview: "runs",
+      startsAfter: agent.ready,
+      reconcile: () => overlays.recordEndedRuns(),
+    });
     captures.start(controllers);
     controllers.start(health.storeMonitor);
     controllers.start(createStoreProbe({ nodeId: context.identity.nodeId, store, stores: copying.backupStores, clock: context.clock }));
@@ -268,15 +279,6 @@ async function openStorage(context: PartContext, { store }: AgentPartDeps, { hyp
   controllers.start(createDiskFencer(onNode));
   controllers.start(createImageExtender(onNode));
   controllers.start(new DiskRescuer({ ...onNode, hypervisor, log: log.child("disks") }));
-  controllers.start(
-    createPoolSurveyor({
-      ...onNode,
-      pools: () => pools.current(),
-      mayHaveData: (id) => pools.mayHaveData(id),
-      borrow: (pool, work) => pools.borrow(pool, work),
-      log: log.child("pools"),
-    }),
-  );
   return { pools, iscsi, hostDirs, hostAccess: { hostDirs, readSecret: () => certificate.tls.key } };
 }
 
@@ -425,6 +427,7 @@ function openNodeHealth(context: PartContext, needs: AgentPartDeps, { pools, hos
     // Other nodes record that this node's disk is stuck, since it cannot write that itself.
     watcher: {
       name: "node-watcher",
+      duringReview: "runs",
       watches: whenChanged(() => `${store.diskStuck} ${getTransferNetwork()}`),
       reconcile: agent.requestReport,
     },
@@ -435,6 +438,7 @@ function openNodeHealth(context: PartContext, needs: AgentPartDeps, { pools, hos
 function maintainSeeds({ identity: { nodeId }, controllers }: PartContext, store: RaftStore, seeds: SeedStore, ready: Promise<void>): void {
   controllers.start<Vm>({
     name: "seed-updater",
+    duringReview: "runs",
     watches: ["vms"],
     select: () =>
       listClaimedVms(store.view(), nodeId).flatMap((vm) => (vm.claim?.nodeId === nodeId && vm.state === "running" ? [[vm.id, vm]] : [])),
@@ -442,6 +446,7 @@ function maintainSeeds({ identity: { nodeId }, controllers }: PartContext, store
   });
   controllers.start({
     name: "seed-sweeper",
+    duringReview: "waits",
     // Until then, the state may lack some VMs that are running here.
     startsAfter: ready,
     watches: ({ events }) => events.some(({ kind }) => kind === "vm.deleted"),
@@ -470,6 +475,7 @@ function createVmVolumes(
   const record = createRecorder(store, nodeId);
   const withSeed = async (vm: Vm, options: PrepareOptions, rows?: Pick<View, "volumes">): Promise<Attachments> => {
     await releaseDisks(vm);
+    if (options.arriving !== true) await confirmStart(() => store.view(), nodeId, vm, await pools.current());
     const prepared = await prepareDisks(rows ?? store.view(), vm, await pools.current(), {
       ...options,
       record,
@@ -495,8 +501,7 @@ function createVmVolumes(
       await createLocalFiles(store.view(), vm, await pools.current(), files, signal);
       const view = store.view();
       const arrived = previewHandover(view, vm);
-      const rows = { volumes: arrived.view.volumes, cluster: view.cluster, nodes: view.nodes, pools: view.pools };
-      return await withSeed(arrived.vm, { signal, arriving: true }, rows);
+      return await withSeed(arrived.vm, { signal, arriving: true }, arrived.view);
     },
     describeLocalFiles: async (vm, session, ref) =>
       await describeLocalFiles({ view: () => store.view(), pools: await pools.current(), hypervisor }, vm, session, ref),
@@ -508,7 +513,12 @@ function createVmVolumes(
     unstageMemoryImage: (vmId) => unstageMemoryImages(store.view(), vmId, pools.byName),
     locateCopy: (copy, ref) => locateCopy(requirePool(pools.byName, copy.pool, copy.file), copy, ref),
     rollbackPrepare: async (vm, call) => await rollbackPrepare(store.view(), vm, await pools.current(), call),
-    clean: async (vm, call) => await cleanDisks(store.view(), vm, await pools.current(), call),
+    async clean(vm, call) {
+      const open = await pools.current();
+      for (const [name, volumes] of Map.groupBy(listAttachedVolumes(store.view(), vm), ({ pool }) => pool))
+        if (open.has(name)) await confirmDeletion(store.view(), nodeId, open.get(name)!, volumes);
+      await cleanDisks(store.view(), vm, open, call);
+    },
     grow: async (vm, disk) => await growDiskInUse(store.view(), vm, await pools.current(), disk),
     measure: (vm) =>
       measureVolumes(store.view(), nodeId, pools.byName, listAttachedVolumes(store.view(), vm))
@@ -530,6 +540,7 @@ function createPoolMonitor(store: RaftStore, pools: PoolManager, agent: Agent): 
   );
   return {
     name: "pool-monitor",
+    duringReview: "runs",
     startsAfter: agent.ready,
     watches: ({ tables }) => hasStorageNodeChanged() || tables.has("pools"),
     async reconcile() {

@@ -22,6 +22,7 @@ export function startCephCoordinator(context: PartContext, store: Store): void {
   let wasActive = false;
   const loop = controllers.start({
     name: "storage-coordinator",
+    duringReview: "runs",
     // A round that finds this node inactive lets go of Ceph, and is the last.
     watches: () => !wasActive && coordinator.isActive,
     retryMs: { first: IDLE_INTERVAL_MS, max: IDLE_INTERVAL_MS },

@@ -47,6 +47,7 @@ export async function startCephDaemons(context: PartContext, store: Store, remov
   });
   const loop = controllers.start({
     name: "storage-daemons",
+    duringReview: "runs",
     // It sleeps until there is a cluster storage, and polls from then on.
     watches: () => !hasWork && isNeeded(),
     retryMs: { first: INTERVAL_MS, max: INTERVAL_MS },
@@ -62,6 +63,7 @@ export async function startCephDaemons(context: PartContext, store: Store, remov
   let isWatching = false;
   controllers.start({
     name: "storage-links",
+    duringReview: "runs",
     watches: () => !isWatching && isNeeded(),
     async reconcile() {
       isWatching = isNeeded();

@@ -19,6 +19,7 @@ export function startCertificateRenewal(context: PartContext, store: Store, read
   });
   controllers.start({
     name: "ca-watcher",
+    duringReview: "runs",
     watches: ["cluster"],
     async reconcile() {
       const { cluster } = store.view();

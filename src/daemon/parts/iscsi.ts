@@ -35,6 +35,7 @@ export function maintainIscsi({ controllers, components }: PartContext, host: Is
   const { serving, idle } = SYNC_INTERVAL_MS;
   controllers.start({
     name: "iscsi-exporter",
+    duringReview: "runs",
     resyncMs: () => (host.gateway.exports.length > 0 ? serving : idle),
     async reconcile() {
       if (host.gateway.exports.length > 0) await pools.refresh();

@@ -48,6 +48,7 @@ import { fetchManifest, type ManifestReader } from "../../controllers/backup/man
 import { getLoadAverages } from "../../agent/usage/load-averages.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { createTaskWatchdog } from "../../controllers/task/watchdog.ts";
+import { createReviewController } from "../../controllers/cluster/review.ts";
 
 const CALL_TIMEOUT_MS = 30_000;
 
@@ -100,6 +101,7 @@ export function createLeaderControllers(context: PartContext, deps: LeaderDeps):
     createMaintenanceController(store, clock),
     createSecretsController(store, vault, log),
     createCaRotationController(store, vault),
+    createReviewController(store),
     createOutageController(store, boots, { clock, log }),
     createPlacementController(store, { clock, newId }),
     createRebalanceController(store, { clock, measure: () => measureLoads(loads) }),

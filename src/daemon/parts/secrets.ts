@@ -44,6 +44,7 @@ export function createNodeKeyController(
   let mayHaveKey = true;
   return {
     name: "node-key-protector",
+    duringReview: "runs",
     watches({ view, tables }) {
       // It may also be demoted again during a slow run.
       mayHaveKey ||= hasCopy(view) || votes(view);

@@ -11,9 +11,10 @@ export async function openSerialLogs({ config, log }: PartContext): Promise<Seri
 
 /** @param ready resolves when the state has all VMs that run here; before that no file is deleted */
 export function maintainSerialLogs({ controllers }: PartContext, logs: SerialLogs, store: Store, ready: Promise<void>): void {
-  controllers.start({ name: "serial-log-rotator", resyncMs: 5_000, reconcile: () => logs.rotate() });
+  controllers.start({ name: "serial-log-rotator", duringReview: "runs", resyncMs: 5_000, reconcile: () => logs.rotate() });
   controllers.start({
     name: "serial-log-sweeper",
+    duringReview: "waits",
     startsAfter: ready,
     watches: ({ events }) => events.some(({ kind }) => kind === "vm.deleted"),
     reconcile: () => logs.prune(() => store.view()),

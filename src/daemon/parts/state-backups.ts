@@ -60,6 +60,7 @@ export function startStateBackups(
   };
   controllers.start({
     name: "state-backups",
+    duringReview: "runs",
     // Even if this node no longer takes backups.
     startsAfter: ready.then(() => deleteStagedBackup(config.data)).catch(logFailure(log, "failed to delete a temporary state backup")),
     isActive: () => config.backupTo !== "",

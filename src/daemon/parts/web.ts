@@ -93,7 +93,7 @@ export function openWeb(
       return { afterMs: RETRY_MS };
     }
   };
-  const binder = controllers.start({ name: "web-port-binder", reconcile });
+  const binder = controllers.start({ name: "web-port-binder", duringReview: "runs", reconcile });
   const challenges = serveChallenges(context, store, () => addresses);
   return (apiAddresses) => {
     addresses = apiAddresses.map(webAddress);
@@ -117,6 +117,7 @@ function serveChallenges(
   stopping.onStop(() => limits.close());
   return controllers.start({
     name: "acme-responder",
+    duringReview: "runs",
     watches: ["certificates", "nodes"],
     async reconcile() {
       const view = store.view();

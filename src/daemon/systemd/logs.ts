@@ -24,6 +24,7 @@ export function agentLogPath({ data }: Pick<NodeConfig, "data">): string {
 export function startLogRotation({ config, controllers }: PartContext): void {
   controllers.start({
     name: "log-rotator",
+    duringReview: "runs",
     resyncMs: 60_000,
     select: () => [agentLogPath(config), keeperPaths(config.data).log].map((path) => [path, path]),
     reconcile: (_run, path: string) => rotateFile(path, MAX_LOG_BYTES).catch(ignore("ENOENT")),

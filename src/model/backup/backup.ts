@@ -81,6 +81,8 @@ export interface TrashedBackup {
   by: string;
   /** Retention put it here, and not a user. */
   isExpired?: true;
+  /** It was here at a recovery, and may have been undeleted in the time that was lost. It never expires. */
+  isHeld?: true;
   /** It can no longer be brought back. The row goes once the manifest is gone from the store. */
   isPurging?: true;
   /** It is being purged only because it is missing. If its manifest turns up after all, it comes back. */

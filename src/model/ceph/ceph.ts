@@ -69,6 +69,8 @@ export interface Ceph {
    * were restored, by node id.
    */
   restored?: { zones: Record<string, string> };
+  /** It has been through a recovery or a state restore, so it may have volumes and disks that the state does not know. */
+  isRecovered?: true;
   /** The ids of the disks that were purged last. They keep their labels, but must never be adopted. */
   purgedDisks?: string[];
   /** The id of the pool `cluster`, whose row is created with this one. */
@@ -267,4 +269,14 @@ export function getKeyPlace(name: string, generation: number): string {
 export function mapCephSecrets(ceph: Ceph, replace: (secret: Secret) => string): Ceph {
   const map = (name: string, { generation, secret }: CephKey): string => replace({ place: getKeyPlace(name, generation), text: secret });
   return { ...ceph, keys: Object.fromEntries(Object.entries(ceph.keys).map(([name, key]) => [name, { ...key, secret: map(name, key) }])) };
+}
+
+/** Among the signatures of a device that holds an OSD of this Ceph cluster. */
+export function toClusterSignature(fsid: string): string {
+  return `Ceph cluster ${fsid}`;
+}
+
+/** True for an OSD that a recovered state may have missed. Without a recovery, one that the state does not list has been removed. */
+export function mayBeForgottenOsd(ceph: Ceph | undefined, signatures: readonly string[]): boolean {
+  return ceph?.isRecovered === true && signatures.includes(toClusterSignature(ceph.fsid));
 }

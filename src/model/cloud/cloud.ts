@@ -95,7 +95,7 @@ export interface Cloud extends CloudSpec {
   strays?: string[];
   /** The ids of VMs whose instances the cloud has stopped listing, without ever showing them as terminated. */
   missing?: string[];
-  /** Instances, by id or launch key, that the leader terminates if it finds them without a VM. Oldest first. */
+  /** Instances that the leader terminates (by id) or stops (by launch key) if it finds them without a VM. Oldest first. */
   unwanted?: string[];
   /** Describes what the driver has created there besides instances, if it may cost money. */
   resources?: string[];

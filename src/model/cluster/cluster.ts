@@ -48,12 +48,12 @@ export interface Cluster {
   outage?: Outage;
   /** Present while VMs with a start order are starting after a boot. Sorted by order. */
   startQueue?: StartGroup[];
-  /** The time of the last recovery or restore, or a later time if the state had one (src/model/volume/newer-data.ts). */
+  /** The time of the last recovery or restore. Wall clock, ms. */
   recoveredAtMs?: number;
   /** For each recovery or restore, the revisions that the old cluster may have reached without this state knowing. */
   lostRevisions?: { after: number; before: number }[];
-  /** The number of the first task since the last recovery. */
-  firstTaskSinceRecovery?: number;
+  /** The highest generation of another history whose pools this cluster has taken over. The next recovery must exceed it. */
+  passedGeneration?: number;
   /** While it is present, roost deletes no recovery point and no trash by itself. */
   deletionHold?: DeletionHold;
   nextPeerId: number;
@@ -151,6 +151,8 @@ export interface JoinToken {
   usesLeft: number;
   createdBy: string;
   scope: TokenScope;
+  /** The revision that created it. Absent if release 0.1.0 did. */
+  revision?: number;
 }
 
 /** What a join token grants. The joining node cannot choose any of it. */
@@ -163,6 +165,14 @@ export interface TokenScope {
 
 /** The cluster generation is the upper bits, so generations after a recovery exceed all older ones: 2^20 recoveries × 2^32 placements. */
 export const GENERATIONS_PER_CLUSTER_GENERATION = 2 ** 32;
+
+/** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
+export const MAX_CLUSTER_GENERATION = 2 ** 17 - 1;
+
+/** A VM generation above all that a cluster of this generation can have granted. */
+export function passGeneration(clusterGeneration: number): number {
+  return (clusterGeneration + 0.5) * GENERATIONS_PER_CLUSTER_GENERATION;
+}
 
 /**
  * How far one recovery can raise the cluster generation. Revisions start at 2^36 times the generation, so a cluster can be recovered about 250

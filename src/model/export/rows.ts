@@ -50,11 +50,12 @@ const CLAIM: Exported<Claim> = {
   unpinned: SENTENCE,
   hostDevices: { name: KEEP, members: keep("address", "id") },
   cpu: CPU,
-  guest: { ...keep("pendingUnplugs", "detachedDevices", "acceptedLosses"), ...drop("addresses", "leases", "quiesced") },
+  guest: { ...keep("pendingUnplugs", "detachedDevices", "acceptedLosses", "interrupted"), ...drop("addresses", "leases", "quiesced") },
 };
 
 const VM: Exported<Vm> = {
   ...keep("id", "state", "adoptedFrom", "definedOn", "instanceId", "startsAfter", "deferredPower", "homeNodeId", "formerIds"),
+  awaitedFirewalls: KEEP,
   ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
   ...forFields(VM_DEFINITION, "definition", "nextDefinition", "fallbackDefinition", "reservedDefinition"),
   booking: keep("nodeId", "hostDevices"),

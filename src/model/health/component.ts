@@ -23,8 +23,11 @@ export const STANDBY: ComponentHealth = { health: "standby", detail: "" };
 /** What a control loop has been doing (src/cluster/controller.ts). */
 export interface ControllerStatus {
   name: string;
-  /** `standby`: it runs on the leader. `inactive`: this node has no use for it at present. `stuck`: a run has passed its deadline. */
-  state: "active" | "stuck" | "standby" | "inactive";
+  /**
+   * `standby`: it runs on the leader. `inactive`: this node has no use for it at present. `waiting`: it runs once the review of a recovery has
+   * ended. `stuck`: a run has passed its deadline.
+   */
+  state: "active" | "stuck" | "standby" | "inactive" | "waiting";
   lastRun: { ageMs: number; tookMs: number } | null;
   failingKeys: number;
   /** Of a key that is stuck, or else of the one that has been failing for the longest time. */
@@ -35,6 +38,7 @@ export interface ControllerStatus {
 export function assessController({ state, lastRun, failingKeys, failure }: ControllerStatus): ComponentHealth | null {
   if (state === "inactive") return null;
   if (state === "standby") return STANDBY;
+  if (state === "waiting") return healthy("waiting for `roost recovery finish`");
   if (failure !== null) {
     const keys = failure.key === "" ? "" : ` (${failure.key}${failingKeys > 1 ? ` and ${failingKeys - 1} more` : ""})`;
     const detail = `for ${formatDuration(Math.round(failure.forMs))}${keys}: ${failure.error}`;

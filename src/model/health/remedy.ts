@@ -8,12 +8,12 @@ import { findCeph } from "../ceph/ceph.ts";
 import { DEFAULT_REPLICAS } from "../pool/storage-policy.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
-import { predatesRecovery } from "../volume/newer-data.ts";
 import { canTakeOver } from "../volume/disk-move.ts";
 import { isLocalPool } from "../volume/disk-transfer.ts";
 import { findInPlaceFile } from "../volume/own-disk.ts";
 import type { ObjectRef } from "../object-ref.ts";
 import { findTakeOver, isPoolAvailable } from "./pools.ts";
+import { findTrashItem } from "../retention/trash.ts";
 
 /** The web UI has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
@@ -136,7 +136,7 @@ function isPoolInUse(view: View, pool: string): boolean {
 /** Empties only the VMs that use space in this pool. @param node undefined for a shared pool */
 function trashRemedies(view: View, pool: string, node: Node | undefined): Remedy[] {
   const ids = [...view.trash.values()]
-    .filter(({ atMs }) => !predatesRecovery(view.cluster, atMs))
+    .filter(({ vm }) => findTrashItem(view, { kind: "vm", id: vm.id }) !== undefined)
     .filter(({ vm }) => vm.definition.disks.some((disk) => disk.pool === pool) && (node === undefined || vm.homeNodeId === node.id))
     .map(({ vm }) => vm.id);
   return ids.length === 0 ? [] : [remedy("trash empty", ids.toSorted())];

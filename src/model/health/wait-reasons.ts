@@ -13,6 +13,7 @@ import { findCloud } from "../cloud/cloud.ts";
 import { formatText } from "../messages/format.ts";
 import { nodeName } from "../node/name.ts";
 import { checkAutomaticFailover, findLostPool, getFailoverTime } from "../replica/replica.ts";
+import { describeHold, findHold } from "../recovery/holds.ts";
 
 /** Returns a phrase that follows "waiting for", or "" if the node is not waiting. `nowMs` is wall-clock time. */
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
@@ -66,6 +67,8 @@ export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
       return node === undefined ? "" : `${node.name}: ${describeNodeWait(view, node, nowMs) || "a report of which VMs are running"}`;
     case "pending":
     case "recovering": {
+      const hold = findHold(view, vm);
+      if (hold !== null) return describeHold(view, hold);
       const forReplica = describeReplicaWait(view, vm, nowMs);
       if (forReplica !== null) return forReplica;
       if (vm.retryAtMs > nowMs) return `the next start attempt in ${formatWait(vm.retryAtMs - nowMs)}`;

@@ -14,6 +14,7 @@ import { findOwnerId, listNodesWithPool, needsSource, type Volume, volumeReferen
 import { isTpmState, listNvramDisks } from "../volume/nvram.ts";
 import { templateImageName } from "../snapshot/template.ts";
 import { isOwnDisk } from "../volume/own-disk.ts";
+import { findReview } from "../recovery/review.ts";
 
 /** The copies of each image, by its name and in order of their IDs. They have the same `POOL/FILE`. */
 export function groupImageCopies({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
@@ -66,6 +67,8 @@ export function listMissingCopies(view: View): { name: string; nodeId: string }[
         inUse.add(name);
         if (here === undefined) want(name, nodeId);
       }
+  // Spare copies can wait until the rows have been compared with the pools.
+  if (findReview(view) !== undefined) return [...wanted.values()];
   const isReachable = ({ nodeId }: Volume): boolean => {
     const node = view.nodes.get(nodeId ?? "");
     return node !== undefined && isResponsive(node);

@@ -7,6 +7,7 @@ import { COMMON_MESSAGES } from "./common.ts";
 import type { Text } from "./message.ts";
 import { NETWORK_MESSAGES } from "./network.ts";
 import { NODE_MESSAGES } from "./node.ts";
+import { RECOVERY_MESSAGES } from "./recovery.ts";
 import { RETENTION_MESSAGES } from "./retention.ts";
 import { SERVICE_MESSAGES } from "./service.ts";
 import { STORAGE_MESSAGES } from "./storage.ts";
@@ -22,6 +23,7 @@ export const MESSAGES = {
   ...COMMON_MESSAGES,
   ...NETWORK_MESSAGES,
   ...NODE_MESSAGES,
+  ...RECOVERY_MESSAGES,
   ...RETENTION_MESSAGES,
   ...SERVICE_MESSAGES,
   ...STORAGE_MESSAGES,

@@ -38,6 +38,8 @@ export interface Pool {
     /** The cluster's generation, if the storage was a copy of the LUN of another pool that was available. */
     copiedInGeneration?: number;
   };
+  /** Another generation of this cluster has claimed the pool (../recovery/supersession.ts). `isExpelled`: an admin is taking it back. */
+  rival?: { generation: number; revision: number; isExpelled?: true };
   /** The pool of the cluster storage (ceph.ts). The cluster maintains its settings, and users cannot change or delete it. */
   managed?: true;
   createdAtMs: number;
@@ -194,7 +196,7 @@ export function formatVolumeLocation(pool: Pool, file: string): string {
 
 /** The fields that the user provides. */
 export const newPoolSchema = objectSchema<
-  Omit<Pool, "secrets" | "lunId" | "allowVolatileReservations" | "managed" | "createdAtMs" | "revision">
+  Omit<Pool, "secrets" | "lunId" | "allowVolatileReservations" | "rival" | "managed" | "createdAtMs" | "revision">
 >({
   id: text,
   name: text,

@@ -22,6 +22,7 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
   command: "backup schedule",
   description: "Backup schedules back up VMs periodically, and move the backups that their retention no longer keeps to the trash.",
   table: { prefix: "63" },
+  onRecovery: "keep",
   limit: 200,
   scope: "cluster",
   permissions: { write: "operator" },

@@ -51,6 +51,8 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
   command: "backup store",
   description: "Backup stores hold VM backups in a directory, an NFS export or an S3 bucket. Adding an existing store imports its backups.",
   table: { prefix: "62" },
+  // It may hold newer backups than the state lists. It is scanned at once, and until then no name stands for a backup.
+  onRecovery: ({ scannedAtMs: _scanned, abortedAtMs: _aborted, ...store }) => store,
   limit: 32,
   scope: { sharedWith: ({ vdcs }) => vdcs },
   permissions: { write: "admin", recentLogin: true },

@@ -24,6 +24,7 @@ export const CERTIFICATE: ResourceKind<Certificate, Certificate__Output, Omit<Ce
   plural: "certificates",
   description: "TLS certificates secure load balancers and the web UI. Upload one, or have it issued and renewed through ACME.",
   table: { prefix: "76" },
+  onRecovery: "keep",
   limit: 200,
   scope: { vdc: ({ vdc }) => vdc },
   permissions: { write: "operator" },

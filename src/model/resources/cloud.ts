@@ -61,6 +61,8 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   description:
     "A cloud is an EC2 region, another roost cluster, or VMware vSphere. VMs run there if it is their target, or when no host fits.",
   table: { prefix: "51" },
+  // A stray that was to be terminated may have been adopted since.
+  onRecovery: ({ unwanted: _, ...cloud }) => cloud,
   limit: 32,
   scope: { sharedWith: ({ vdcs }) => vdcs },
   permissions: { write: "admin", recentLogin: true },

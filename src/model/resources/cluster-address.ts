@@ -20,6 +20,7 @@ export const CLUSTER_ADDRESS: ResourceKind<ClusterAddress, ClusterAddress__Outpu
   command: "cluster address",
   description: "A cluster address is one IP address for the API and the web UI. It moves to another node when its node fails.",
   table: { prefix: "75" },
+  onRecovery: "keep",
   limit: 1,
   scope: "cluster",
   permissions: { write: "admin" },

@@ -11,6 +11,7 @@ export const FIREWALL: ResourceKind<Firewall & { id?: string; revision?: number 
   plural: "firewalls",
   description: "Firewalls restrict the inbound and outbound traffic of VMs. A VM without a firewall is unrestricted.",
   table: { prefix: "36", keyedByName: true },
+  onRecovery: "keep",
   // Each node matches every firewall against each of its VMs.
   limit: 1_000,
   scope: { vdc: ({ vdc }) => vdc ?? null },

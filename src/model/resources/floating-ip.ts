@@ -25,6 +25,7 @@ export const FLOATING_IP: ResourceKind<FloatingIp, FloatingIp__Output, Spec> = {
   description:
     "A floating IP from a LAN leads to one VM, wherever it is running. One from a virtual network can be used by a group of VMs.",
   table: { prefix: "70" },
+  onRecovery: "keep",
   // Each one is in the rules of every node.
   limit: 1_000,
   scope: { vdc: ({ vdc }) => vdc },

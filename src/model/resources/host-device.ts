@@ -25,6 +25,7 @@ export const HOST_DEVICE: ResourceKind<HostDevice, HostDevice__Output, Spec> = {
   plural: "host-devices",
   description: "A host device is a name for GPUs or other PCI or USB devices that VMs can use directly. Each node must allow its devices.",
   table: { prefix: "31", readByScheduler: true, keyedByName: true },
+  onRecovery: "keep",
   limit: 256,
   scope: { sharedWith: ({ vdcs }) => vdcs },
   permissions: { write: "admin" },

@@ -39,6 +39,7 @@ export const LOAD_BALANCER: ResourceKind<LoadBalancer, LoadBalancer__Output, Spe
   command: "lb",
   description: "Load balancers spread TCP connections or HTTP requests over the healthy VMs of a group.",
   table: { prefix: "72" },
+  onRecovery: "keep",
   // Each one is a HAProxy process.
   limit: 200,
   scope: { vdc: ({ vdc }) => vdc },

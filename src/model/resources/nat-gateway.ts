@@ -18,6 +18,7 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
   description:
     "A NAT gateway sends a virtual network's outbound traffic through one LAN address, so that connections survive live migration.",
   table: { prefix: "71" },
+  onRecovery: "keep",
   limit: 1_000,
   scope: { vdc: ({ vdc }) => vdc },
   permissions: { write: "operator" },

@@ -51,6 +51,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   plural: "networks",
   description: "Virtual networks connect VMs across all nodes. With a host bridge, the VMs join that bridge's LAN instead.",
   table: { prefix: "34", readByScheduler: true },
+  onRecovery: "keep",
   limit: 4_000,
   scope: { vdc: getNetworkVdc, sharedWith: listNetworkVdcs },
   // src/api/auth/network-access.ts has what needs an admin.

@@ -26,6 +26,7 @@ export const PEERING: ResourceKind<Peering, Peering__Output, Spec> = {
   plural: "peerings",
   description: "Peerings allow routing between the networks of two vdcs. Each of the two must create one that names the other.",
   table: { prefix: "74", keyedByName: true },
+  onRecovery: "keep",
   limit: 4_000,
   // The other side sees the request.
   scope: { vdc: ({ vdc }) => vdc, sharedWith: ({ peer }) => [peer] },

@@ -22,6 +22,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
   description:
     "Placement policies keep VMs together, apart, on certain nodes, or in certain clouds. They apply whenever a VM starts or migrates.",
   table: { prefix: "16", readByScheduler: true },
+  onRecovery: "keep",
   limit: POLICY_LIMITS.policies,
   scope: "cluster",
   permissions: { write: "operator" },

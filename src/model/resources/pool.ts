@@ -32,7 +32,7 @@ import { listPoolWarnings } from "../pool/warnings.ts";
 import { listNodes } from "../node/choose.ts";
 import { parseWwid } from "../pool/wwid.ts";
 
-export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAtMs" | "revision">;
+export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "rival" | "managed" | "createdAtMs" | "revision">;
 
 /** Nodes allow pools below /mnt by default. */
 const NFS_MOUNT_DIR = "/mnt/roost";
@@ -44,6 +44,8 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   plural: "pools",
   description: "Storage pools hold volumes. VMs whose disks are in a shared pool can fail over to another node.",
   table: { prefix: "13", readByScheduler: true },
+  // The consent to take it over was given for the storage as it was then.
+  onRecovery: ({ rival: _, ...pool }) => (pool.takeOver === undefined ? pool : { ...pool, takeOver: { ...pool.takeOver, index: 0 } }),
   limit: 1_000,
   scope: "shared",
   permissions: { write: "admin", recentLogin: true },

@@ -24,6 +24,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
   plural: "port-forwards",
   description: "Port forwards send traffic from a port on every node to a port on a VM, wherever the VM is running.",
   table: { prefix: "37", keyedByName: true },
+  onRecovery: "keep",
   // Each one is a rule on every node.
   limit: 1_000,
   scope: "cluster",

@@ -18,6 +18,7 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
   plural: "receivers",
   description: "Receivers are notified of alerts, by webhook or by email.",
   table: { prefix: "45", keyedByName: true },
+  onRecovery: "keep",
   limit: 20,
   scope: "cluster",
   permissions: { write: "admin" },

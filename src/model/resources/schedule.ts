@@ -30,6 +30,7 @@ export const SCHEDULE: ResourceKind<Schedule, Schedule__Output, ScheduleSpec> = 
   plural: "schedules",
   description: "Schedules start, shut down, snapshot or scale VMs and services, once or periodically.",
   table: { prefix: "56" },
+  onRecovery: "keep",
   limit: 1_000,
   scope: { vdc: ({ vdc }) => vdc },
   permissions: { write: "operator" },

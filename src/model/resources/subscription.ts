@@ -20,6 +20,7 @@ export const SUBSCRIPTION: ResourceKind<Subscription, Subscription__Output, Pick
   description:
     "Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME.",
   table: { prefix: "47", keyedByName: true },
+  onRecovery: "keep",
   limit: 32,
   scope: "owner",
   permissions: { write: "viewer" },

@@ -68,6 +68,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   plural: "vdcs",
   description: "Virtual datacenters are groups of VMs with their own users and quotas. Lowering a quota does not affect existing VMs.",
   table: { prefix: "27", keyedByName: true },
+  onRecovery: "keep",
   limit: 1_000,
   scope: { vdc: ({ name }) => name },
   permissions: { write: "admin" },

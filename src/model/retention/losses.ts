@@ -12,8 +12,8 @@ import { hash32 } from "../placement/hash.ts";
 import { listRetainedSnapshots, type ScheduleSpec } from "../schedule/schedule.ts";
 import type { View } from "../view.ts";
 import type { Loss } from "../volume/data-loss.ts";
-import { isMemberOnHold } from "../volume/newer-data.ts";
 import { describeTrashItem, hasExpired, listTrash, TRASH_KINDS, type TrashItem } from "./trash.ts";
+import { mayTerminate } from "../cloud/termination.ts";
 
 /** A backup schedule before and after a command. `before` is absent if no rule was in force. */
 export interface RuleChange {
@@ -135,7 +135,8 @@ function listHeldMemberLosses({ cluster, services, vms }: View): Loss[] {
     .flatMap((vm): Loss | [] => {
       const isLeaving = vm.member?.leaving !== undefined || services.get(vm.member?.serviceId ?? "")?.power === "deleted";
       const isDeletable = !vm.desired.deleted && vm.definition.protected !== true;
-      if (!isLeaving || !isDeletable || vm.instance === undefined || !isMemberOnHold(cluster, vm)) return [];
+      if (!isLeaving || !isDeletable || vm.instance === undefined) return [];
+      if (mayTerminate(cluster, { by: "service", generation: vm.instance.generation })) return [];
       const action = `let its service permanently delete VM ${vm.definition.name}, which is in a cloud`;
       return { id: `${vm.id}/instance`, kind: "only-copy", action, rescue: `to keep it, run \`roost vm protect ${vm.definition.name}\`` };
     });

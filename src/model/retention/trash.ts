@@ -14,9 +14,9 @@ import { describeSnapshot, findUsedDisk, type Snapshot } from "../snapshot/snaps
 import type { View } from "../view.ts";
 import { canRunAgain } from "../vm/trash.ts";
 import type { Vm } from "../vm/vm.ts";
-import { predatesRecovery } from "../volume/newer-data.ts";
 import { listNodesWithPool, type Volume, volumeName } from "../volume/volume.ts";
 import { listSharedDisks, listVolumeUsers } from "../volume/users.ts";
+import { findReview } from "../recovery/review.ts";
 
 export interface TrashClock {
   /** The time that leaders have measured so far. */
@@ -53,6 +53,8 @@ interface TrashSource {
   listIds(view: View): Iterable<string>;
   /** Undefined if the row is not in the trash. */
   findEntryTime(view: View, id: string): number | undefined;
+  /** True if it never expires, because it may be newer than a recovered state knows. */
+  isHeld(view: View, id: string): boolean;
   /** True while its time in the trash has not begun. */
   isWaiting?(view: View, id: string): boolean;
   /** True while it must stay, although it has expired. */
@@ -64,6 +66,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
   vm: {
     listIds: ({ trash }) => trash.keys(),
     findEntryTime: ({ trash }, id) => trash.get(id)?.atMs,
+    isHeld: ({ trash }, id) => trash.get(id)!.isHeld === true,
     isNeeded(view, id) {
       const { vm, atMs } = view.trash.get(id)!;
       // A VM that was deleted later can be restored for longer. Two VMs in the trash still cannot block each other.
@@ -78,6 +81,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
       const volume = view.volumes.get(id);
       return volume?.state === "ready" ? volume.removed?.atMs : undefined;
     },
+    isHeld: ({ volumes }, id) => volumes.get(id)!.removed!.isHeld === true,
     isWaiting: (view, id) => isAwaitingNode(view, view.volumes.get(id)!),
     isNeeded(view, id) {
       const volume = view.volumes.get(id)!;
@@ -88,6 +92,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
   snapshot: {
     listIds: ({ snapshots }) => snapshots.keys(),
     findEntryTime: ({ snapshots }, id) => findSnapshotEntryTime(snapshots.get(id)),
+    isHeld: ({ snapshots }, id) => snapshots.get(id)!.isHeld === true,
     isNeeded: (view, id) => findUsedDisk(view, view.snapshots.get(id)!) !== undefined,
     describe: ({ snapshots }, id) => describeSnapshot(snapshots.get(id)!),
   },
@@ -97,6 +102,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
       const row = backupTrash.get(id);
       return row?.isPurging === true ? undefined : row?.atMs;
     },
+    isHeld: ({ backupTrash }, id) => backupTrash.get(id)!.isHeld === true,
     isNeeded(view, id) {
       const { backup, isExpired } = view.backupTrash.get(id)!;
       return isLocked(backup, view.trashClock.get("self")?.wallMs ?? 0) || (isExpired === true && hasUnreadableCopy(view, backup));
@@ -110,7 +116,7 @@ function hasUnreadableCopy(view: View, backup: VmBackup): boolean {
   return listVmBackups(view, backup.vmId).some((copy) => isSameBackup(copy, backup) && !isStoreReadable(view, copy.storeId));
 }
 
-export function findSnapshotEntryTime(snapshot: Snapshot | undefined): number | undefined {
+function findSnapshotEntryTime(snapshot: Snapshot | undefined): number | undefined {
   return snapshot?.inTrash === true ? (snapshot.expiredAtMs ?? snapshot.createdAtMs) : undefined;
 }
 
@@ -126,10 +132,22 @@ function isReachable(view: View, { nodeId, pool: name }: Volume): boolean {
   return nodeId !== null || (pool !== undefined && listNodesWithPool(view.nodes.values(), pool).length > 0);
 }
 
-/** Undefined if it is not in the trash, or does not expire. What a restored state has in the trash may have been in use since. */
+/** Undefined if it is not in the trash, or does not expire. Nothing does during a review, which may find that it has been in use since. */
 export function findTrashItem(view: View, { kind, id }: TrashRef): TrashItem | undefined {
   const enteredAtMs = SOURCES[kind].findEntryTime(view, id);
-  return enteredAtMs === undefined || predatesRecovery(view.cluster, enteredAtMs) ? undefined : { kind, id, enteredAtMs };
+  return enteredAtMs === undefined || findReview(view) !== undefined || SOURCES[kind].isHeld(view, id)
+    ? undefined
+    : { kind, id, enteredAtMs };
+}
+
+/** What stays in the trash until a user deletes it or brings it back. */
+export function listHeldTrash(view: View): TrashRef[] {
+  return TRASH_KINDS.flatMap((kind) => {
+    const source = SOURCES[kind];
+    return [...source.listIds(view)]
+      .filter((id) => source.findEntryTime(view, id) !== undefined && source.isHeld(view, id))
+      .map((id) => ({ kind, id }));
+  });
 }
 
 function isTimeRunning(view: View, { kind, id }: TrashItem): boolean {
@@ -147,7 +165,7 @@ export function listTrash(view: View): TrashItem[] {
 }
 
 /** Such as `VM web1`. */
-export function describeTrashItem(view: View, { kind, id }: TrashItem): string {
+export function describeTrashItem(view: View, { kind, id }: TrashRef): string {
   return SOURCES[kind].describe(view, id);
 }
 

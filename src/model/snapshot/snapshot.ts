@@ -62,6 +62,8 @@ export interface Snapshot extends CanaryMark {
   capturedAtMs?: number;
   /** It is deleted after `trash.keepMs`. Unless it has expired, it holds what a rollback or restore replaced. */
   inTrash?: true;
+  /** As in `TrashedVm`. */
+  isHeld?: true;
   /** When the run began whose snapshot displaced it, and so moved it to the trash. */
   expiredAtMs?: number;
   /** For a scheduled snapshot, while retention applies to it: the index of the command that created it. Unlike a date, that is never wrong. */

@@ -9,6 +9,7 @@ import { canStartJob, canUndoJob, findPlaceJob } from "./flow.ts";
 import { getJobTarget } from "./target.ts";
 import { isDispatched, type Job, type Task } from "./task.ts";
 import { findAwaitedImageCopy } from "./awaited-image.ts";
+import { findPlacementHold } from "../recovery/holds.ts";
 
 /** A text that changes whenever the task moves on. An attempt that fails like the one before leaves it the same. */
 export function summarizeProgress({ jobs, state }: Task): string {
@@ -44,7 +45,7 @@ export function isWaitExpected(view: View, task: Task): boolean {
   if (vm === undefined || job === undefined) return false;
   if (job === findPlaceJob(task)) {
     const isManual = vm.desired.hold || getSettings(view)["scheduler.enabled"] === "off";
-    return isManual || vm.pendingReasons.some(({ code }) => code === "start-order");
+    return isManual || findPlacementHold(view, vm) !== null || vm.pendingReasons.some(({ code }) => code === "start-order");
   }
   if (findAwaitedImageCopy(view, task, job) !== undefined) return true;
   if (job.name === "migrate") return findMigrationWait(view, vm) !== null;

@@ -16,3 +16,8 @@ export function updateGuest(vm: Vm, changes: { [Field in keyof Guest]?: Guest[Fi
   const fields = Object.entries({ ...before, ...changes }).filter(([, value]) => value !== undefined);
   return { ...vm, claim: fields.length === 0 ? claim : { ...claim, guest: Object.fromEntries(fields) } };
 }
+
+/** Whether roost would start the VM if it were not running. */
+export function isMeantToRun(vm: Pick<Vm, "claim" | "desired">): boolean {
+  return vm.desired.power === "on" && !vm.desired.deleted && getGuest(vm).staysOff !== true;
+}

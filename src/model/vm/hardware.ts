@@ -19,6 +19,15 @@ export function listHotplugKeys(running: VmDefinition, wanted: VmDefinition): st
   return ["disks", "nics", ...(cpus === undefined ? [] : ["cpus"]), ...(memoryMib === undefined ? [] : ["memory"])];
 }
 
+/** Allowed addresses only change the node's rules, so they need no hot plug. */
+export function applyAllowedAddresses(running: Devices["nics"], wanted: Devices["nics"]): Devices["nics"] {
+  return running.map((nic) => {
+    const { allowedAddresses: _, ...rest } = nic;
+    const { allowedAddresses } = wanted.find(({ mac, network }) => mac === nic.mac && network === nic.network) ?? nic;
+    return allowedAddresses === undefined ? rest : { ...rest, allowedAddresses };
+  });
+}
+
 /** The running disks or NICs with the limits that are wanted for them. The node enforces limits without a hot plug. */
 export function applyLimits<T extends Devices["disks" | "nics"][number]>(running: T[], wanted: T[]): T[] {
   const keyOf = (device: Devices["disks" | "nics"][number]): string => ("mac" in device ? device.mac : device.target);

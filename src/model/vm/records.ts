@@ -157,6 +157,10 @@ export interface Guest {
   acceptedLosses?: string[];
   /** When its node last refused to stop it, because that would have destroyed an only copy. */
   stopRefusedAtMs?: number;
+  /** A recovery has ended its stop or its deletion. It may keep running, but is not started again when its claim ends, unless a user asks for that. */
+  staysOff?: true;
+  /** What a recovery has ended in the middle. Removed when its node reports the guest. */
+  interrupted?: "start" | "disk-switch";
 }
 
 export type PciAssignment = Infer<typeof pciAssignmentSchema>;

@@ -9,6 +9,8 @@ export interface TrashedVm {
   policyIds: string[];
   atMs: number;
   by: string;
+  /** It does not expire, because it may have been in use in the time that a recovery has lost. Only release 0.1.0 has held VMs. */
+  isHeld?: true;
 }
 
 /** Limited because their definitions are held in memory. */

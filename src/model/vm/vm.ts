@@ -479,6 +479,8 @@ interface VmDisks {
 
 /** Why its next start has to wait. */
 interface StartBackoff {
+  /** The firewalls that its record in a pool has named. It does not start without them, unless an admin consents (model/recovery/holds.ts). */
+  awaitedFirewalls?: string[];
   /** The scheduler does not place the VM before this time, wall clock ms; 0: at once. */
   retryAtMs: number;
   /** Failed starts since the last stable run. Determines the backoff and when to give up. */
@@ -584,15 +586,6 @@ export const VM_LIMITS = {
   userDataBytes: 256 * 1024,
   storedUserDataBytes: 32 * 2 ** 20,
 } as const;
-
-/** Allowed addresses only change the node's rules, so they need no hot plug. */
-export function applyAllowedAddresses(running: NicDefinition[], wanted: NicDefinition[]): NicDefinition[] {
-  return running.map((nic) => {
-    const { allowedAddresses: _, ...rest } = nic;
-    const { allowedAddresses } = wanted.find(({ mac, network }) => mac === nic.mac && network === nic.network) ?? nic;
-    return allowedAddresses === undefined ? rest : { ...rest, allowedAddresses };
-  });
-}
 
 /** The VMs that have a claim on the node. */
 export function listClaimedVms(view: Pick<View, "claimsByNode" | "vms">, nodeId: string): Vm[] {

@@ -106,6 +106,8 @@ export interface Volume extends CanaryMark {
     atMs: number;
     /** It has the writes that a failover to a replica lost. It does not expire while its node is down, and `atMs` is when that returned. */
     byFailover?: true;
+    /** It does not expire, because it may have been in use in the time that a recovery has lost. */
+    isHeld?: true;
     /** The size of a superseded replica. It counts toward the quota only once it leaves the trash, so that no drain can use up a tenant's. */
     uncountedBytes?: number;
   };

@@ -222,10 +222,16 @@ export function onTestEnded(tx: Transaction, task: Task): void {
 export function deleteFinishedTest(tx: Transaction, id: string): void {
   const vm = tx.get("vms", id);
   if (vm?.restoreTest === undefined || vm.desired.deleted || findCopyTask(tx, id) !== undefined) return;
+  if (tx.get("review", "self") !== undefined) return;
   if (!FINISHED_STATES.has(tx.get("tasks", vm.restoreTest.taskId)?.state ?? "done")) return;
   const { protected: _, ...definition } = vm.definition;
   tx.attempt(() => {
     tx.putVm({ ...vm, definition });
     setDesired(tx, { type: "vm.desire", vmId: id, action: "delete", nodeId: null });
   });
+}
+
+/** The tests that a recovery has ended keep their VMs until its review ends. */
+export function deleteInterruptedTests(tx: Transaction): void {
+  for (const { id } of tx.rows("vms", ({ restoreTest }) => restoreTest !== undefined)) deleteFinishedTest(tx, id);
 }

@@ -10,7 +10,6 @@ import type { VmInstance } from "../../model/vm/records.ts";
 import type { Command, CommandType } from "../commands.ts";
 import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 
 /** A stopped cloud VM keeps its instance. */
 export function grantCloudClaim(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number): Vm {
@@ -26,7 +25,7 @@ export function dropInstance(tx: Transaction, vm: Vm): Vm {
 }
 
 /** @param vm without its claim, after the start was rolled back */
-export function onCloudStartUndone(tx: Transaction, vm: Vm, { jobs, error, cancel, createdAtMs }: Task): Vm {
+export function onCloudStartUndone(tx: Transaction, vm: Vm, { jobs, error, cancel }: Task): Vm {
   const { instance, cloudFailures = [] } = vm;
   // The delete task still needs to know where to send its last job.
   if (instance === undefined || vm.desired.deleted) return vm;
@@ -38,13 +37,15 @@ export function onCloudStartUndone(tx: Transaction, vm: Vm, { jobs, error, cance
     { cloudId, times, retryAtMs, message: error?.message ?? "" },
   ];
   const row = cancel === null ? { ...vm, cloudFailures: failures } : vm;
-  const mayHaveServed = instance.id !== undefined && predatesRecovery(tx.cluster(), createdAtMs);
-  const isKept =
-    mayHaveServed || instance.generation !== vm.generation || jobs.some(({ name, state }) => name === "configure" && state === "done");
-  return isKept ? row : dropInstance(tx, row);
+  const mayExist = instance.id !== undefined || instance.isLaunched === true;
+  const hasData = instance.generation !== vm.generation || jobs.some(({ name, state }) => name === "configure" && state === "done");
+  if (mayExist && hasData) return row;
+  // The undo cannot stop an instance that is still pending.
+  if (mayExist) addUnwanted(tx, cloudId, [formatLaunchKey({ vmId: vm.id, generation: instance.generation })]);
+  return dropInstance(tx, row);
 }
 
-/** Has the leader terminate these instances, by id or launch key, whenever it finds them without a VM. */
+/** Whenever the leader finds these without a VM, it terminates those that a user has named by id, and stops those with a launch key. */
 export function addUnwanted(tx: Transaction, cloudId: string, keys: readonly string[]): void {
   const cloud = tx.get("clouds", cloudId);
   if (cloud === undefined) return;

@@ -9,7 +9,6 @@ import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { type Task, taskId } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { Command } from "../commands.ts";
 import type { Change } from "../settle.ts";
 import { abandonTask, enqueue } from "../task/queue.ts";
@@ -103,8 +102,8 @@ export function onInstanceSnapshotEnded(tx: Transaction, task: Task): void {
     tx.emit("snapshot.created", snapshotId, snapshot.name, msg("copied-from", { source: snapshot.source.name }));
   } else if (snapshot !== undefined) {
     tx.put("snapshots", snapshotId, null);
-    // The cloud may have created it all the same. But a restored state does not know whether the task succeeded later.
-    if (task.jobs[0]!.attempt > 0 && !predatesRecovery(tx.cluster(), task.createdAtMs)) discardInstanceSnapshot(tx, snapshot);
+    // The cloud may have created it all the same.
+    if (task.jobs[0]!.attempt > 0) discardInstanceSnapshot(tx, snapshot);
   }
   if (rollback === undefined) return;
   // The instance has the snapshot's size again, so its next start repeats the resizes since then.

@@ -11,6 +11,8 @@ import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { hasRole } from "../../model/access/rbac.ts";
 import { isRoot, parseUserActor, type User } from "../../model/access/user.ts";
+import { requireNotSuspended } from "../../model/access/suspension.ts";
+import type { View } from "../../model/view.ts";
 
 const MAX_TOKENS = 1_000;
 
@@ -37,6 +39,7 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     usesLeft: command.uses,
     createdBy: tx.envelope.actor,
     scope: { zone: scope.zone, voter },
+    revision: tx.index,
   });
   tx.emit("token.created", command.id, command.id, msg("join-token-created", { uses: command.uses, ttlMs: command.ttlMs }));
   return { ids: [command.id] };
@@ -100,7 +103,7 @@ export interface PresentedToken {
 
 /** Takes one use of a join token. */
 export function consumeToken(tx: Transaction, shown: PresentedToken): JoinToken {
-  const token = requireUsable(tx.token(shown.tokenId), shown, tx.atMs);
+  const token = requireUsable(tx.state, shown, tx.atMs);
   tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft - 1 });
   return token;
 }
@@ -113,16 +116,18 @@ export function grantsVote(tx: Transaction, { scope }: JoinToken): boolean {
 }
 
 /** @throws RoostError `denied` if the token is not valid */
-export function requireUsable(known: JoinToken | undefined, shown: PresentedToken, nowMs: number): JoinToken {
-  const token = requireToken(known, shown);
+export function requireUsable(view: View, shown: PresentedToken, nowMs: number): JoinToken {
+  const token = requireToken(view, shown);
   if (token.expiresAtMs < nowMs) throw denied("join-token-expired", "this join token has expired", NEW_TOKEN_HINT);
   if (token.usesLeft <= 0) throw denied("join-token-used", "this join token has already been used", NEW_TOKEN_HINT);
   return token;
 }
 
 /** Unknown and wrong tokens get the same error, so that token ids cannot be probed. */
-export function requireToken(token: JoinToken | undefined, { secretHash }: PresentedToken): JoinToken {
+export function requireToken(view: View, { tokenId, secretHash }: PresentedToken): JoinToken {
+  const token = view.tokens.get(tokenId);
   if (token === undefined || token.secretHash !== secretHash)
     throw denied("invalid-join-token", "this join token is not valid for this cluster", NEW_TOKEN_HINT);
+  requireNotSuspended(view, token.revision);
   return token;
 }

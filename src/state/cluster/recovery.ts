@@ -10,21 +10,12 @@ import { cancelFenceAttempt } from "../ha/fencing.ts";
 import { fence, newNode } from "../node/node.ts";
 import { markVmUnknown } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
-import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
-import { trackUpToDate } from "../../model/ceph/rollback.ts";
 import { msg } from "../../model/messages/message.ts";
 import { holdDeletion } from "../retention/hold.ts";
-import { interruptCloudTasks } from "../cloud/recovery.ts";
-import { interruptRollouts } from "../service/services.ts";
-import { withdrawRequests } from "./unfinished-requests.ts";
-
-/** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
-const MAX_GENERATION = 2 ** 17 - 1;
-/**
- * OpenNebula's clients and virsh name a VM by its number, so a new VM must not get that of one that this state does not know. Each generation
- * has its own range, because one backup can be restored twice. The numbers still fit into the 31 bits of those protocols.
- */
-const VM_NUMBERS_PER_GENERATION = 10_000;
+import type { OnRecovery, Recovery } from "../../model/cluster/on-recovery.ts";
+import { type Rows, TABLE_NAMES, type TableName, TABLES } from "../tables.ts";
+import { endFollowUps, endOpenWork } from "./open-work.ts";
+import { MAX_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 
 export function recover(tx: Transaction, command: Command<"cluster.recover">): CommandResult {
   const cluster = tx.requireCluster();
@@ -34,7 +25,8 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
       "already-recovered",
       `cannot recover to generation ${generation}: the cluster is already at generation ${cluster.generation}`,
     );
-  if (!Number.isSafeInteger(generation) || generation > MAX_GENERATION) throw invalid("generation", `expected at most ${MAX_GENERATION}`);
+  if (!Number.isSafeInteger(generation) || generation > MAX_CLUSTER_GENERATION)
+    throw invalid("generation", `expected at most ${MAX_CLUSTER_GENERATION}`);
   if (tx.get("nodes", keepNodeId)?.state === "removed")
     throw precondition(
       "node-removed",
@@ -51,13 +43,18 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   }
   tx.put("cluster", "self", {
     ...cluster,
-    generation,
-    recoveredAtMs: findLatestTime(tx),
-    firstTaskSinceRecovery: cluster.nextTaskNumber,
+    recoveredAtMs: tx.atMs,
     lostRevisions: [...(cluster.lostRevisions ?? []), { after: command.lastRevision ?? tx.index, before: tx.index }],
     nextPeerId: cluster.nextPeerId + (isNew ? 1 : 0),
-    nextVmNumber: cluster.nextVmNumber + (generation - cluster.generation) * VM_NUMBERS_PER_GENERATION,
   });
+  // The credentials of a restore that nobody has reviewed stay suspended.
+  const cause = joining !== null || tx.get("review", "self")?.cause === "restore" ? "restore" : "recovery";
+  tx.put("review", "self", { cause, beganAtMs: tx.atMs, revision: tx.index, firstVmNumber: cluster.nextVmNumber, searched: [] });
+  // First, so that no reaction deletes anything.
+  holdDeletion(tx, { kind: "recovery" });
+  const interrupted = msg("interrupted-by-recovery", { why });
+  endOpenWork(tx, interrupted);
+  recoverRows(tx, { view: tx.state, generation, revision: tx.index, atMs: tx.atMs, why });
   for (const node of tx.rows("nodes")) {
     if (node.state === "removed") continue;
     if (node.id === keepNodeId) {
@@ -89,14 +86,8 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     }
   }
   // The attempt belongs to the old generation, and no node is working on it.
-  for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, msg("interrupted-by-recovery", { why }));
-  interruptRollouts(tx, msg("interrupted-by-recovery", { why }));
-  interruptCloudTasks(tx, msg("interrupted-by-recovery", { why }));
-  withdrawRequests(tx, msg("interrupted-by-recovery", { why }));
-  forgetReports(tx, why);
-  forgetScans(tx);
-  holdDeletion(tx, { kind: "recovery" });
-  raiseVolumeGenerations(tx, generation * GENERATIONS_PER_CLUSTER_GENERATION);
+  for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, interrupted);
+  endFollowUps(tx, interrupted);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
   tx.emit(
     "cluster.recovered",
@@ -108,41 +99,15 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   return { ids: [keepNodeId], peerId: tx.requireNode(keepNodeId).peerId };
 }
 
-/** These reports describe the time before the failure, and would pass for current until they are replaced. */
-function forgetReports(tx: Transaction, why: string): void {
-  for (const { status, ...edge } of tx.rows("edges")) if (status !== undefined) tx.put("edges", edge.id, edge);
-  const ceph = tx.get("ceph", "self");
-  if (!ceph?.status) return;
-  const status = { ...ceph.status, spareNodes: [], problem: msg("silent-since-recovery", { why }) };
-  // The trash clock ticks every few minutes, so it says how old this state is. The storage may have gone on since.
-  const stateAtMs = Math.max(ceph.createdAtMs, Math.min(tx.atMs, tx.get("trashClock", "self")?.wallMs ?? 0));
-  const restored = ceph.restored ?? { zones: Object.fromEntries(tx.rows("nodes").map(({ id, zone }) => [id, zone])) };
-  tx.put("ceph", "self", { ...ceph, status, upToDateAtMs: trackUpToDate(ceph, status, stateAtMs), restored, revision: tx.index });
-}
-
-/** The stores may hold newer backups than this state lists. Each is scanned at once, and until then no name stands for a backup. */
-function forgetScans(tx: Transaction): void {
-  for (const { scannedAtMs: _scanned, abortedAtMs: _aborted, ...store } of tx.rows("backupStores")) tx.put("backupStores", store.id, store);
-}
-
-/** This host's clock may be behind, and everything in the state must count as older than the recovery. */
-function findLatestTime(tx: Transaction): number {
-  const times = [
-    ...tx.rows("trash").map(({ atMs }) => atMs),
-    ...tx.rows("volumes").map(({ createdAtMs, removed }) => removed?.atMs ?? createdAtMs),
-    ...tx.rows("snapshots").map(({ createdAtMs, expiredAtMs = 0 }) => Math.max(createdAtMs, expiredAtMs)),
-    ...tx.rows("backupTrash").map(({ atMs }) => atMs),
-    ...tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null).map(({ createdAtMs }) => createdAtMs),
-    ...tx.rows("vms").map(({ stateSinceMs }) => stateSinceMs),
-  ];
-  return times.reduce((latest, atMs) => Math.max(latest, atMs), tx.atMs);
-}
-
-/** A volume may have been attached to other VMs since. The marks that this left in its pool would lock out the state's generation forever. */
-function raiseVolumeGenerations(tx: Transaction, generation: number): void {
-  for (const volume of tx.rows(
-    "volumes",
-    ({ role, removed, state }) => state === "ready" && (role.kind === "standalone" || removed !== undefined),
-  ))
-    if (volume.image === undefined) tx.put("volumes", volume.id, { ...volume, generation });
+function recoverRows(tx: Transaction, recovery: Recovery): void {
+  for (const table of TABLE_NAMES) {
+    const onRecovery = TABLES[table].onRecovery as OnRecovery<Rows[TableName]>;
+    if (onRecovery === "keep") continue;
+    for (const key of [...new Set([...tx.state.table(table).keys(), ...tx.writtenKeys(table)])].toSorted()) {
+      const row = tx.get(table, key);
+      if (row === undefined) continue;
+      const recovered = onRecovery === "drop" ? null : onRecovery(row, recovery);
+      if (recovered !== row) tx.put(table, key, recovered);
+    }
+  }
 }

@@ -7,6 +7,8 @@ import { bindSources } from "./from-4-sources.ts";
 import { namePolicyVdcs } from "./from-4-policy-vdcs.ts";
 import { moveContentToVolumes } from "./from-4-content.ts";
 import { keepTransit } from "./from-4-transit.ts";
+import { markHeldTrash } from "./from-4-held-trash.ts";
+import { dropSurveys } from "./from-4-surveys.ts";
 
 const PREFIXES = {
   cluster: "10",
@@ -85,5 +87,7 @@ export const FROM_4_TO_8: Migration = {
     recordKnownLengths,
     namePolicyVdcs,
     keepTransit,
+    markHeldTrash,
+    dropSurveys,
   ),
 };

@@ -79,7 +79,7 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
   // The node id is derived from its key and the token's secret, so the same id means a retry after a lost response.
   const same = tx.get("nodes", command.node.id);
   if (same?.state === "joining" && same.tokenId === command.tokenId) {
-    requireToken(tx.token(command.tokenId), command);
+    requireToken(tx.state, command);
     return { ids: [same.id], peerId: same.peerId };
   }
   const token = consumeToken(tx, command);

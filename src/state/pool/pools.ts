@@ -19,6 +19,8 @@ import type { Transaction } from "../transaction.ts";
 import { findTaskUsing } from "../task/volumes.ts";
 import type { Command } from "../commands.ts";
 import { appointHeir, dismissHeir } from "../node/inherited-pools.ts";
+import { isSuperseded } from "../../model/recovery/supersession.ts";
+import { takeBack } from "../recovery/take-back.ts";
 
 /** Marks a pool as shared once two nodes have reported it. */
 export function confirmShared(tx: Transaction, nodeId: string): void {
@@ -70,6 +72,10 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   const node = tx.requireNode(nodeId);
   if (node.witness === true) throw witnessError(node);
   if (!isPoolAllowedOn(pool, nodeId)) throw notAllowedError(pool, node);
+  if (isSuperseded(pool)) {
+    takeBack(tx, pool);
+    return { ids: [pool.id] };
+  }
   const status = node.info?.pools.find(({ poolId }) => poolId === pool.id);
   if (status?.available === true) throw precondition("pool-already-used", `node ${node.name} is already using pool ${name}`);
   if (status?.foreign?.use === "active")

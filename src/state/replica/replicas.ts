@@ -31,7 +31,6 @@ import { isStopRefused } from "../../model/volume/data-loss.ts";
 import { cancelVmTasks } from "../task/effects.ts";
 import { enqueue } from "../task/queue.ts";
 import { isAwaitingNode } from "../../model/retention/trash.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { msg } from "../../model/messages/message.ts";
 import { isStopTask } from "../../model/task/flow.ts";
 import { canExpire } from "../../model/ha/proof.ts";
@@ -342,6 +341,6 @@ export function restartRetention(tx: Transaction, { key: nodeId, before, after }
     isResponsive(node) ? 1 + (node.info?.pools.filter(({ available }) => available).length ?? 0) : 0;
   if (before === undefined || after === undefined || countUsable(after) <= countUsable(before)) return;
   for (const volume of tx.rows("volumes", (one) => one.nodeId === nodeId && one.removed?.byFailover === true))
-    if (isAwaitingNode(tx.state, volume) && !predatesRecovery(tx.cluster(), volume.removed!.atMs))
+    if (isAwaitingNode(tx.state, volume))
       tx.put("volumes", volume.id, { ...volume, removed: { ...volume.removed!, atMs: tx.atMs }, revision: tx.index });
 }

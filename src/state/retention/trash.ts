@@ -12,6 +12,7 @@ import type { Transaction } from "../transaction.ts";
 import { purgeVm } from "../vm/trash.ts";
 import { removeVolume } from "../volume/volumes.ts";
 import { holdDeletion, release } from "./hold.ts";
+import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 
 /** Keeps a tick short. The other timers start with the next one. */
 const MAX_NEW_TIMERS = 5_000;
@@ -31,7 +32,8 @@ export function tick(tx: Transaction, { lastRevision, passedMs }: Command<"trash
   tx.put("trashClock", "self", { ...before, elapsedMs, wallMs: tx.atMs, revision: tx.index });
   updateTimers(tx, elapsedMs);
 
-  const jumpMs = before === undefined ? 0 : Math.round(tx.atMs - before.wallMs - passedMs);
+  // The clock stands still from the time of a recovered state until the end of its review.
+  const jumpMs = before === undefined || isRecoveredSince(before.revision, tx.index) ? 0 : Math.round(tx.atMs - before.wallMs - passedMs);
   if (Math.abs(jumpMs) > MAX_CLOCK_ERROR_MS) holdDeletion(tx, { kind: "clock-jump", jumpMs });
   else if (deletionHold?.cause.kind === "clock-jump" && elapsedMs - deletionHold.renewedMs >= STEADY_CLOCK_MS) release(tx);
   return {};

@@ -9,10 +9,14 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { isCanary } from "../../model/self-test/canaries.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
+import { findReview } from "../../model/recovery/review.ts";
+import { REVIEW_HINT } from "../../model/cluster/on-recovery.ts";
 
 export function start(tx: Transaction, command: Command<"self-test.start">): CommandResult {
   const { id, network, store, disruptiveNodeId, accepted = [] } = command;
   if (!/^[0-9a-f]{8}$/.test(id)) throw invalid("id", "expected 8 hexadecimal digits");
+  if (findReview(tx.state) !== undefined)
+    throw precondition("review-open", "a self-test cannot run until the recovery has been reviewed", REVIEW_HINT);
   const last = tx.get("selfTests", "self");
   if (last?.end === null) throw precondition("self-test-running", "another self-test is running", "see `roost cluster test --last`");
   const node = disruptiveNodeId === null ? null : tx.requireNode(disruptiveNodeId);

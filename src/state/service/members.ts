@@ -5,7 +5,6 @@ import { type Peers, withServiceEnv } from "../../model/service/context.ts";
 import { findRole, isReady, isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
 import { countsTowardMax, findMemberWithCloudData } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
-import { isMemberOnHold } from "../../model/volume/newer-data.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Membership } from "../../model/vm/records.ts";
@@ -18,6 +17,7 @@ import type { Transaction } from "../transaction.ts";
 import { create, setDesired } from "../vm/vm.ts";
 import { endJob, findOpenTask, finishTask } from "./tasks.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
+import { mayTerminate } from "../../model/cloud/termination.ts";
 
 export function applyStep(tx: Transaction, { serviceId, revision, step }: Command<"service.step">): CommandResult {
   const service = tx.get("services", serviceId);
@@ -92,7 +92,7 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
 }
 
 function requireNoHoldInCloud(tx: Transaction, vm: Vm): void {
-  if (vm.instance === undefined || !isMemberOnHold(tx.requireCluster(), vm)) return;
+  if (vm.instance === undefined || mayTerminate(tx.requireCluster(), { by: "service", generation: vm.instance.generation })) return;
   throw precondition(
     "deletion-on-hold",
     `VM ${vm.definition.name} is not deleted while automatic deletion is on hold, because its cloud has no trash`,

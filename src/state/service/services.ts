@@ -24,7 +24,6 @@ import { requireNoShutdown } from "../cluster/shutdown.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { createResource, updateResource } from "../resources.ts";
-import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { addMembers, deleteOwnedRows, putService, resetStop, startMember, updateMember } from "./members.ts";
 import { findOpenTask, startServiceTask } from "./tasks.ts";
@@ -237,16 +236,19 @@ export function cancelServiceTask(tx: Transaction, task: Task): void {
   }
 }
 
-/** In the time that a recovery has lost, a deployment may have succeeded, and an update may have been withdrawn. So neither deletes members now. */
-export function interruptRollouts(tx: Transaction, why: Message): void {
-  for (const service of tx.rows("services", ({ power }) => power !== "deleted")) {
-    const task = findOpenTask(tx, service);
-    if (task?.action === "deploy-service" || task?.action === "update-service") abandonTask(tx, task, why);
-    if (listRoleStatus(tx.state, service).some(isUpdating)) putService(tx, { ...service, halted: service.halted ?? why });
+/** In the time that a recovery has lost, an update or a deletion may have been withdrawn. The controller would carry on without their tasks. */
+export function withdrawServiceRequests(tx: Transaction, why: Message): void {
+  for (const found of tx.rows("services")) {
+    const { isPurged: _, ...service } = found;
+    const members = listMembers(tx.state, service);
     // The service may have been started again since, and its members in a cloud have kept running.
-    if (task?.action === "stop-service" && listMembers(tx.state, service).some(({ instance }) => instance !== undefined)) {
-      abandonTask(tx, task, why);
-      switchPower(tx, requireService(tx, service.id), "on");
+    const isUntouched = findOpenTask(tx, service) !== undefined && members.every(({ claim }) => claim !== null);
+    const staysOn = service.power === "on" || (isUntouched && members.some(({ instance }) => instance !== undefined));
+    const isHalted = listRoleStatus(tx.state, service).some(isUpdating);
+    putService(tx, { ...service, power: staysOn ? "on" : "off", ...(isHalted && { halted: service.halted ?? why }) });
+    for (const vm of members) {
+      const { leaving, stoppingSinceMs, ...member } = vm.member;
+      if ((leaving ?? stoppingSinceMs) !== undefined) tx.putVm({ ...vm, member });
     }
   }
 }

@@ -5,7 +5,6 @@ import { getSpaceLevel } from "../../model/pool/pool.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { listRetainedSnapshots, scheduleActor } from "../../model/schedule/schedule.ts";
 import { type Snapshot, SNAPSHOT_LIMITS } from "../../model/snapshot/snapshot.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { requireQuotas } from "../access/quotas.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -35,8 +34,8 @@ export function retainSnapshot(tx: Transaction, snapshotId: string): void {
   const snapshot = requireSnapshot(tx, snapshotId);
   tx.put("snapshots", snapshotId, { ...snapshot, sequence: tx.index });
   if (!mayDelete(tx.cluster(), "expired snapshots that crowd out new ones")) return;
-  const isExpired = ({ vdc, expiredAtMs }: Snapshot): boolean =>
-    vdc === snapshot.vdc && expiredAtMs !== undefined && !predatesRecovery(tx.cluster(), expiredAtMs);
+  const isExpired = ({ vdc, expiredAtMs, isHeld }: Snapshot): boolean =>
+    vdc === snapshot.vdc && expiredAtMs !== undefined && isHeld !== true;
   const listOldestFirst = (): Snapshot[] => tx.rows("snapshots", isExpired).toSorted((a, b) => a.expiredAtMs! - b.expiredAtMs!);
   const purge = (row: Snapshot): unknown => tx.attempt(() => deleteSnapshot(tx, row, msg("purged-for-space")));
 
@@ -61,7 +60,7 @@ function isPoolFillingUp(tx: Transaction, { disks }: Snapshot): boolean {
 
 /** It is then kept until a user deletes it. */
 export function undelete(tx: Transaction, { snapshotId }: Command<"snapshot.undelete">): CommandResult {
-  const { inTrash, expiredAtMs, ...snapshot } = requireSnapshot(tx, snapshotId);
+  const { inTrash, expiredAtMs, isHeld: _, ...snapshot } = requireSnapshot(tx, snapshotId);
   const { name, source } = snapshot;
   if (inTrash !== true) throw precondition("not-in-trash", `snapshot ${name} is not in the trash`);
   if (expiredAtMs === undefined) {

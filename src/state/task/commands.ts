@@ -1,5 +1,17 @@
 /** Tasks and their jobs. */
-import { type FieldSchemas, either, flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import {
+  type FieldSchemas,
+  either,
+  flag,
+  list,
+  nullable,
+  object,
+  oneOf,
+  optional,
+  text,
+  wholeNumber,
+  openObject,
+} from "../../base/schema.ts";
 import { jobProgressSchema, stepSchema, taskErrorSchema, type JobKey } from "../../model/task/task.ts";
 import { refusedDiskSchema } from "../../model/vm/records.ts";
 import { command } from "../define-command.ts";
@@ -41,7 +53,7 @@ export const TASK_COMMANDS = {
     outcome: either(object({ ok: oneOf(true) }), object({ ok: oneOf(false), error: taskErrorSchema })),
     steps: list(stepSchema),
     /** Validated against the job's declaration when it is applied. */
-    result: optional(object({})),
+    result: optional(openObject),
     /** For a failed job of a start in a cloud: the guest may be running anyway, so the rollback keeps its instance. */
     mayHaveStarted: optional(flag),
     /** For `reconfigure`: the disk targets and NIC MAC addresses whose change is pending a restart. */

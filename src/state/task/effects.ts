@@ -127,13 +127,6 @@ export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }
 
-/** Withdraws the request behind a stop or a deletion whose task was abandoned, also if the guest is already off. */
-export function withdrawStop(tx: Transaction, vm: Vm, why: Message): void {
-  const { keepDisks: _, ...desired } = vm.desired;
-  if (vm.claim !== null) revertToRunning(tx, vm, why);
-  else if (vm.state === "epilog") tx.putVm(tx.transitionVm({ ...vm, desired: { ...desired, deleted: false } }, "stopped", why, why));
-}
-
 /** The last rollback step of a start, which needs no worker: everything after `place` is undone, so the claim ends. */
 export function releaseIfDue(tx: Transaction, task: Task): void {
   const place = findPlaceJob(task);

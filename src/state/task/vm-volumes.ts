@@ -74,13 +74,12 @@ export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
   const listIds = (vm: Vm): string[] =>
     listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk).map((disk) => diskVolumeId(vm.id, disk)));
   const kept = new Set(listIds(after));
-  // A removal that was pending in a restored state may have been withdrawn since, so it is dated like the trash of that state.
+  // A removal that was pending in a restored state may have been withdrawn since, so the disk does not expire.
   const wasPending = isRecoveredSince(before.definitionRevision ?? tx.index, tx.index);
-  const atMs = wasPending ? (tx.requireCluster().recoveredAtMs ?? tx.atMs) : tx.atMs;
-  for (const id of listIds(before)) if (!kept.has(id)) detach(tx, before, id, atMs);
+  for (const id of listIds(before)) if (!kept.has(id)) detach(tx, before, id, wasPending);
 }
 
-function detach(tx: Transaction, vm: Vm, volumeId: string, atMs = tx.atMs): void {
+function detach(tx: Transaction, vm: Vm, volumeId: string, isHeld = false): void {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined || volume.vmId !== vm.id) return;
   if (volume.state === "planned") return tx.put("volumes", volumeId, null);
@@ -89,7 +88,7 @@ function detach(tx: Transaction, vm: Vm, volumeId: string, atMs = tx.atMs): void
   const row: Volume = { ...volume, vmId: null, nodeId, lastVmId: vm.id, revision: tx.index };
   const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
   if (volume.role.kind !== "standalone" && !isLost) {
-    tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs } });
+    tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs: tx.atMs, ...(isHeld && { isHeld }) } });
     return tx.emit("vm.disk", vm.id, name, msg("disk-removed", { volume: volumeReference(volume) }));
   }
   tx.put("volumes", volumeId, isLost ? null : row);

@@ -18,7 +18,6 @@ import { setVolumesPrepared } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireReportedVm } from "./guest-agent.ts";
 import { redefineVm } from "./transitions.ts";
-import { pick } from "../../base/pick.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { markWritten, unmarkWritten } from "../volume/content.ts";
@@ -154,11 +153,8 @@ export function recordDevices(tx: Transaction, command: Command<"vm.devices">): 
   const pending = (getGuest(vm).pendingUnplugs ?? []).filter((name) => !missing.includes(name));
   let row: Vm = withDeviceList(withDeviceList(vm, "detachedDevices", missing), "pendingUnplugs", pending);
   // A detached device keeps its stored address, so that it returns to the same slot.
-  if (layout !== undefined && (missing.length === 0 || vm.layout === undefined)) {
-    const addresses = layout.addresses.map(({ device, address }) => ({ device, address }));
-    row = { ...row, layout: { machineType: layout.machineType, addresses, generation } };
-  }
-  if (cpu !== undefined && row.claim !== null) row = { ...row, claim: { ...row.claim, cpu: pick(cpu, ["kvm", "model", "features"]) } };
+  if (layout !== undefined && (missing.length === 0 || vm.layout === undefined)) row = { ...row, layout: { ...layout, generation } };
+  if (cpu !== undefined && row.claim !== null) row = { ...row, claim: { ...row.claim, cpu } };
   if (isDeepEqual(row, vm)) return { ids: [vm.id] };
   if (lost.length === 0) {
     tx.putVm(row);

@@ -28,6 +28,7 @@ import { tryBooking } from "./bookings.ts";
 import { fallBack } from "./transitions.ts";
 import { withdrawLocalChanges } from "./local-changes.ts";
 import { getNodeLimits, nodeUsage } from "../../model/placement/capacity.ts";
+import { findHold } from "../../model/recovery/holds.ts";
 
 type Placement = Command<"vm.place">["placements"][number];
 type Rejection = Command<"vm.place">["rejections"][number];
@@ -157,7 +158,8 @@ function reviewBooking(tx: Transaction, vm: Vm): Vm {
 function findWaitingVm(tx: Transaction, { vmId, generation }: { vmId: string; generation: number }): Vm | undefined {
   const vm = tx.get("vms", vmId);
   if (vm?.generation !== generation) return undefined;
-  return (vm.state === "pending" || vm.state === "recovering") && !isStartBlocked(tx.state, vm) ? vm : undefined;
+  const isWaiting = vm.state === "pending" || vm.state === "recovering";
+  return isWaiting && !isStartBlocked(tx.state, vm) && findHold(tx.state, vm) === null ? vm : undefined;
 }
 
 /** After a recovery of the cluster, it is also higher than any that the other nodes may have given without this state knowing. */
@@ -166,7 +168,7 @@ function chooseNextGeneration(tx: Transaction, vm: Vm): number {
 }
 
 /** Stores a VM that has just been granted a claim, and returns the task that will start it. */
-function beginStart(tx: Transaction, vm: Vm, why: Message): Task {
+function beginStart(tx: Transaction, { awaitedFirewalls: _, ...vm }: Vm, why: Message): Task {
   const { nodeId, generation } = vm.claim!;
   tx.emit("vm.placed", vm.id, vm.definition.name, msg("with-generation", { what: why, generation }), nodeId);
   tx.putVm(tx.transitionVm(vm, "prolog", why));

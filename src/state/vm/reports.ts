@@ -28,6 +28,13 @@ const CRASH_LOOP_MAX_MS = 300_000;
 
 /** @param claim the VM's claim; the caller has checked that the report is about its generation and comes from its node */
 export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude<VmObservation, { kind: "incoming-gone" }>): Vm {
+  const { interrupted } = getGuest(vm);
+  if (interrupted !== undefined && (observed.kind === "running" || observed.kind === "paused")) {
+    const seen = updateGuest(vm, { interrupted: undefined });
+    // No job is left that could report the end of the start.
+    const row = interrupted === "start" && vm.state === "unknown" ? markVmRunning(tx, seen, claim) : seen;
+    return applyObservation(tx, row, row.claim!, observed);
+  }
   switch (observed.kind) {
     case "running":
       completeMigrationTask(tx, vm, observed.downtimeMs);
@@ -142,7 +149,10 @@ export function onVmGone(tx: Transaction, reported: Vm, claim: Claim, observed: 
     leaderChanged: false,
     suspectMs: tx.atMs,
   } as const;
-  const { shutdownTimedOutAtMs, rebootRequest } = getGuest(vm);
+  const { shutdownTimedOutAtMs, rebootRequest, interrupted } = getGuest(vm);
+  // The guest may never have run, so its restart policy does not apply.
+  if (interrupted === "start" && observed.cause === "crashed")
+    return releaseVm(tx, vm, { to: "wait", why: msg("start-failed", { detail }), retryAtMs: 0 });
   const isRecent = (atMs: number | undefined): boolean => atMs !== undefined && tx.atMs - atMs < SLOW_SHUTDOWN_MS;
   switch (observed.cause) {
     case "shutdown": {

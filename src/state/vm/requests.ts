@@ -7,7 +7,20 @@ import type { Transaction } from "../transaction.ts";
 /** The commands of these topics ask nothing of a VM, unless they have a `vmId`. Every other command must be in the table. */
 type OtherTopic =
   | ("alert" | "backup-store" | "bench" | "ca" | "ceph" | "claims" | "cluster" | "digest" | "edge" | "fence" | "fencing" | "image")
-  | ("metering" | "node" | "policy" | "pool" | "provider" | "receiver" | "resource" | "retention" | "secrets" | "self-test" | "session")
+  | (
+      | "metering"
+      | "node"
+      | "policy"
+      | "pool"
+      | "provider"
+      | "receiver"
+      | "recovery"
+      | "resource"
+      | "retention"
+      | "secrets"
+      | "self-test"
+      | "session"
+    )
   | ("setting" | "settings" | "state-backup" | "subscription" | "template" | "token" | "trash" | "user" | "zone");
 
 type VmCommandType =

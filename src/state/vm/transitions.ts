@@ -23,6 +23,7 @@ import { toBooking } from "../../model/placement/holds.ts";
 import { toVolumeRows } from "../volume/uses.ts";
 import { assignAllWorkers } from "../task/assign.ts";
 import { chooseWorker } from "../../model/task/worker.ts";
+import { isMeantToRun } from "../../model/vm/guest.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -72,7 +73,8 @@ export type ReleaseOutcome =
   | { to: "fail"; why: Message };
 
 /** Drops the VM's claim. The desired state overrides `outcome`: a deleted VM goes to `epilog`, a powered-off one to `stopped`. */
-export function releaseVm(tx: Transaction, vm: Vm, requested: ReleaseOutcome): Vm {
+export function releaseVm(tx: Transaction, claimed: Vm, requested: ReleaseOutcome): Vm {
+  const vm: Vm = isMeantToRun(claimed) ? claimed : { ...claimed, desired: { ...claimed.desired, power: "off" } };
   const hasTrialFailed = vm.fallbackDefinition !== undefined && vm.desired.power === "on" && !vm.desired.deleted;
   const failure = requested.why ?? msg("its-node-failed");
   const outcome: ReleaseOutcome =

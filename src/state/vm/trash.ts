@@ -23,13 +23,13 @@ import { followNeededSources } from "../volume/sources.ts";
 import { deleteSnapshot } from "../snapshot/snapshots.ts";
 import { isSaving } from "../volume/save.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
-import { isMemberOnHold, predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
 import { addNameToFirewalls } from "../network/firewalls.ts";
 import { deriveDefinition } from "../../model/vm/inheritance.ts";
 import { describeOtherVm, getVdcName } from "../../model/access/vdc.ts";
+import { overrulePower } from "../recovery/differences.ts";
 
 /** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
 export function collectDeletedVm(tx: Transaction, { after: vm }: Change<Vm>): void {
@@ -55,17 +55,9 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
   const policyIds = tx.rows("policies", ({ members }) => members.includes(vm.id)).map(({ id }) => id);
   forgetVm(tx, vm.id);
   releaseLeases(tx, vm);
-  tx.put("trash", vm.id, { vm: { ...vm, desired: { ...desired, deleted: false } }, policyIds, atMs: getDeletionTime(tx, vm, task), by });
+  tx.put("trash", vm.id, { vm: { ...vm, desired: { ...desired, deleted: false } }, policyIds, atMs: tx.atMs, by });
   tx.put("vms", vm.id, null);
   tx.emit("vm.deleted", vm.id, vm.definition.name, msg("deleted-to-trash"));
-}
-
-/** A deletion that a restored state had only begun may have been undone since. Dated before the restore, it does not expire. */
-function getDeletionTime(tx: Transaction, vm: Vm, task: Task | undefined): number {
-  const cluster = tx.requireCluster();
-  if (task !== undefined && predatesRecovery(cluster, task.createdAtMs)) return task.createdAtMs;
-  const isByService = task?.actor.startsWith("service:") === true;
-  return isByService && isMemberOnHold(cluster, vm) ? (cluster.recoveredAtMs ?? tx.atMs) : tx.atMs;
 }
 
 /** Removes the VM from the trash and returns it, stopped. */
@@ -106,6 +98,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   const row = reassessHa(tx, { ...vm, definition: followNeededSources(tx, vm, { ...definition, ...uuid }) });
   tx.putVm(row);
   addVolumes(tx, row);
+  overrulePower(tx, row, "off");
   addNameToFirewalls(tx, vm.definition.name, definition.name, getVdcName(definition));
   const servicePolicyIds = tx.get("services", member?.serviceId ?? "")?.roles.flatMap((role) => role.policyIds) ?? [];
   for (const id of policyIds.filter((one) => !servicePolicyIds.includes(one))) {

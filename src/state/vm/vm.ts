@@ -42,6 +42,7 @@ import { toTrialSpec, toStoppedSpec } from "../../model/vm/next-run.ts";
 import { isStoppedInCloud } from "../../model/cloud/cloud.ts";
 import { cancelPlannedStart, deferPower, dropDeferredPower, mayStillStop } from "./deferred-power.ts";
 import { applyUnlessBusy } from "./overlaps.ts";
+import { confirmStart, overrulePower } from "../recovery/differences.ts";
 import { isLeftOffByCrash } from "../../model/health/vms.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
@@ -90,7 +91,9 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
 export function applyDesire(tx: Transaction, command: Command<"vm.desire">): CommandResult {
   checkPreconditions(tx, tx.requireVm(command.vmId), command);
   if (STOP_ACTIONS.has(command.action) || command.action === "start" || command.action === "deploy") dropDeferredPower(tx, command.vmId);
+  if (START_ACTIONS.has(command.action)) allowRestarts(tx, tx.requireVm(command.vmId));
   const vm = tx.requireVm(command.vmId);
+  if (tx.envelope.actor.startsWith("user:")) answerRecords(tx, vm, command);
   if (command.action === "start" || command.action === "deploy") {
     requireNoShutdown(tx);
     if (vm.state === "suspended") requireCurrentImage(tx.state, vm);
@@ -133,6 +136,19 @@ export function applyDesire(tx: Transaction, command: Command<"vm.desire">): Com
   const settled = vm.claim === null && command.action === "delete" ? redefineVm(tx, vm, toStoppedSpec(vm)) : vm;
   const task = enqueueAction(tx, discardsMemory ? discardImage(tx, settled) : settled, command);
   return { ids: [vm.id], taskIds: [task.id] };
+}
+
+const START_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["start", "deploy", "restart", "force-restart"]);
+
+/** A user's request is newer than any record in a pool. */
+function answerRecords(tx: Transaction, vm: Vm, { action, keepDisks }: Command<"vm.desire">): void {
+  if (action === "delete") overrulePower(tx, vm, keepDisks === true ? "trash" : null);
+  else if (STOP_ACTIONS.has(action)) overrulePower(tx, vm, "off");
+  else if ((action === "start" || action === "deploy") && vm.claim === null) confirmStart(tx, vm);
+}
+
+function allowRestarts(tx: Transaction, vm: Vm): void {
+  if (getGuest(vm).staysOff === true) tx.putVm(updateGuest(vm, { staysOff: undefined }));
 }
 
 /** Otherwise the VM would get its claim back when its cloud starts it again, or would still be reported as crashed. */

@@ -10,7 +10,6 @@ import type { DiskTransfer } from "../../model/vm/records.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { chooseFormat, findPoolByName } from "../../model/pool/pool.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { startDeletion } from "../task/volumes.ts";
 import { invalid } from "../../base/errors.ts";
@@ -137,14 +136,9 @@ export function deleteMigratedFiles(tx: Transaction, { uses = [] }: Task): void 
   }
 }
 
-/** A copy that was unfinished in a restored state may have been finished and used since. Without its row, `roost doctor` offers it back. */
-export function mayBeInUse(tx: Transaction, { state, createdAtMs }: Volume): boolean {
-  return state === "making" && predatesRecovery(tx.cluster(), createdAtMs);
-}
-
 /**
  * Deletes a file that nothing needs any more by a task of its own, so that nothing waits for an absent node. Returns nothing if only its row is
- * dropped, because the file is gone with its node or pool, or may be in use.
+ * dropped, because the file is gone with its node or pool.
  */
 export function discardVolume(tx: Transaction, volume: Volume, cause: Message, preferredNodeId: string | null = null): Task | undefined {
   const pool = tx.get("pools", tx.state.poolIdByName.get(volume.pool) ?? "");
@@ -153,7 +147,7 @@ export function discardVolume(tx: Transaction, volume: Volume, cause: Message, p
   const prefer = (ids: string[]): string | undefined => ids.find((id) => id === preferredNodeId) ?? ids[0];
   const nodeId =
     pool?.shared === true ? (prefer(listNodesWithPool(nodes, pool)) ?? prefer(members)) : members.find((id) => id === volume.nodeId);
-  if (pool !== undefined && nodeId !== undefined && !mayBeInUse(tx, volume)) return startDeletion(tx, volume, nodeId, cause);
+  if (pool !== undefined && nodeId !== undefined) return startDeletion(tx, volume, nodeId, cause);
   tx.put("volumes", volume.id, null);
   return undefined;
 }

@@ -31,7 +31,6 @@ import {
   discardVolume,
   getDiskVolume,
   keepOriginal,
-  mayBeInUse,
   swapFile,
   takeOverCopy,
   toCopyUses,
@@ -42,6 +41,7 @@ import { listNames, type Message, msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { rejectOverlap } from "../vm/overlaps.ts";
+import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
@@ -271,7 +271,8 @@ export function onDiskMoveEnded(tx: Transaction, task: Task): void {
   const vm = found && completeRescue(tx, found, move, task);
   for (const copy of listUnusedCopies(tx, move.copies)) {
     // The copy is complete. If the old file had been deleted while it was open, there is no other.
-    const removed = { vm: task.object.name, atMs: mayBeInUse(tx, copy) ? copy.createdAtMs : tx.atMs };
+    // After a recovery, the guest may be running on it.
+    const removed = { vm: task.object.name, atMs: tx.atMs, ...(isRecoveredSince(copy.revision, tx.index) && { isHeld: true as const }) };
     if (move.phase === "switching") tx.put("volumes", copy.id, { ...copy, state: "ready", removed, revision: tx.index });
     else if (task.jobs.every(({ attempt }) => attempt === 0)) tx.put("volumes", copy.id, null);
     else discardVolume(tx, copy, msg("cleanup-after-task", { task: task.id }), task.targetNodeId);

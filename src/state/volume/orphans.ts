@@ -13,8 +13,7 @@ import { chooseFormat } from "../../model/pool/pool.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
-import { MAX_NEWER_FILES } from "../../model/pool/survey.ts";
-import { findSurvey, predatesRecovery, recoveredVolumeName } from "../../model/volume/newer-data.ts";
+import { recoveredVolumeName } from "../../model/volume/newer-data.ts";
 import { hasInheritedVolumes } from "../../model/pool/backing.ts";
 import { rehomeVm } from "../node/inherited-pools.ts";
 
@@ -55,24 +54,16 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
   return { ids: [volume.id] };
 }
 
-export function recordSurvey(tx: Transaction, { generation, pools, failed }: Command<"node.survey">): CommandResult {
+export function recordSurvey(tx: Transaction, { generation, unknownCount }: Command<"node.survey">): CommandResult {
   const node = tx.requireNode(tx.envelope.origin);
-  const poolIds = [...pools.map(({ poolId }) => poolId), ...(failed?.poolIds ?? [])];
-  if (new Set(poolIds).size < poolIds.length || poolIds.some((poolId) => tx.get("pools", poolId) === undefined))
-    throw invalid("pools", "expected distinct pools that exist");
-  const isFileName = (file: string): boolean => file.length <= 255 && isGeneratedFileName(file);
-  if (pools.some(({ newerFiles }) => newerFiles.length > MAX_NEWER_FILES || !newerFiles.every(isFileName)))
-    throw invalid("pools", `expected at most ${MAX_NEWER_FILES} names of disk files for each pool`);
-  tx.putNode({ ...node, survey: { generation, pools, ...(failed !== undefined && { failed }) } });
+  tx.putNode({ ...node, survey: { generation, unknownCount } });
   return { ids: [node.id] };
 }
 
 /** After a recovery, the rows do not prove that the cluster storage is empty. roost cannot take it back once it has been deleted. */
 export function listUnknownVolumeLosses({ state }: Transaction, { poolId }: { poolId: string }): Loss[] {
-  if (!predatesRecovery(state.cluster, state.pools.get(poolId)?.createdAtMs ?? Infinity)) return [];
-  const surveys = [...state.nodes.values()]
-    .flatMap(({ id }) => findSurvey(state, id)?.pools ?? [])
-    .filter((survey) => survey.poolId === poolId);
+  if (state.ceph.get("self")?.isRecovered !== true) return [];
+  const surveys = [...state.nodes.values()].flatMap(({ survey }) => (survey?.generation === state.cluster!.generation ? survey : []));
   if (surveys.length === 0) {
     const action = "give up the cluster storage, which no node could search for volumes that are newer than the restored state";
     return [{ id: `${poolId}/unknown`, kind: "unknown", action, rescue: "bring it back first (see `roost storage show`)" }];
@@ -80,5 +71,14 @@ export function listUnknownVolumeLosses({ state }: Transaction, { poolId }: { po
   // Unknown volumes only become fewer, so the lowest count is the latest.
   const count = Math.min(...surveys.map(({ unknownCount }) => unknownCount));
   const action = `give up ${formatCount(count, "volume")} in the cluster storage that the restored state does not know`;
-  return count === 0 ? [] : [{ id: `${poolId}/${count}`, kind: "only-copy", action, rescue: "register them with `roost doctor --fix`" }];
+  return count === 0
+    ? []
+    : [
+        {
+          id: `${poolId}/${count}`,
+          kind: "only-copy",
+          action,
+          rescue: "take them over with `roost recovery finish`, or register them with `roost doctor --fix`",
+        },
+      ];
 }

@@ -19,8 +19,14 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { HAS_DATA } from "./content.ts";
 import { pick } from "../../base/pick.ts";
 import { recordReplacedDisks } from "../backup/replacement.ts";
+import { findPlacementHold } from "../../model/recovery/holds.ts";
+import { applyDesire } from "../vm/vm.ts";
 
-export function swapDisk(tx: Transaction, vm: Vm, target: string, volume: Volume): CommandResult {
+export function swapDisk(tx: Transaction, found: Vm, target: string, volume: Volume): CommandResult {
+  // It may be waiting for just this.
+  if (findPlacementHold(tx.state, found) !== null)
+    applyDesire(tx, { type: "vm.desire", vmId: found.id, action: "force-shutdown", nodeId: null });
+  const vm = tx.requireVm(found.id);
   const { name } = vm.definition;
   const disk = listDataDisks(vm.definition).find((one) => one.target === target);
   const old = disk && findAttachedVolume(tx.state, vm.id, disk);

@@ -29,6 +29,8 @@ export interface Catalog extends StorageOwner {
   marks: Map<string, MarkRecord>;
   /** By owner: the lowest generation that may still attach its volumes. */
   fences: Map<string, number>;
+  /** By name (../records.ts). */
+  records: Map<string, string>;
 }
 
 export interface BlockVolume {
@@ -78,6 +80,7 @@ const storedSchema = object({
   users: list(objectSchema<DeviceUser>({ ...holder, device: text, nodeId: text, isWriter: flag, formerly: optional(object(holder)) })),
   marks: list(tuple(text, markRecordSchema)),
   fences: list(tuple(text, wholeNumber)),
+  records: optional(list(tuple(text, text))),
 });
 
 /** What `createDeviceName` returns. Such a name is safe in a path, an argument and a device-mapper table, and is never the catalog's own. */
@@ -88,17 +91,18 @@ const RESCUE_HINT = "its volumes are untouched, and `qemu-img convert` can copy 
 /** Every node that sees a shared pool's LUN can write its catalog, with a valid checksum. Throws `damaged`. */
 function parseCatalog(json: string): Catalog {
   const what = "the pool's catalog";
-  const { volumes, scratch, users, marks, fences, ...owner } = parseJsonAs(storedSchema, json, what, RESCUE_HINT);
+  const { volumes, scratch, users, marks, fences, records, ...owner } = parseJsonAs(storedSchema, json, what, RESCUE_HINT);
   const devices = [...volumes.map(([, { device }]) => device), ...scratch.map(([device]) => device), ...users.map(({ device }) => device)];
   if (!devices.every((device) => DEVICE_NAME.test(device))) throw damaged(`${what} (invalid device name)`, RESCUE_HINT);
   // The pool's own volumes never leave it under their names.
   if (!volumes.every(([name, { sizeBytes }]) => (name.startsWith(".roost-") || isFileName(name)) && sizeBytes >= 0))
     throw damaged(`${what} (invalid volume name or size)`, RESCUE_HINT);
-  return { ...owner, users, volumes: new Map(volumes), scratch: new Map(scratch), marks: new Map(marks), fences: new Map(fences) };
+  const maps = { volumes: new Map(volumes), scratch: new Map(scratch), marks: new Map(marks), fences: new Map(fences) };
+  return { ...owner, users, ...maps, records: new Map(records) };
 }
 
 export function createCatalog(poolId: string): Catalog {
-  return { poolId, volumes: new Map(), scratch: new Map(), users: [], marks: new Map(), fences: new Map() };
+  return { poolId, volumes: new Map(), scratch: new Map(), users: [], marks: new Map(), fences: new Map(), records: new Map() };
 }
 
 /** Names a hidden volume that is deleted with this one. */

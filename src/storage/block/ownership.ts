@@ -65,7 +65,7 @@ export class Ownership {
     const scratch = new Map([...found.scratch.keys()].map((device) => [device, options.nodeId]));
     // The marks in a copy are about the VMs that run on the original.
     const { marks, fences } = isCopiedLun(this.#pool, found) ? createCatalog("") : found;
-    return { ...owner, volumes: found.volumes, users: [], scratch, marks, fences };
+    return { ...owner, volumes: found.volumes, records: found.records, users: [], scratch, marks, fences };
   }
 
   /** @throws RoostError `unavailable` unless the catalog is this pool's */

@@ -7,6 +7,8 @@ import { MIB } from "../../base/units.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
 import { chooseFormat, type Pool } from "../../model/pool/pool.ts";
 import { copyVolume, measureVolume, runQemuImg } from "../copy/copy-volume.ts";
+import type { PoolRecords } from "../records.ts";
+import { createCatalogRecords } from "./records.ts";
 import { createRecordedMarks, type GenerationMarks } from "../generation-marks.ts";
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { parseImageHeader, requireUsableImage } from "../images/header.ts";
@@ -67,6 +69,7 @@ class BlockPool implements StoragePool {
   readonly pool: Pool;
   readonly devices: Devices;
   readonly marks: GenerationMarks;
+  readonly records: PoolRecords;
   readonly needsPolling: boolean;
   readonly fence?: NonNullable<StoragePool["fence"]>;
   readonly extendImage?: NonNullable<StoragePool["extendImage"]>;
@@ -92,6 +95,7 @@ class BlockPool implements StoragePool {
           return changed;
         }),
     });
+    this.records = createCatalogRecords(devices);
     const { thin } = this.#store;
     if (thin !== undefined) Object.assign(this, createSnapshots(devices, thin), { increments: createIncrements(pool, devices, thin) });
     if (thin === undefined) this.extendImage = (name) => this.#growths.run(() => this.#extendImage(name));

@@ -143,6 +143,37 @@ def swap_object(io, name, text, version):
     return True
 
 @pool_operation
+def list_keys(io, name):
+    keys = []
+    with contextlib.suppress(rados.ObjectNotFound):
+        while True:
+            with rados.ReadOpCtx() as op:
+                found, _ = io.get_omap_keys(op, keys[-1] if keys else "", 1000)
+                io.operate_read_op(op, name)
+                page = [key for key, _ in found]
+            if not page:
+                break
+            keys += page
+    return keys
+
+@pool_operation
+def read_keys(io, name, keys):
+    with contextlib.suppress(rados.ObjectNotFound), rados.ReadOpCtx() as op:
+        found, _ = io.get_omap_vals_by_keys(op, tuple(keys))
+        io.operate_read_op(op, name)
+        return [[key, (value or b"").decode(errors="replace")] for key, value in found]
+    return []
+
+@pool_operation
+def write_keys(io, name, texts):
+    kept = {key: text.encode() for key, text in texts if text is not None}
+    with rados.WriteOpCtx() as op:
+        op.new(rados.LIBRADOS_CREATE_IDEMPOTENT)
+        io.set_omap(op, tuple(kept), tuple(kept.values()))
+        io.remove_omap_keys(op, tuple(key for key, text in texts if text is None))
+        io.operate_write_op(op, name, flags=FULL_FORCE)
+
+@pool_operation
 def list_images(io):
     return images.list(io)
 

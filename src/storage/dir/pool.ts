@@ -7,7 +7,6 @@ import { dirname, isAbsolute, join } from "node:path";
 import {
   listRegularFiles,
   lstat,
-  lstatExact,
   mkdir,
   resolveLinks,
   syncDirectory,
@@ -38,6 +37,8 @@ import type { GenerationMarks } from "../generation-marks.ts";
 import { requireUsableImage } from "../images/header.ts";
 import { requireUnlocked, type LockScope } from "./image-locks.ts";
 import { checkMarker, type PoolWithPath, takeOver, writeMarker } from "./pool-marker.ts";
+import { createFileRecords } from "./records.ts";
+import type { PoolRecords } from "../records.ts";
 import { writeTags } from "./tags.ts";
 import type { OwnerContext, OwnerProblem } from "../ownership.ts";
 import { createFileMarks, isMarkName } from "./mark-files.ts";
@@ -62,7 +63,7 @@ import {
   type VolumeLocation,
 } from "../pool.ts";
 import { DirUploads } from "./uploads.ts";
-import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
+import { fileStamp, type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
 import { createIncrements } from "./increments.ts";
 import { PoolReserve, type ReservedDir } from "./reserve.ts";
 
@@ -82,6 +83,7 @@ export function openDirPool(pool: Pool, options: ResolvedOpenOptions): Promise<S
 export class DirPool implements StoragePool {
   readonly pool: PoolWithPath;
   readonly marks: GenerationMarks;
+  readonly records: PoolRecords;
   readonly downloads: DirDownloads;
   readonly uploads: DirUploads;
   readonly files: DirFiles;
@@ -126,6 +128,7 @@ export class DirPool implements StoragePool {
       ),
     });
     this.marks = createFileMarks(dir, options.nodeId, pool.name);
+    this.records = createFileRecords(dir);
     this.downloads = new DirDownloads(dir);
     this.uploads = new DirUploads(dir);
     this.files = new DirFiles(dir, this.#guard, pool, () => this.#rawPaths());
@@ -590,10 +593,4 @@ function tooSmallError(sizeBytes: number, source: string, sourceBytes: number): 
     `${formatBytesExact(sizeBytes)} is smaller than the source ${source} (${formatBytesExact(sourceBytes)})`,
     "specify a size at least as large as the source, or omit the size",
   );
-}
-
-/** Identifies the file and its last modification. */
-export async function fileStamp(path: string): Promise<string> {
-  const { ino, mtimeNs, size } = await lstatExact(path);
-  return `${ino} ${mtimeNs} ${size}`;
 }

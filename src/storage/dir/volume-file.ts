@@ -3,7 +3,7 @@
  * to be raw, by its name or from the cluster's records, is never probed.
  */
 import { join } from "node:path";
-import { open, resolveLinks } from "../../base/files/no-follow.ts";
+import { lstatExact, open, resolveLinks } from "../../base/files/no-follow.ts";
 import { notFound, nullIfMissing } from "../../base/errors.ts";
 import { errorCode } from "./errors.ts";
 import { foreignFormatError, type ImageHeader, rawHeader, readImageHeader } from "../images/header.ts";
@@ -48,4 +48,10 @@ export function toVolumeInfo(name: string, found: VolumeFile): VolumeInfo {
     allocatedBytes,
     ...(header.hasBitmaps === true && { hasBitmaps: true }),
   };
+}
+
+/** Identifies the file and its last modification. */
+export async function fileStamp(path: string): Promise<string> {
+  const { ino, mtimeNs, size } = await lstatExact(path);
+  return `${ino} ${mtimeNs} ${size}`;
 }

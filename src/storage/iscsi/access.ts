@@ -1,5 +1,8 @@
 /** What a node may do in a pool that a storage node serves. A compromised node must not reach the disks of VMs that run elsewhere. Pure. */
 import { findClaim } from "../../model/ha/claim.ts";
+import type { Pool } from "../../model/pool/pool.ts";
+import { findRecorderId } from "../../model/recovery/places.ts";
+import { parseRecordName } from "../../model/recovery/records.ts";
 import type { View } from "../../model/view.ts";
 import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { findLastVmId, type Volume } from "../../model/volume/volume.ts";
@@ -60,6 +63,14 @@ export function mayMark(view: View, nodeId: string, owner: string, generation: n
   if (vm === undefined) return work.size > 0;
   const hadVolume = [...work].flatMap((id) => view.volumes.get(id) ?? []).some((row) => findLastVmId(row) === vm.id);
   return generation <= vm.generation && (work.has(vm.id) || hadVolume);
+}
+
+/** True if the node maintains the pool's records, or is working on what this one describes. */
+export function mayRecord(view: View, nodeId: string, pool: Pool, name: string): boolean {
+  if (findRecorderId(view, pool) === nodeId) return true;
+  const { id = "" } = parseRecordName(name) ?? {};
+  const work = listWork(view, nodeId);
+  return work.has(id) || work.has(view.volumes.get(id)?.vmId ?? "");
 }
 
 /** The IDs of the VMs that the node has a claim for, and of the objects that its jobs use. */

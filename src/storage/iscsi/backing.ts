@@ -1,8 +1,9 @@
-/** An iSCSI pool's part of its backing pool. A prefix keeps its volumes and marks apart from that pool's own. */
+/** An iSCSI pool's part of its backing pool. A prefix keeps its volumes, marks and records apart from that pool's own. */
 import { type ErrorInfo, RoostError } from "../../base/errors.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { formatLunPrefix, LUN_SUFFIX } from "../../model/volume/names.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "../generation-marks.ts";
+import type { PoolRecords } from "../records.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import type { AttachRequest, CallOptions, StoragePool, VolumeHolder, VolumeInfo, VolumeLocation } from "../pool.ts";
 
@@ -76,6 +77,16 @@ export class Backing {
       remove: (owner, generation) => run(owner, (marks, stored) => marks.remove(stored, generation)),
     };
   }
+
+  readonly records: PoolRecords = {
+    list: async () =>
+      (await this.open().records!.list()).filter((name) => name.startsWith(this.#prefix)).map((name) => name.slice(this.#prefix.length)),
+    read: async (names) => {
+      const texts = await this.open().records!.read(names.map((name) => this.#prefix + name));
+      return new Map([...texts].map(([name, text]) => [name.slice(this.#prefix.length), text]));
+    },
+    write: (texts) => this.open().records!.write(new Map([...texts].map(([name, text]) => [this.#prefix + name, text]))),
+  };
 
   #toName(file: string): string {
     return file.slice(this.#prefix.length, -LUN_SUFFIX.length);

@@ -5,6 +5,7 @@
 import { asRoostError } from "../../base/errors.ts";
 import { joinHostPort } from "../../base/host-port.ts";
 import type { Pool } from "../../model/pool/pool.ts";
+import type { PoolRecords } from "../records.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import type { OpenOptions, StoragePool } from "../pool.ts";
 import { refuseFile, removeChapSecret, requireRaw, toLunLocation } from "./addresses.ts";
@@ -17,6 +18,7 @@ export class CephLunPool implements StoragePool {
   /** Its storage is a pool of this cluster, which checks its own owner. */
   readonly ownerProblem = null;
   readonly marks: GenerationMarks;
+  readonly records: PoolRecords;
   readonly #host: IscsiHost;
   readonly #gateway: Gateway;
   readonly #backing: Backing;
@@ -29,6 +31,7 @@ export class CephLunPool implements StoragePool {
     this.#backing = host.openBacking(pool);
     this.#options = options;
     this.marks = this.#backing.createMarks(({ marks }) => marks);
+    this.records = this.#backing.records;
   }
 
   status: StoragePool["status"] = async () => {

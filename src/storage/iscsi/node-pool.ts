@@ -6,6 +6,7 @@ import { formatBytesExact } from "../../base/units.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool } from "../../model/pool/pool.ts";
 import { copyVolume, measureVolume } from "../copy/copy-volume.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
+import type { PoolRecords } from "../records.ts";
 import { checkVolumeName } from "../names.ts";
 import {
   type CallOptions,
@@ -41,6 +42,12 @@ export class NodeLunPool implements StoragePool {
     record: async (owner, generation, { volumes, making }) =>
       void (await this.#call("recordMark", { owner, generation, volumes: [...volumes], making })),
     remove: async (owner, generation) => void (await this.#call("removeMarks", { owner, generation })),
+  };
+
+  readonly records: PoolRecords = {
+    list: () => this.#call("listRecords", {}),
+    read: async (names) => new Map(await this.#call("readRecords", { names: [...names] })),
+    write: async (texts) => void (await this.#call("writeRecords", { texts: [...texts] })),
   };
 
   constructor(pool: Pool, host: IscsiHost, options: ResolvedOpenOptions) {

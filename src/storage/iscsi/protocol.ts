@@ -1,7 +1,7 @@
 /** The requests that nodes send to a storage node, and who may send them. They name volumes, never paths. */
 import { invalid } from "../../base/errors.ts";
-import { flag, type Infer, list, nullable, object, oneOf, record, text, validateSchema, wholeNumber } from "../../base/schema.ts";
-import { findClaimedVm, formatStagingPrefix, getNodeAccess, getVmAccess, mayMark } from "./access.ts";
+import { flag, type Infer, list, nullable, object, oneOf, record, text, tuple, validateSchema, wholeNumber } from "../../base/schema.ts";
+import { findClaimedVm, formatStagingPrefix, getNodeAccess, getVmAccess, mayMark, mayRecord } from "./access.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 
@@ -34,6 +34,9 @@ export const OPERATIONS = {
   readMark: [object(holder), nullable(mark)],
   recordMark: [object({ ...holder, ...volumeRecord }), none],
   removeMarks: [object(holder), none],
+  listRecords: [object({}), list(text)],
+  readRecords: [object({ names: list(text) }), list(tuple(text, text))],
+  writeRecords: [object({ texts: list(tuple(text, nullable(text))) }), none],
 } as const;
 
 export type Operation = keyof typeof OPERATIONS;
@@ -75,6 +78,8 @@ export function isAuthorized(view: View, nodeId: string, pool: Pool, { operation
     case "stat":
     case "checkMark":
     case "readMark":
+    case "listRecords":
+    case "readRecords":
     case "detach":
     case "stage":
       return true;
@@ -98,5 +103,7 @@ export function isAuthorized(view: View, nodeId: string, pool: Pool, { operation
     case "recordMark":
     case "removeMarks":
       return mayMark(view, nodeId, params.owner, params.generation);
+    case "writeRecords":
+      return params.texts.every(([name]) => mayRecord(view, nodeId, pool, name));
   }
 }

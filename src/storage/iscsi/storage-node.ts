@@ -7,7 +7,7 @@ import { runProgram } from "../../base/process/run.ts";
 import { formatStagingPrefix } from "./access.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { publish } from "../dir/atomic-files.ts";
-import { fileStamp } from "../dir/pool.ts";
+import { fileStamp } from "../dir/volume-file.ts";
 import { checkVolumeName } from "../names.ts";
 import { unsupportedError, type VolumeInfo } from "../pool.ts";
 import type { Backing } from "./backing.ts";
@@ -102,6 +102,10 @@ export const HANDLERS: Handlers = {
   readMark: async ({ owner, generation }, context) => (await openMarks(context).read(owner, generation)) as Result<"readMark">,
   recordMark: ({ owner, generation, ...record }, context) => openMarks(context).record(owner, generation, record),
   removeMarks: ({ owner, generation }, context) => openMarks(context).remove(owner, generation),
+
+  listRecords: (_params, { backing }) => backing.records.list(),
+  readRecords: async ({ names }, { backing }) => [...(await backing.records.read(names))],
+  writeRecords: ({ texts }, { backing }) => backing.records.write(new Map(texts)),
 };
 
 /** In older kernels, ext4 ignores O_SYNC when it punches a hole, so a power loss would bring back data that a running guest has zeroed. */

@@ -9,6 +9,7 @@ import { getDataPool } from "../../model/pool/storage-policy.ts";
 import type { VolumeTags } from "../../model/volume/tags.ts";
 import { compareVolumes, copyVolume, measureVolume } from "../copy/copy-volume.ts";
 import { createRecordedMarks, markRecordSchema, type GenerationMarks } from "../generation-marks.ts";
+import type { PoolRecords } from "../records.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import {
   type AttachRequest,
@@ -75,6 +76,7 @@ interface Layout {
 class RbdPool implements StoragePool {
   readonly pool: Pool;
   readonly marks: GenerationMarks;
+  readonly records: PoolRecords;
   /** The name of every image and record has the pool's ID, so pools can share a Ceph pool. */
   readonly ownerProblem = null;
   readonly #ceph: RbdConnection;
@@ -88,6 +90,12 @@ class RbdPool implements StoragePool {
     this.#clients = new RbdClients(ceph);
     this.#images = new RbdImages(ceph, this.#clients);
     this.#status = new RbdStatus(ceph, () => this.#clients.register());
+    const object = { name: `${ceph.prefix}records` };
+    this.records = {
+      list: () => ceph.call<string[]>("list_keys", object),
+      read: async (keys) => new Map(await ceph.call<[string, string][]>("read_keys", { ...object, keys })),
+      write: (texts) => ceph.call("write_keys", { ...object, texts: [...texts] }),
+    };
     this.marks = createRecordedMarks(ceph.pool.name, ceph.options.nodeId, {
       read: (owner) => ceph.read(`marks.${owner}`, markRecordSchema),
       update: async (owner, change) => {

@@ -46,6 +46,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "template": ["Templates", "/templates"],
   "snapshot": ["Snapshots", "/snapshots", "copy"],
   "trash": ["Trash", "/trash", "empty"],
+  "recovery": ["Recovery", "/recovery", "finish"],
   "retention": ["Trash", "/trash", "release"],
   "backup": ["Backups", "/backups", "verify test detach copy get undelete"],
   "backup store": ["Backup stores", "/backup-stores", "scan gc show-key confirm-key"],

@@ -104,3 +104,22 @@ export function testWatchdog(): Form {
 export function cancelSelfTest(): Form {
   return confirmForm("Cancel self-test", "Its canaries are deleted.", post("/self-test/cancel"), ["cluster", "test", "--cancel"]);
 }
+
+/** @param revision at which the page has read the differences */
+export function finishRecovery(revision: number): Form {
+  const toFlags = (values: Record<"withoutFirewalls" | "discard", string>): { withoutFirewalls: boolean; discard: boolean } => ({
+    withoutFirewalls: values.withoutFirewalls === "true",
+    discard: values.discard === "true",
+  });
+  return form({
+    title: "Finish review",
+    about: "Takes the newer records over. Users' credentials then work again, and schedules, services and replicas resume.",
+    isFinal: true,
+    fields: {
+      withoutFirewalls: { label: "Let VMs start without the firewalls that they had", isCheckbox: true, isWide: true },
+      discard: { label: "Give up the records that are blocked", isCheckbox: true, isWide: true },
+    },
+    call: (values) => post("/recovery/finish", { revision, ...toFlags(values) }),
+    command: (values) => formatCommand(["recovery", "finish"], toFlags(values)),
+  });
+}

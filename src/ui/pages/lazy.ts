@@ -17,6 +17,7 @@ export { NodePage } from "./node/detail.tsx";
 export { Policies } from "./policies.tsx";
 export { Pools } from "./pools.tsx";
 export { ProofPage } from "./ha/proof.tsx";
+export { Recovery } from "./recovery.tsx";
 export { Protection } from "./protection/protection.tsx";
 export { Rebalancing } from "./node/rebalancing.tsx";
 export { RebootPage } from "./node/reboot.tsx";

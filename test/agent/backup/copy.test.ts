@@ -318,12 +318,3 @@ t.test("the failure of its copy does not cost the only backup that has since pas
   await pass(0);
   t.same(days("nas"), [3, 2]);
 });
-
-t.test("a backup task that a restored state shows as unfinished writes nothing under an ID that may have been used", async (t) => {
-  const { state, ask, pass, list } = await setUp(t);
-  const [vmId = ""] = state.vms.keys();
-  const { taskIds: [taskId = ""] = [] } = await ask({ type: "backup.create", vmId, storeId: "nas", backupId: "b1", description: "" });
-  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, firstTaskSinceRecovery: state.cluster!.nextTaskNumber } });
-  await pass(0);
-  t.same([state.tasks.get(taskId)?.state, list("nas")], ["failed", []]);
-});

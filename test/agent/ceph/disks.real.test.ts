@@ -47,7 +47,7 @@ await t.test("what keeps a device from being formatted", { skip: loopMissing }, 
   const path = createLoopDevice(t);
   const disk: CephDisk = { id: randomUUID(), nodeId: "n1", device: path, sizeBytes: 2 ** 31, osdId: 0, phase: "adding", revision: 1 };
   const other = { ...disk, id: randomUUID() };
-  const view = { cephDisks: new Map([disk, other].map((row) => [row.id, row])) };
+  const view = { ceph: new Map(), cephDisks: new Map([disk, other].map((row) => [row.id, row])) };
   const inspect = async () => (await listBlockDevices(path))[0]!;
   const check = async (changes: Partial<CephDisk> = {}) => checkFormat(view, { ...disk, ...changes }, await inspect());
 

@@ -294,7 +294,7 @@ t.test("a pool waits for the release of an earlier one on its storage, which is 
 });
 
 t.test("a release that fails is repeated", async (t) => {
-  const { pools, row, releases, time, endRelease, leaveOut } = await openOldPool(t);
+  const { pools, releases, time, endRelease, leaveOut } = await openOldPool(t);
   leaveOut();
   await pools.refresh();
   await endRelease("failed");
@@ -304,20 +304,6 @@ t.test("a release that fails is repeated", async (t) => {
   t.equal(releases.length, 2);
   await endRelease("done");
   t.equal(await pools.retryDelayMs(), null);
-  t.notOk(pools.mayHaveData(row.id), "an operator can only leave out a node that has no data");
-});
-
-t.test("a node that a restored state leaves out lets go of the pool, but can still search it", async (t) => {
-  const { store, pools, row, releases, endRelease, leaveOut } = await openOldPool(t);
-  await writeFile(join(row.path, "newer.raw"), Buffer.alloc(512));
-  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, generation: 2 } });
-  leaveOut();
-  const list = () => pools.borrow(row, (storage) => storage.list());
-  await t.rejects(list(), /busy/);
-  await endRelease("done");
-  t.ok(pools.mayHaveData(row.id));
-  t.match(await list(), [{ name: "newer.raw" }]);
-  t.equal(releases.length, 2);
 });
 
 t.test("each volume is tagged with its VM and role, also after a rename", async (t) => {

@@ -8,7 +8,6 @@ import { join } from "node:path";
 import t, { type Test } from "tap";
 import type { JobContext } from "../../../src/agent/jobs/handler.ts";
 import { runHandler } from "../../../src/agent/jobs/handlers.ts";
-import type { Cluster } from "../../../src/model/cluster/cluster.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import type { JobResult } from "../../../src/model/task/worker-jobs.ts";
 import { unavailable } from "../../../src/base/errors.ts";
@@ -31,10 +30,8 @@ async function setUp(t: Test) {
       over = {},
       read,
       name = "copy-image",
-      isRestored = false,
     }: {
       name?: string;
-      isRestored?: boolean;
       kill?: AbortController;
       over?: { [Field in keyof Volume]?: Volume[Field] | undefined };
       read?: ReadFile;
@@ -45,7 +42,6 @@ async function setUp(t: Test) {
     const row = { ...volume, ...over } as Volume;
     const view = new State();
     view.write({ table: "volumes", key: row.id, row });
-    if (isRestored) view.write({ table: "cluster", key: "self", row: { recoveredAtMs: 2 } as Cluster });
     const result = await runHandler({
       ...({ task: { object: { id: row.id }, createdAtMs: 1 }, job: { name, state } } as JobContext),
       signal: (kill ?? new AbortController()).signal,
@@ -101,18 +97,6 @@ t.test("the next agent resumes a killed agent's partial download, and a cancel d
   t.match(site.asked[1], /^bytes=/);
   await work("undo-sent");
   t.same(await files(), []);
-});
-
-t.test("the rollback of an import from before a state restore keeps the file, which may be the only copy by now", async (t) => {
-  const { work, files } = await setUp(t);
-  await work("sent");
-  await work("undo-sent", { isRestored: true });
-  t.same(await files(), ["debian.raw"]);
-
-  const second = { file: "second.raw" };
-  await work("sent", { over: second });
-  await work("undo-sent", { over: { ...second, copy: true }, isRestored: true });
-  t.same(await files(), ["debian.raw"], "a copy from another node would be in the way of the next attempt");
 });
 
 t.test("an upload appears in the pool only when it is complete, and is then deleted", async (t) => {

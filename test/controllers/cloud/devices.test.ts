@@ -68,7 +68,7 @@ for (const toError of [exhausted, denied])
     cloud.deviceReport = { resources: ["elastic IP 192.0.2.9 (unused)"], failures, isSettled: true };
     await pass(13);
     t.has(findTask("deploy"), { state: "failed", error: { message: "too many rules" } });
-    t.equal(cloud.instances[0]?.state, "terminated");
+    t.match(cloud.instances[0]?.state, /^stop/);
     t.match(await roost("cloud show aws"), /Resources:? +elastic IP 192\.0\.2\.9 \(unused\)/);
     t.match((await run("doctor")).out, /too many rules; its security groups/);
   });

@@ -1,8 +1,6 @@
 /** What the cluster does with the VMs of a vSphere cloud. test/cloud/vsphere has the driver. */
 // @slow
 import t from "tap";
-import { openVsphereVm } from "../../../src/agent/import/vsphere.ts";
-import type { JobContext } from "../../../src/agent/jobs/handler.ts";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 import { listDueVms } from "../../../src/model/schedule/schedule.ts";
 
@@ -268,18 +266,6 @@ await t.test("a VM that was adopted through vCenter is neither a stray nor adopt
     [],
   );
   t.match((await run("cloud adopt esx1 erp --name twice")).err, "it is already VM erp");
-});
-
-await t.test("a move that was unfinished in a restored state does not touch the original", async (t) => {
-  const { addHypervisor, recover, roost, store, vm } = await cloudCluster(t);
-  const { id: instanceId } = (await addHypervisor("vc")).addForeignVm("erp", "running");
-  await roost("cloud adopt vc erp");
-  await roost(`vm move-home erp ${HOME}`);
-  await recover();
-  const task = [...store.state.tasks.values()].find(({ action }) => action === "import");
-  const context = { view: () => store.view(), task } as JobContext;
-  const original = { kind: "vsphere", cloudId: vm("erp").instance!.cloudId, instanceId, shutsDown: true, movesHome: true } as const;
-  await t.rejects(openVsphereVm(context, original, []), /may have ended after the restored state/);
 });
 
 await t.test("a rollback does not continue after a wait in which the guest may have run", async (t) => {

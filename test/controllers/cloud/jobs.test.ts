@@ -83,18 +83,18 @@ await t.test("jobs take the cloud's slots, and show throttling", async (t) => {
   t.same([vm("a").state, vm("b").state, aws.instances.length], ["running", "running", 2]);
 });
 
-await t.test("a start that is cancelled after a lost response leaves no instance", async (t) => {
+await t.test("a start that is cancelled after a lost response stops its instance", async (t) => {
   const { addCloud, changeLeader, createVm, pass, roost, vm } = await cloudCluster(t);
   const aws = await addCloud("aws");
-  aws.listDelayMs = 600_000;
+  aws.listDelayMs = 20_000;
   aws.fail("launch", "lost");
   await createVm("web");
   await pass(0.75);
   t.match([aws.alive.length, vm("web").instance], [1, { id: undefined }]);
   changeLeader();
   await roost("vm stop web --force --yes");
-  await pass(10);
-  t.match([aws.alive.length, aws.instances.length, vm("web")], [0, 1, { state: "stopped", instance: undefined }]);
+  await pass(45);
+  t.match([aws.instances[0]?.state, aws.instances.length, vm("web")], ["stopped", 1, { state: "stopped", instance: undefined }]);
 });
 
 await t.test("an instance that may have served during an outage of its cloud is kept", async (t) => {
@@ -111,14 +111,15 @@ await t.test("an instance that may have served during an outage of its cloud is 
   );
 });
 
-await t.test("an instance that the cloud never starts is terminated, so that its VM can go elsewhere", async (t) => {
-  const { addCloud, createVm, pass } = await cloudCluster(t);
+await t.test("an instance that the cloud never starts is listed as a stray, so that its VM can go elsewhere", async (t) => {
+  const { addCloud, createVm, pass, store } = await cloudCluster(t);
   const aws = await addCloud("aws");
   const setState = aws.setState.bind(aws);
   aws.setState = (instance, state) => (state === "pending" ? undefined : setState(instance, state));
   await createVm("web");
-  await pass(700);
-  t.equal(aws.instances[0]?.state, "terminated");
+  await pass(750);
+  t.equal(aws.instances[0]?.state, "pending");
+  t.ok([...store.state.clouds.values()][0]?.strays?.includes(aws.instances[0]!.id));
 });
 
 for (const seconds of [30, 200])
@@ -226,16 +227,13 @@ await t.test("an instance that was launched before a recovery is kept", async (t
 });
 
 await t.test("a VM gets back the instance that a restored state does not know", async (t) => {
-  const { addCloud, createVm, pass, roost, store, vm } = await cloudCluster(t);
+  const { addCloud, createVm, finishReview, pass, recover, roost, vm } = await cloudCluster(t);
   const aws = await addCloud("aws");
   await createVm("other");
   await createVm("web", "--target aws --stopped");
   await pass(6);
   const { id } = aws.launch({ ...aws.instances[0]!.spec, vmId: vm("web").id });
-  await store.propose(
-    { type: "cluster.recover", generation: 2, keepNodeId: store.origin, node: null, off: [], why: "restore" },
-    { actor: "test" },
-  );
+  await recover().then(finishReview);
   await roost("vm start web");
   await pass(20);
   t.match([aws.instances.length, vm("web")], [2, { state: "running", instance: { id, generation: aws.instances[1]!.generation } }]);

@@ -34,7 +34,7 @@ for (const [state, command] of [
 
 for (const isRestored of [true, false])
   await t.test(`a start with an unknown outcome is not undone by cutting the power (restored: ${isRestored})`, async (t) => {
-    const { addCloud, changeLeader, createVm, pass, recover, roost, vm } = await cloudCluster(t);
+    const { addCloud, changeLeader, createVm, finishReview, pass, recover, roost, vm } = await cloudCluster(t);
     const aws = await addCloud("aws");
     await createVm("web");
     await pass(6);
@@ -48,7 +48,9 @@ for (const isRestored of [true, false])
     await pass(3);
     const requests = new Set<string>();
     aws.fault = (method) => (requests.add(method), null);
-    await pass(90);
+    await pass(45);
+    finishReview();
+    await pass(45);
     t.same([requests.has("stop"), vm("web").state], [false, "running"]);
   });
 
@@ -74,7 +76,7 @@ await t.test("the stop of a service is not repeated", async (t) => {
   t.match(await roost("service list"), /shop +running/);
 });
 
-await t.test("a snapshot whose task fails after a restore stays in the cloud, because that task may have succeeded", async (t) => {
+await t.test("a snapshot whose task a restore has ended stays in the cloud, because that task may have succeeded", async (t) => {
   const { addHypervisor, changeLeader, pass, recover, roost, store } = await cloudCluster(t);
   const vc = await addHypervisor("vc");
   vc.addForeignVm("erp", "running");
@@ -87,7 +89,7 @@ await t.test("a snapshot whose task fails after a restore stays in the cloud, be
   await pass(20);
   t.same(
     [...store.state.tasks.values()].flatMap(({ action, state }) => (action.includes("snapshot") ? `${action} ${state}` : [])),
-    ["snapshot-instance failed"],
+    ["snapshot-instance cancelled", "delete-snapshot cancelled"],
   );
 });
 

@@ -3,7 +3,6 @@
 import tap from "tap";
 import { listBackends as listBalanced } from "../../../src/model/edge/load-balancer.ts";
 import { listHeldLosses } from "../../../src/model/retention/losses.ts";
-import { listTrash } from "../../../src/model/retention/trash.ts";
 import { DATA_LOSS } from "../../../src/model/volume/data-loss.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { worded } from "../../support/messages.ts";
@@ -554,7 +553,11 @@ tap.test("a member that a restored state removes may be needed again, so its dat
   await store.propose({ type: "cluster.recover", ...recovery }, { actor: "test" });
   store.nowMs += 1_000;
   await pass(30);
-  t.same([store.state.trash.size, listTrash(store.state)], [2, []], "those in the trash do not expire");
+  t.match([store.state.trash.size, [...store.state.services.values()]], [0, [{ power: "off" }]], "the deletion is withdrawn");
+  store.state.write({ table: "review", key: "self", row: null });
+  await roost("service delete shop --yes");
+  await pass(30);
+  t.equal(store.state.trash.size, 2);
   t.match(vm("shop-db-1"), { desired: { deleted: false } }, "a cloud has no trash");
   t.match(listHeldLosses(store.state), [{ action: /shop-db-1/ }], "ending the hold needs consent");
   await roost("vm protect shop-db-1");

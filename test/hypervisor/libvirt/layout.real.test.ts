@@ -58,7 +58,7 @@ t.test("devices keep their PCI addresses", async (t) => {
     });
     await session.define(spec);
     await session.start(spec, { paused: false });
-    const loop = createControllers(t, systemClock).start({ name: "devices", reconcile: () => watcher.check() });
+    const loop = createControllers(t, systemClock).start({ name: "devices", duringReview: "runs", reconcile: () => watcher.check() });
     const stop = driver.watch((event) => {
       watcher.onEvent(event);
       loop.wake();

@@ -108,15 +108,13 @@ await t.test("an empty storage can be deleted, which ends its tasks", async (t) 
 });
 
 await t.test("after a state restore, only a search of the storage proves that it is empty", async (t) => {
-  const { state, ask, editNode } = await formedCluster();
+  const { state, store, ask, editNode } = await formedCluster();
   const { generation } = state.cluster!;
-  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, recoveredAtMs: Number.MAX_SAFE_INTEGER } });
-  const survey = (name: string, unknownCount: number): void =>
-    editNode(name, { survey: { generation, pools: [{ poolId: findCeph(state)!.poolId, unknownCount, newerFiles: [] }] } });
+  state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, isRecovered: true } });
   await t.rejects(ask({ type: "ceph.delete" }), /no node could search/);
-  survey("n1", 2);
+  await store.propose({ type: "node.survey", generation, unknownCount: 2 }, { actor: `node:${store.origin}` });
   await t.rejects(ask({ type: "ceph.delete" }), /give up 2 volumes/);
-  survey("n2", 0);
+  editNode("n2", { survey: { generation, unknownCount: 0 } });
   await t.resolves(ask({ type: "ceph.delete" }));
 });
 

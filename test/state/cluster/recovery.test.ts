@@ -14,6 +14,7 @@ import { newMessage } from "../../../src/raft/core/message.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, expiry, fencing } from "../log.ts";
 import type { DispatchedJob } from "../../../src/agent/vm/plan.ts";
+import { finish } from "../recovery/support.ts";
 
 const G = 2 ** 32;
 
@@ -74,40 +75,9 @@ t.test("while nodes are excluded, their VMs keep their claims, nothing is placed
   t.match(log.refused(placing), { reason: /running on n3/ }, "a confirmation accounts for nothing");
   log.hello("n3");
   t.same(listExcludedNodes(log.state), []);
-  log.ok(placing);
+  finish(log).ok(placing);
   t.equal(log.vm("waits").claim?.generation, 2 * G + 1, "above all that a generation of before can have given");
   t.ok(log.expire("n3"), "time proves again");
-  t.end();
-});
-
-t.test("a placed VM is not started either, because the old cluster may have reassigned it", (t) => {
-  for (const sent of [false, true]) {
-    const log = CommandLog.withNodes(2);
-    log.create("placed");
-    log.place("placed", "n1");
-    log.done("placed", "configure");
-    if (sent) log.send("placed");
-    const { position } = rebuild(
-      log.state,
-      { generation: 2, keepNodeId: "n1", node: null, off: [], why: "a test" },
-      { lastTerm: 7, nowMs: log.nowMs, actor: "user:root" },
-    );
-    log.term = position.term;
-    const begin = { type: "task.begin" as const, taskId: log.head("placed").id, path: "2", attempt: 1, nodeId: "n1", run: "r" };
-    if (sent) t.match(log.refused(begin, { origin: "n1" }), { reason: "VMs cannot start until the cluster knows what is running on n2" });
-    else {
-      t.throws(() => log.send("placed"), /nothing of placed can be sent/);
-      const { generation } = log.vm("placed");
-      const send = { taskId: begin.taskId, path: "2", attempt: 1, undo: false, nodeId: "n1", generation, slot: null };
-      const dispatched = log.ok({ type: "task.dispatch", sends: [send] }, { term: log.term });
-      t.match(dispatched.unsent, [{ detail: /VMs cannot start/ }]);
-    }
-    log.hello("n2");
-    if (!sent) log.send("placed");
-    log.ok(begin, { origin: "n1" });
-    log.answer("placed");
-    t.equal(log.vm("placed").state, "running");
-  }
   t.end();
 });
 
@@ -143,7 +113,7 @@ t.test("a start that the old cluster may have continued is not repeated: its cla
   log.term = rebuild(log.state, command, { lastTerm: 7, nowMs: log.nowMs, actor: "user:root" }).position.term;
   log.hello("n2");
   t.same(plans().starts, ["destroy", "undefine", "unregister", "report"]);
-  t.same(plans({ undo: true }).configures, ["answer"]);
+  t.same(plans().configures, ["destroy", "undefine", "unregister", "report"]);
   t.end();
 });
 
@@ -185,7 +155,7 @@ t.test("HA-protected VMs fail over from nodes that the operator declares off", (
   const log = recovered(["n2", "n3"]);
   t.same(listExcludedNodes(log.state), []);
   t.match(log.vm("there"), { state: "recovering", failover: { proof: { kind: "operator", user: "root" } } });
-  log.place("there", "n1");
+  finish(log).place("there", "n1");
   t.equal(log.vm("there").generation, 2 * G + 1);
   t.end();
 });

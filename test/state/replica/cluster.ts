@@ -7,6 +7,7 @@ import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, expiry, INFO, pool } from "../log.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
+import { createRecordedMarks, type GenerationMarks, type MarkRecord } from "../../../src/storage/generation-marks.ts";
 
 export const POOLS = ["local", "shared"].map((name) => ({
   ...INFO.pools[0]!,
@@ -108,4 +109,12 @@ export class Cluster {
   verdict() {
     return createHaEvaluator(this.log.state)(this.log.vm("v"));
   }
+}
+
+export function createMarks(): GenerationMarks {
+  const records = new Map<string, MarkRecord | null>();
+  return createRecordedMarks("local", "n3", {
+    read: async (owner) => records.get(owner) ?? null,
+    update: async (owner, change) => records.set(owner, change(records.get(owner) ?? null)).get(owner)!,
+  });
 }

@@ -20,7 +20,7 @@ import { expiry, fencing, tables } from "../log.ts";
 import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
-import { Cluster, disk, GIB, HA, NODE, POOLS } from "./cluster.ts";
+import { Cluster, disk, GIB, HA, NODE, POOLS, createMarks } from "./cluster.ts";
 
 const MINUTE_MS = 60_000;
 const failOver = (acceptLoss = false): Command => ({ type: "vm.fail-over", vmId: "v", acceptLoss });
@@ -292,22 +292,6 @@ t.test("a VM that goes to the trash no longer fails over", async (t) => {
   t.same([cluster.log.state.trash.size, cluster.replica.failover], [1, undefined]);
 });
 
-t.test("a restored state does not know that the VM has failed over since", async (t) => {
-  const cluster = new Cluster();
-  const { log } = cluster;
-  const copies = cluster.replica.disks.map(({ volumeId }) => volumeId);
-  const recovery = { generation: 2, keepNodeId: "n2", node: null, off: [], why: "restore" };
-  rebuild(log.state, recovery, { lastTerm: 1, nowMs: log.nowMs, actor: "user:root" });
-  t.same(cluster.listCopies(), ["n3 making", "n3 making", "n3 ready", "n3 ready"], "no sync writes to the files that it may have run from");
-  cluster.sync();
-  t.same(
-    copies.flatMap((id) => log.state.volumes.get(id) ?? []),
-    [],
-    "and nothing deletes them",
-  );
-  t.same(cluster.listCopies(), ["n3 ready", "n3 ready"]);
-});
-
 t.test("the replica may be the only copy while the VM's node is down", async (t) => {
   const cluster = new Cluster();
   const { log } = cluster;
@@ -536,7 +520,7 @@ t.test("a file of the replica that goes missing is noticed although no sync is d
   cluster.sync();
   const clock = new ManualClock();
   let file: object | null = {};
-  const pools = async () => new Map([["local", { stat: async () => file, increments: { merge: async () => {} } }]]);
+  const pools = async () => new Map([["local", { stat: async () => file, marks: createMarks(), increments: { merge: async () => {} } }]]);
   for (const nodeId of ["n2", "n3"]) {
     const propose = async (command: Command) => log.ok(command, { origin: nodeId });
     const store = { view: () => log.state, read: async () => log.state, subscribe: () => () => {}, propose };
@@ -591,7 +575,8 @@ t.test("if a file of the replica is missing, the others get the last sync before
   const [missing, remaining] = cluster.replica.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.file);
   const merged: string[] = [];
   const increments = { merge: async (file: string) => merged.push(file) };
-  const pools = async () => new Map([["local", { stat: async (file: string) => (file === missing ? null : {}), increments }]]);
+  const pools = async () =>
+    new Map([["local", { stat: async (file: string) => (file === missing ? null : {}), marks: createMarks(), increments }]]);
   const store = { view: () => log.state, read: async () => log.state, subscribe: () => () => {} };
   const receiver = new ReplicaReceiver({ nodeId: "n3", store, pools } as unknown as ReceiverDeps);
   const request = { vmId: "v", revision: cluster.replica.revision, disks: [] };

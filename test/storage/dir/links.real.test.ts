@@ -106,6 +106,11 @@ const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget" | "o
     await overlays!.create("new.qcow2", { sizeBytes: SIZE, label: "x", source: null }, { confirm: null });
     await overlays!.fill("new.qcow2", source.address, {});
   },
+  async records({ records }) {
+    await records!.write(new Map([["vm-a", "{}"]]));
+    await records!.read(await records!.list());
+    await records!.write(new Map([["vm-a", null]]));
+  },
   async increments({ increments }) {
     await increments!.stage("disk.qcow2", 1, { address: source.address, changedContext: null }, {});
     await increments!.merge("disk.qcow2", 1);

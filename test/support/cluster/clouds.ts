@@ -148,6 +148,7 @@ export async function cloudCluster(t: Test) {
         { type: "cluster.recover", generation: 2, keepNodeId: store.origin, node: null, off: [], why: "restore" },
         { actor: "test" },
       ),
+    finishReview: (): void => store.state.write({ table: "review", key: "self", row: null }),
     /** The old leader's requests are still in flight. */
     changeLeader: (): void => {
       store.leads = { ...store.leads, term: ++store.term };

@@ -16,7 +16,7 @@ export async function reconcileAll(controller: Controller<unknown>, term = 1): P
 export function createControllers(
   t: { teardown(end: () => Promise<void>): void },
   clock: Clock,
-  store?: Pick<Store, "subscribe" | "leadership">,
+  store?: Pick<Store, "subscribe" | "leadership" | "view">,
 ): Controllers {
   const controllers = new Controllers({ clock, log: silentLogger });
   t.teardown(async () => controllers.stop());

@@ -63,14 +63,13 @@ import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
 import { toViolation } from "./violations.ts";
 import { withNewSwap } from "./swap.ts";
-import { checkNewerFiles } from "./newer-files.ts";
 import { copyIntoFile, createBlankFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
 import { pick } from "../../../base/pick.ts";
 import { expectDisk, type ExpectedFile, expectRecreated, expectSource, getNodeId } from "../../../model/volume/expected-file.ts";
 import type { ReadableDisk } from "../../../storage/copy/disk-reader.ts";
 import { growVolume, openFile, openVolume, verifyVolume } from "../../../storage/open-volume.ts";
 import { type Measurement, type RecordMeasurements, toMeasurements } from "../../volume/measure.ts";
-import { diskLostError, DiskOutdatedError, toDiskError } from "./errors.ts";
+import { diskLostError, toDiskError } from "./errors.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -145,8 +144,6 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
   const { firmware: _firmware, tpm: _tpm, ...others } = definition;
   const requested =
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
-  const newer = only === undefined ? await checkNewerFiles(view, vm, pools.values()) : null;
-  if (newer !== null) throw new DiskOutdatedError({ kind: "precondition", code: "newer-generation", reason: newer.reason }, newer.hint);
   const files: ExpectedFiles = {
     disk: (disk) => expectDisk(view, vm, disk),
     source: (reference) => expectSource(view, reference, getNodeId(vm)),

@@ -21,6 +21,7 @@ export function createImageExtender({
 }: Effects): Controller<{ pool: StoragePool; name: string; pausedAtMs: number }> {
   return {
     name: "image-extender",
+    duringReview: "runs",
     isActive: () => [...pools().values()].some((pool) => pool.extendImage !== undefined),
     watches: ["vms"],
     retryMs: { first: 1_000, max: 10_000 },

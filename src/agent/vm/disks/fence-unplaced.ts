@@ -25,6 +25,7 @@ export function createDiskFencer({
 }: Effects): Controller<{ pool: StoragePool; vmId: string; generation: number }> {
   return {
     name: "disk-fencer",
+    duringReview: "runs",
     isActive: () => [...pools().values()].some((pool) => pool.fence !== undefined),
     watches: ["vms", "nodes"],
     // Most VMs are placed sooner than this.

@@ -22,6 +22,7 @@ export interface MarkSweeperDeps {
 export function createMarkSweeper({ store, listPools, ready, log }: MarkSweeperDeps): Controller {
   return {
     name: "mark-sweeper",
+    duringReview: "waits",
     startsAfter: ready,
     watches: ({ events }) => events.some(({ kind }) => kind === "vm.deleted" || kind === "volume.deleted"),
     // Deletions come in bursts, and each sweep lists every pool.
@@ -47,7 +48,7 @@ async function sweep({ marks }: StoragePool, store: MarkSweeperDeps["store"]): P
 }
 
 function isDeleted({ cluster, vms, trash, volumes }: View, owner: string): boolean {
-  const [, kind, id = ""] = /^(vm|volume)-([\da-f-]{36})$/.exec(owner) ?? [];
+  const [, kind, id = ""] = /^(vm|volume|sync)-([\da-f-]{36})$/.exec(owner) ?? [];
   // A recovered state may be older than the pools, and then the marks are all that protects what it does not know of.
   if (kind === undefined || cluster?.recoveredAtMs !== undefined) return false;
   return kind === "vm" ? !vms.has(id) && !trash.has(id) : !volumes.has(id);

@@ -41,6 +41,7 @@ interface WatchedVm {
 
 export class OverlayWatcher implements Controller<string> {
   readonly name = "overlay-watcher";
+  readonly duringReview = "runs";
   readonly resyncMs = POLL_MS;
   readonly #deps: Deps;
   readonly #vms = new Map<string, WatchedVm>();

@@ -56,6 +56,7 @@ interface WatchedDisk {
 
 export class DiskRescuer implements Controller<{ vmId: string; generation: number }> {
   readonly name = "disk-rescuer";
+  readonly duringReview = "runs";
   readonly resyncMs = POLL_MS;
   readonly #deps: Deps;
   /** By VM ID, and then by `POOL/FILE`. */

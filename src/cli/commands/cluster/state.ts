@@ -292,14 +292,13 @@ function formatRestore(answer: RestoreReport): string {
     );
   if (answer.nodes.length > 0)
     lines.push(
-      "The old nodes may not learn of this restore, even if they can reach this host, and would start their VMs again. Keep their agents from starting until they have rejoined: see `roost docs state-backups`.\n",
+      "The old nodes may not learn of this restore, even if they can reach this host, and would start their VMs with local disks again. Keep their agents from starting until they have rejoined: see `roost docs state-backups`.\n",
     );
   if (answer.hasClusterStorage) lines.push(STORAGE_HINT);
   // The restored cluster cannot wait for nodes that it has never heard of, so the operator has to check them.
   lines.push(
-    "VMs created after the backup are not in it and will be stopped if they are still running. Their disks remain, and `roost doctor --fix` registers them as volumes.\n",
-    "Users, roles, passwords and tokens are as they were at the backup. Delete or revoke again whatever you have since.\n",
-    "So are the nodes and the CA. If a node was stolen since, block ports 7710 to 7712 until you have followed `roost docs stolen-credentials` again.\n",
+    "Then see what has changed since the backup with `roost recovery show`, and take it over with `roost recovery finish`. Until then, only unchanged VMs start, and only root can log in.\n",
+    "The nodes and the CA are as they were at the backup. If a node was stolen since, block ports 7710 to 7712 until you have followed `roost docs stolen-credentials` again.\n",
     "So is the recovery key. If you have replaced it since, run `roost cluster recovery-key create` again.\n",
     "Nodes that joined after the backup are not in it and may still be running VMs. Power them off first.\n",
   );

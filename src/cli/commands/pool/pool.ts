@@ -26,7 +26,7 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
     .command("take-over <pool>")
     .summary("Take over a pool's storage with its current contents")
     .description(
-      "Take over a pool's storage with its current contents. An empty disk is formatted. Use this after replacing a disk, to reuse the storage of a removed node, a deleted pool or a lost cluster, or for a copy of a LUN. It is refused while somebody else is using the storage.",
+      "Take over a pool's storage with its current contents. An empty disk is formatted. Use this after replacing a disk, to reuse the storage of a removed node, a deleted pool or a lost cluster, for a copy of a LUN, or to take a shared pool back from a restored copy of this cluster. It is refused while somebody else is using the storage.",
     )
     .option("--node <node>", "Node that has the storage (not needed for a shared pool)")
     .sessionAction(async ({ call }, name: string, { node = "" }: { node?: string }) => {

@@ -5,7 +5,7 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 export interface RetentionService {
   /** Says whether automatic deletion is on hold, and what would be deleted if it resumed. */
   GetRetention: Rpc<GetRetentionRequest__Output, GetRetentionResponse__Output>;
-  /** Ends the hold. If anything would then expire, the request is refused until that loss is accepted. */
+  /** Ends the hold, and finishes the review of a recovery if one is open. If anything would then expire, the request is refused until that loss is accepted. */
   ReleaseDeletionHold: Rpc<ReleaseDeletionHoldRequest__Output, ReleaseDeletionHoldResponse__Output>;
 }
 

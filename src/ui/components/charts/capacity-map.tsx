@@ -194,6 +194,7 @@ function ReservedTile({ mib }: { mib: number }): JSX.Element | null {
 /** A pending VM, drawn to scale. */
 export function PendingRow({ vm, largest }: { vm: VmRow; largest: number }): JSX.Element {
   const isNarrow = vmMemoryMib(vm) < largest / 2;
+  const isHeld = vm.pendingReasons[0]?.code === "recovery";
   return (
     <li>
       <span class="wait">pending</span>
@@ -212,7 +213,7 @@ export function PendingRow({ vm, largest }: { vm: VmRow; largest: number }): JSX
         )}
       </div>
       <span class="n soft">
-        <span class="lo">{vmMemoryMib(vm) > largest ? "too large" : "does not fit"}</span>
+        <span class="lo">{isHeld ? "held back" : vmMemoryMib(vm) > largest ? "too large" : "does not fit"}</span>
       </span>
     </li>
   );
