@@ -73,10 +73,18 @@ export class DataModel {
   readonly #droppedWithConsent = new Set<string>();
   /** The volumes whose files a fault has deleted. A rollback or restore that removes one has nothing to put into the trash. */
   readonly destroyed = new Set<string>();
+  /** The state may be older than the disks, so its rows say nothing about them (procedures/review.ts). */
+  isRewound = false;
 
   constructor(view: View, fail: (violation: string) => void) {
     this.#view = view;
     this.#fail = fail;
+  }
+
+  /** The review has checked that the volumes that had to come back are there. */
+  endRewind(): void {
+    this.isRewound = false;
+    for (const id of this.#expected.keys()) if (!id.endsWith("-tpm") && !this.#view.volumes.has(id)) this.#expected.delete(id);
   }
 
   /** Judges what a volume was found to hold. If the model could not know that, it does from now on. */
@@ -142,6 +150,7 @@ export class DataModel {
   }
 
   readonly watch: Watcher = (envelope) => {
+    if (this.isRewound && envelope.command.type === "recovery.finish") return;
     const startCopy = this.#describeCopy(envelope.command);
     const requested = this.#listRequestedDeletions(envelope);
     const dropped = this.#listDisksDroppedWithConsent(envelope);
@@ -166,7 +175,7 @@ export class DataModel {
         const omitted = copy.required.find((target) => copied?.includes(target) === false && copy.readSource().has(target));
         if (omitted !== undefined) this.#fail(`data loss: a copy that ended with ${envelope.command.type} lacks disk ${omitted}`);
       }
-      this.#checkDeletions(envelope.command);
+      if (!this.isRewound) this.#checkDeletions(envelope.command);
     };
   };
 

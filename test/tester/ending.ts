@@ -30,6 +30,8 @@ import { REFUSED_CPUS } from "./platform/qemu.ts";
 import { RESERVE_NAME } from "../../src/storage/dir/reserve.ts";
 import { requireNoGaps } from "./health.ts";
 import { isNamedFile } from "./named-files.ts";
+import { RECORDS_NAME } from "../../src/storage/dir/records.ts";
+import { HEADER_NAME } from "../../src/model/recovery/records.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -411,6 +413,7 @@ async function checkLeftovers(run: Run): Promise<void> {
   const isExpected = (file: string): boolean =>
     file === MARKER_NAME ||
     file === TAGS_NAME ||
+    file === `${RECORDS_NAME}/${HEADER_NAME}` ||
     // It stays with a mark that is excused.
     file === RESERVE_NAME ||
     FOREIGN_DISK.test(file) ||

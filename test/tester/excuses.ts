@@ -19,8 +19,6 @@ export const EXCUSES = {
   "rebalance from a failed node":
     "The command follows a migration until its source is back or known to be off, and an alert says so. Only a later step can do either.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
-  "unknown file from an earlier recovery":
-    "A restored state cannot tell a disk's unregistered old file from a newer one, so the VM does not start, and says why (docs/how-to/state-backups.md).",
   "undo for a replaced VM":
     "A service may replace a member under the same name before the step begins. The second command then undoes nothing, and is a request of its own.",
   "resume after a recovery":

@@ -57,6 +57,8 @@ const SWITCH_PERCENTS = [0, 1, 1, 2, 1, 0, 10];
 const FILE_PERCENTS = [0, 35, 0, 35, 15, 35, 0, 35, 0, 15, 35];
 /** The same for restarts on full nodes, with refused hardware, and under policies between VMs. */
 const RESTART_PERCENTS = [0, 2, 8];
+/** The same for going back to an older state. */
+const REWIND_PERCENTS = [0, 0, 6, 0, 3];
 /** What meets a file that has been damaged. */
 const DAMAGE_WORK: readonly Method[] = [
   "StartVm",
@@ -91,10 +93,12 @@ export class Generator {
   readonly #switchPercent: number;
   readonly #filePercent: number;
   readonly #restartPercent: number;
+  readonly #rewindPercent: number;
   readonly #focus: Focus;
   /** The next steps, if they belong to the last one. They all concern the VM in focus. */
   #plan: Choose[] = [];
   #step = 0;
+  #hasSavedState = false;
 
   /** @param missing the methods to prefer until they are accepted */
   constructor(run: Run, seed: number, missing: ReadonlySet<string> = new Set()) {
@@ -116,6 +120,7 @@ export class Generator {
     this.#switchPercent = canSwitch ? SWITCH_PERCENTS[seed % SWITCH_PERCENTS.length]! : 0;
     this.#filePercent = canSwitch ? FILE_PERCENTS[seed % FILE_PERCENTS.length]! : 0;
     this.#restartPercent = canSwitch ? RESTART_PERCENTS[seed % RESTART_PERCENTS.length]! : 0;
+    this.#rewindPercent = canSwitch ? REWIND_PERCENTS[seed % REWIND_PERCENTS.length]! : 0;
   }
 
   next(): string[] {
@@ -157,6 +162,7 @@ export class Generator {
     if (pick.chance(15)) return [`wait ${pick.oneOf(10, 50, 200, 1_000, 2_000, hasFaults ? 20_000 : 4_000)}`];
     if (pick.chance(3)) return [this.#toLine(pick, "doctor")];
     if (pick.chance(3)) return [this.#toLine(this.#createPicker(pick.oneOf(...TENANTS)), pick.oneOf(...READS))];
+    if (this.#rewindPercent > 0 && pick.chance(this.#rewindPercent)) return this.#chooseRewindStep(pick);
     if (hasFaults) return this.#chooseOperation();
     if (this.#switchPercent > 0 && pick.chance(this.#switchPercent)) return [chooseSwitch(pick)];
     if (this.#step > 20 && pick.below(200) === 0) return [`${pick.oneOf("restore-state", "recover")} ${pick.node()}`];
@@ -250,6 +256,17 @@ export class Generator {
     const afterwards = this.#planBackupWork(["RestoreBackup"]).slice(0, 1);
     this.#plan = [...this.#planBackupWork(BACKUP_CHANGES), () => [`restore-saved-state ${pick.node()}`], ...afterwards];
     return [`save-state ${pick.node()}`];
+  }
+
+  /** The state is saved, mostly inside a task. Anything may happen until it is restored. */
+  #chooseRewindStep(pick: Picker): string[] {
+    if (this.#hasSavedState) {
+      this.#hasSavedState = false;
+      return ["repair", `restore-saved-state ${pick.node()} ${pick.oneOf(0, 4_000, 65_000)}`];
+    }
+    const work = pick.chance(70) ? this.#toLines(pick, OPERATIONS[pick.oneOf(...DRIVER_WORK)]![1](pick), ["&"]) : [];
+    this.#hasSavedState = true;
+    return [...work, `wait-steps ${pick.below(4)}`, `save-state ${pick.node()}`];
   }
 
   #chooseReversible(pick: Picker): string[] {

@@ -4,6 +4,7 @@
  * Loading the product takes longer than replaying a script. So all edits are made at once, and each has an effect only while its mutation is
  * switched on (mutant schemata).
  */
+import { RECOVERY_MUTATIONS } from "./recovery-mutations.ts";
 import { USE_MUTATIONS } from "./use-mutations.ts";
 
 export interface Mutation {
@@ -32,6 +33,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "rollback-keeps-protection.txt",
   },
   ...USE_MUTATIONS,
+  ...RECOVERY_MUTATIONS,
   "a check that could not run passes": {
     edits: [["controllers/health/runner.ts", 'return why === null ? { is: "pass" }', 'return MUTATED || why === null ? { is: "pass" }']],
     causes: "false green",
@@ -305,7 +307,13 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "restore-with-two-clusters.txt",
   },
   "a restored state is trusted to list the newest backup": {
-    edits: [["state/cluster/recovery.ts", "  forgetScans(tx);", "if (!MUTATED) $&"]],
+    edits: [
+      [
+        "model/resources/backup-store.ts",
+        "...store }) => store,",
+        "...store }) => (MUTATED ? { ...store, scannedAtMs: _scanned } : store),",
+      ],
+    ],
     causes: "wrong backup",
     script: "restore-after-a-state-restore.txt",
   },

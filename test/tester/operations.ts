@@ -334,6 +334,7 @@ const STORAGE_OPERATIONS: Operations = {
       "retention release",
     ],
   ],
+  FinishRecovery: [1, () => "recovery finish"],
   RunBackupSchedule: [3, (pick) => `backup schedule run ${pick.name(pick.view.backupSchedules)}`],
   DeleteBackupSchedule: [4, (pick) => `backup schedule delete ${pick.name(pick.view.backupSchedules)}`],
   CreateSchedule: [

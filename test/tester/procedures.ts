@@ -19,11 +19,13 @@ import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 import { type Volume, volumeNodeId } from "../../src/model/volume/volume.ts";
 import { findStateBackupStore, findStoreStatus } from "../../src/model/cluster/state-backup.ts";
+import { ReviewJudge } from "./procedures/review.ts";
 
 const IDLE_LIMIT_MS = 10_000;
+const REVIEW_MS = 4_000;
 const STATE_BACKUP_LIMIT_MS = 300_000;
 
-const SAVED_STATES = new WeakMap<Run, { file: string; disks: string }>();
+const SAVED_STATES = new WeakMap<Run, { file: string; members: string }>();
 
 const PROCEDURES = {
   ...CREDENTIAL_PROCEDURES,
@@ -74,9 +76,10 @@ const PROCEDURES = {
     await checkSecrets();
   },
 
+  /** At any step, also inside a task or during a fault. */
   "save-state": (run, _hosts, node) => saveState(run, node),
 
-  /** Goes back to the last `save-state`. Backups, their stores and schedules may have changed since. */
+  /** Goes back to the last `save-state`, whatever has happened to VMs, volumes and backups since. The review lasts for the given ms. */
   "restore-saved-state": restoreSavedState,
 
   /** docs/how-to/quorum-loss.md */
@@ -182,47 +185,48 @@ export function listProcedures(script: readonly string[]): ProcedureName[] {
 
 export async function runProcedure(run: Run, name: ProcedureName, args: readonly string[]): Promise<void> {
   const { hosts } = run.testbed;
-  if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;
+  if (hosts === null || (name !== "save-state" && !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS)))) return;
   const procedure: Procedure = PROCEDURES[name];
   if ((await procedure(run, hosts, ...args)) !== "skipped") run.checked.add(name);
   if (name in UPGRADE_PROCEDURES || name in SWITCH_PROCEDURES) await requireCurrentKeepers(run, hosts);
 }
 
-async function saveState(run: Run, node: string): Promise<void> {
-  const saved = { file: `${HOME}/state-${run.view.index}.backup`, disks: describeDisks(run.view) };
-  await run.require(`state backup ${saved.file}`, node);
-  SAVED_STATES.set(run, saved);
+async function saveState(run: Run, node: string): Promise<Verdict> {
+  const saved = {
+    file: `${HOME}/state-${run.view.index}.backup`,
+    members: describeMembers(run.view),
+  };
+  if (!run.testbed.isOn(node)) return "skipped";
+  const { code, err } = await run.roost(`state backup ${saved.file}`, node);
+  if (code === EXIT.ok) SAVED_STATES.set(run, saved);
+  else if (!run.hasFaults) run.fail(`refused: roost state backup: ${err}`);
 }
 
-async function restoreSavedState(run: Run, hosts: Hosts, node: string): Promise<Verdict> {
+async function restoreSavedState(run: Run, hosts: Hosts, node: string, reviewMs?: string): Promise<Verdict> {
   const saved = SAVED_STATES.get(run);
-  if (saved?.disks !== describeDisks(run.view)) return "skipped";
-  const { nextVmNumber } = run.view.cluster!;
-  await rebuildFrom(run, hosts, node, () => {
+  if (saved?.members !== describeMembers(run.view)) return "skipped";
+  const prepareCommand = (): string => {
     hosts.deleteDataDirectory(node);
     return `state restore ${saved.file} --node ${node}`;
-  });
-  if (run.view.cluster!.nextVmNumber < nextVmNumber) run.fail("identity: the next VM would get the number of an earlier one");
+  };
+  await rebuildFrom(run, hosts, node, prepareCommand, Number(reviewMs ?? REVIEW_MS));
 }
 
-/** The model of the disks cannot go back in time, so a state is restored only while this is the same. */
-function describeDisks({ cluster, nodes, vms, volumes, snapshots, trash }: View): string {
-  return JSON.stringify([
-    [cluster?.generation, cluster?.caCertificate],
-    [...nodes.keys(), ...snapshots.keys(), ...trash.keys()],
-    [...vms.values()].map(({ id, definition, generation, state }) => [id, definition, generation, state]),
-    [...volumes.values()].map(({ id, pool, file, state, vmId, backing }) => [id, pool, file, state, vmId, backing]),
-  ]);
+/** After a change to these, a restore needs further steps of the guide. */
+function describeMembers({ cluster, nodes }: View): string {
+  return JSON.stringify([cluster?.generation, cluster?.caCertificate, cluster?.keyring?.publicKey, cluster?.level, ...nodes.keys()]);
 }
 
 /** All hosts lose power. One continues alone, and the others rejoin it. */
-async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand: () => string): Promise<void> {
+async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand: () => string, reviewMs = REVIEW_MS): Promise<void> {
   const others = NODES.filter((name) => name !== node);
   const areBack = expectVmsBack(run);
   for (const file of NODES.flatMap((name) => run.testbed.listPoolFiles(name, "local"))) run.filesAtRecovery.add(file);
+  const judge = new ReviewJudge(run);
   for (const name of NODES) await run.step(`power-off ${name}`);
   hosts.boot(node);
   await run.require(`${prepareCommand()} --off ${others.join()} --yes`, node);
+  judge.noteRecovery();
   hosts.startAgent(node, ["up"]);
   await run.step("wait 5000");
   for (const name of others) {
@@ -232,6 +236,8 @@ async function rebuildFrom(run: Run, hosts: Hosts, node: string, prepareCommand:
     hosts.startAgent(name, ["up"]);
   }
   await run.step("repair");
+  await run.waitUntil(() => run.areNodesUp, RETURN_LIMIT_MS);
+  await judge.review(reviewMs);
   await areBack();
 }
 

@@ -8,11 +8,17 @@ import { WAIT } from "./script.ts";
 import type { Accepted, Watcher } from "./state.ts";
 import { REFUSED_CPUS } from "./platform/qemu.ts";
 import { HOME } from "./testbed.ts";
+import type { Command } from "../../src/state/commands.ts";
 
 type Fail = (violation: string) => void;
 
 function listChangedVms({ changes }: Accepted): Vm[] {
   return changes.flatMap(({ table, row }) => (table === "vms" && row !== null && row.instance === undefined ? row : []));
+}
+
+/** The VMs' rows go back, or catch up with their records, so the next start is a new one. */
+function isRewind({ type }: Command): boolean {
+  return type === "cluster.recover" || type === "recovery.finish";
 }
 
 function isDueToReturn({ nodes, cluster }: View, { id, desired }: Vm): boolean {
@@ -27,7 +33,7 @@ function watchHardware(view: View, fail: Fail): Watcher {
   return ({ command }) => {
     const isChangedWhileDown = command.type === "vm.set" && view.vms.get(command.vmId)?.claim === null;
     if (isChangedWhileDown) proven.delete(command.vmId);
-    if (command.type === "cluster.recover") proven.clear();
+    if (isRewind(command)) proven.clear();
     return (accepted) => {
       for (const vm of listChangedVms(accepted)) {
         const last = proven.get(vm.id);
@@ -45,7 +51,7 @@ function watchHardware(view: View, fail: Fail): Watcher {
 function watchBookings(view: View, fail: Fail): Watcher {
   const lastNodeIds = new Map<string, string>();
   return ({ command }) => {
-    if (command.type === "cluster.recover") lastNodeIds.clear();
+    if (isRewind(command)) lastNodeIds.clear();
     return (accepted) => {
       for (const vm of listChangedVms(accepted)) {
         const nodeId = vm.booking?.nodeId ?? vm.claim?.nodeId;

@@ -233,7 +233,7 @@ export class Run {
       if (!this.hasFaults) this.#forgetRetriedDetaches();
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);
-    this.testbed.checkIdleVolumes();
+    if (!this.model.isRewound) this.testbed.checkIdleVolumes();
   }
 
   /** A host whose agent is running. A voter comes first, because a node that has just rejoined refuses changes. */
@@ -514,14 +514,8 @@ export class Run {
       isExcused("failure in a broken pool", namesBrokenPool) ||
       isExcused("start after a failed detach", isStillAttached) ||
       isExcused("restore test without a pattern", task.action === "test-backup" && message.includes("no guest agent responded")) ||
-      this.isAboutUnimportedFile(message) ||
-      this.#isBlockedByOldFile(message)
+      this.isAboutUnimportedFile(message)
     );
-  }
-
-  #isBlockedByOldFile(reason: string): boolean {
-    const isRestoredAgain = (this.view.cluster?.generation ?? 1) > 2;
-    return isExcused("unknown file from an earlier recovery", isRestoredAgain && reason.includes("may be out of date"));
   }
 
   /** Powers a node off. If nothing else is wrong, each VM that was called HA-protected must then run elsewhere. */
@@ -536,7 +530,7 @@ export class Run {
       vmIds.flatMap((id) => {
         const vm = this.view.vms.get(id);
         const isRunning = this.testbed.listGuests().some((guest) => guest.vmId === id && guest.isRunning);
-        if (isRunning || vm === undefined || this.#isBlockedByOldFile(formatText(vm.reason))) return [];
+        if (isRunning || vm === undefined) return [];
         const isScheduled = [...this.view.schedules.values()].some(({ action, vmIds: ids }) => action === "stop" && ids.includes(id));
         return isExcused("VM that need not come back", isScheduled || (!mustFit && vm.pendingReasons.length > 0)) ? [] : vm.definition.name;
       });

@@ -58,6 +58,7 @@ function createSupervisorSwitch(agent: Agent): Controller {
   let isRunning = false;
   return {
     name: "supervisor-switch",
+    duringReview: "runs",
     resyncMs: MIN_RESYNC_MS,
     reconcile() {
       const { nodes } = store.view();
