@@ -12,7 +12,7 @@ export type DebianRelease = keyof typeof CODENAMES;
 
 /** The package's dependencies, so that installing it needs no network, plus the tools of a typical installation. */
 const PACKAGES = [
-  ..."systemd-sysv dbus udev libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils".split(" "),
+  ..."systemd-sysv dbus udev libatomic1 libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils".split(" "),
   ..."dnsmasq-base nftables iproute2 procps kmod curl openssh-client ovmf swtpm swtpm-tools systemd-container apparmor".split(" "),
 ];
 
