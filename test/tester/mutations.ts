@@ -155,12 +155,12 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
   },
   "a disk that cannot grow keeps its VM from starting": {
     edits: [["agent/vm/disks/disks.ts", "if (kept === null) throw error;", "if (MUTATED) throw error; $&"]],
-    causes: "failover",
+    causes: "needless failure",
     script: "disk-larger-than-its-pool.txt",
   },
   "a disk that cannot be created stays pending": {
     edits: [["state/vm/refused-disks.ts", "nextDefinition === undefined || plugging === undefined", "MUTATED || $&"]],
-    causes: "failover",
+    causes: "needless failure",
     script: "disk-larger-than-its-pool.txt",
   },
   "a missing TPM file becomes a new TPM": {
