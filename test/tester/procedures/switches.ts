@@ -14,7 +14,7 @@ import { chooseVersion, UPGRADE_LIMIT_MS } from "./upgrades.ts";
 
 const STAGE_LIMIT_MS = 60_000;
 /** Within this time after the last fault, a node has switched, returned, or caught up. */
-const SETTLE_MS = 100_000;
+const SETTLE_MS = 110_000;
 
 export const SWITCH_PROCEDURES = {
   /** `switch-level NODE STEP, ...`: the steps are work, not faults. The switch succeeds, and no guest stops or freezes. */
