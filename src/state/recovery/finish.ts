@@ -99,6 +99,7 @@ function applyPlan(tx: Transaction, plan: TakeOverPlan): void {
   for (const id of plan.removedVolumeIds) tx.put("volumes", id, null);
   for (const volume of plan.volumes) tx.put("volumes", volume.id, volume);
   for (const snapshot of plan.snapshots) tx.put("snapshots", snapshot.id, snapshot);
+  dropOutdatedPoints(tx);
   // All first, because an address may have passed from one of them to another.
   for (const planned of plan.vms) {
     const vm = tx.get("vms", planned.record.id);
@@ -106,6 +107,13 @@ function applyPlan(tx: Transaction, plan: TakeOverPlan): void {
   }
   const numbers = new Set([...tx.rows("vms"), ...tx.rows("trash").map(({ vm }) => vm)].map(({ number }) => number));
   for (const planned of plan.vms) takeOverVm(tx, planned, numbers);
+}
+
+/** A replica's file may since have become the VM's disk, or gone to the trash. */
+function dropOutdatedPoints(tx: Transaction): void {
+  const isLost = ({ volumeId }: { volumeId: string }): boolean => tx.get("volumes", volumeId)?.role.kind !== "replica";
+  for (const replica of tx.rows("diskReplicas", ({ point }) => point?.disks.some(isLost) === true))
+    tx.put("diskReplicas", replica.vmId, { ...replica, point: null, revision: tx.index });
 }
 
 function listPlannedDefinitions({ config, nextDefinition }: PlannedVm): VmDefinition[] {
