@@ -75,6 +75,7 @@ export const SOURCES_BY_AREA = {
   ceph: [
     ...feature("ceph"),
 
+    "docs/how-to/rebuild.md",
     "test/support/real/{cluster-storage,storage-*}.ts",
   ],
   backup: [

@@ -2440,6 +2440,7 @@ export const comments: Readonly<Record<string, string>> = {
   "SyncReplicaRequest.vmId": "Required.",
   "SyncReplicaResponse.isLost": "A file of the replica is missing, so nothing was fetched.",
   "TableDifference.keyPrefix": "The first character of the first keys that differ. Empty if only the table as a whole differs.",
+  "TakeOverPoolRequest.fromPool": "For an `rbd` pool: the ID of the pool whose volumes it takes over. Can be empty if only one has left volumes there.",
   "TakeOverPoolRequest.node": "Can be empty for a shared pool.",
   "Task.action": "For example deploy, recover, shutdown, restart, delete, migrate, move-disks, snapshot, restore or import-volume.",
   "Task.cancelledBy": "Who cancelled it, if anyone.",

@@ -18,7 +18,7 @@ export interface OwnerProblem extends ForeignStorage {
 }
 
 /** The checking node, and what it knows of its cluster. */
-export type OwnerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName" | "maySucceed">;
+export type OwnerContext = Pick<OpenOptions, "nodeId" | "clusterId" | "nodeName" | "poolName" | "maySucceed">;
 
 /** True if a take-over may replace the record of this owner. */
 export function isTakeOverAllowed(problem: OwnerProblem | null, { maySucceed }: OwnerContext): boolean {

@@ -351,6 +351,8 @@ export interface Uploads {
 export interface OpenOptions {
   /** The node that opens the pool. It appears in marks, markers and the names of temporary files. */
   nodeId: string;
+  /** Tells this cluster's records from another's. If absent, none count as another's. */
+  clusterId?: string | undefined;
   /**
    * Allows creating the directory (local pools) and writing a missing marker. For a shared pool, this is true only once, on one node: a node
    * that marked whatever directory it found would hide a missing mount.

@@ -35,8 +35,11 @@ for (const format of formats) {
       `roost state restore ${PATHS.stateBackup} --recovery-key-file - --node h1 --off h2,h3,h4 ${LISTEN} --yes <${PATHS.recoveryKey}`,
     );
     await host.type(`roost up ${LISTEN}`);
+    // These pools have no records, so every VM waits for the end of the review.
+    await waitForLine(host, "roost recovery show | grep 'its pool has no record'");
+    await waitForLine(host, "roost recovery finish --yes");
     // A restored state cannot know whether the open rollback has finished, so that VM does not start.
-    await waitForLine(host, "roost vm show rollback | grep 'may be out of date'");
+    await waitForLine(host, "roost vm start rollback 2>&1 | grep 'may be out of date'");
     await host.type(`rm ${PATHS.consoles}/rollback`);
     await checkHost(t, host);
   });

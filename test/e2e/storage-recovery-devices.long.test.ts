@@ -2,13 +2,12 @@
 // @area ceph
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
-import { AbortWaitError } from "../../scripts/lab/wait.ts";
 import { createLoopDevice, loopMissing } from "../agent/ceph/loop-devices.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { readCephLogs } from "../support/real/cluster-storage.ts";
 import { clusterForTest } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
-import { startDrill, STEP_MS } from "../support/real/storage-drill.ts";
+import { hideOtherDisks, initOnDevices, startDrill, STEP_MS } from "../support/real/storage-drill.ts";
 
 t.setTimeout(1_800_000);
 t.test("recovery on block devices", { skip: cephMissing || loopMissing || (await labSkipReason()) }, async (t) => {
@@ -18,25 +17,9 @@ t.test("recovery on block devices", { skip: cephMissing || loopMissing || (await
   const { nodes } = cluster.lab;
   const [n1, n2, n3] = nodes as [LabNode, LabNode, LabNode];
   const network = await cluster.lab.addStorageNetwork();
-  const disks = nodes.flatMap(({ name }, index) => ["--disk", `${name}:${devices[index]}`]);
-  const init = ["storage", "init", ...disks, "--network", network, "--yes", "--timeout", `${STEP_MS}ms`];
-  // Unlike real hosts, lab nodes share a kernel. So a disk is in use for one node at the instant at which another inspects it.
-  await waitFor(
-    "the disks to be free",
-    async () => {
-      const { code, stdout, stderr } = await cluster.roost(init, { timeoutMs: STEP_MS });
-      if (code !== 0 && !stderr.includes("it is in use"))
-        throw new AbortWaitError(`roost storage init: exit code ${code}\n${stderr}${stdout}`);
-      return code === 0;
-    },
-    STEP_MS,
-  );
+  await initOnDevices(cluster, devices, ["--network", network]);
   const drill = await startDrill(t, cluster);
   const { writer, roost, step, until, untilHint, recover, halt, start, reinstall, joinAnew } = drill;
-  /** Until it reboots. */
-  const hideOtherDisks = async (node: LabNode): Promise<void> => {
-    for (const device of devices.toSpliced(node.place.index - 1, 1)) await node.must(`mount --bind /dev/null ${device}`);
-  };
   /** A lab node keeps its addresses when it reboots. */
   const moveToSubnet = (node: LabNode): Promise<string> =>
     node.must(
@@ -49,7 +32,7 @@ t.test("recovery on block devices", { skip: cephMissing || loopMissing || (await
     await cluster.untilNodes("fenced", ["n3"], ({ state }) => state === "fenced");
     await t.rejects(roost("storage recover --yes"), /n3 may still be using disk/, "another host sees the disk, but does not take it");
     // The nodes share a kernel, so a disk that one of them is inspecting would be busy for the others.
-    await Promise.all([n1, n2].map(hideOtherDisks));
+    await Promise.all([n1, n2].map((node) => hideOtherDisks(node, devices)));
     await roost("node delete n3 --dead --confirmed --keep-disks --wait");
     await joinAnew(n3);
     t.equal((await roost("storage recover --dry-run")).trim(), `Adopt n3:${devices[2]}, with all data.`);
@@ -66,7 +49,7 @@ t.test("recovery on block devices", { skip: cephMissing || loopMissing || (await
 
   await step("one node continues alone, and two that were given up return", async (t) => {
     await Promise.all([n2, n3].map(halt));
-    await hideOtherDisks(n1);
+    await hideOtherDisks(n1, devices);
     await n1.stopAgent();
     await roost("cluster recover --off n2,n3 --yes");
     await start(n1);

@@ -327,6 +327,7 @@ export class PoolManager {
     const isGuestDisk = isOnWholeDisk(pool) && (await isOffered(this.#blockDevices, getPoolSource(pool)!));
     return await openPool(pool, {
       nodeId: this.#nodeId,
+      clusterId: this.#store.view().cluster?.id,
       mayInitialise: marking !== "never" && !isGuestDisk,
       takeOver: marking === "take-over",
       acceptedEvidence: pool.takeOver?.evidence,

@@ -8,7 +8,7 @@ import type { Controller } from "../../cluster/controller.ts";
 import type { Change, Store } from "../../cluster/store.ts";
 import { REVISIONS_PER_GENERATION } from "../../model/ha/heartbeat.ts";
 import { hasPool } from "../../model/node/choose.ts";
-import { isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
+import { awaitsSearch, isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
 import { isCovered, isUnsettled } from "../../model/recovery/compare.ts";
 import { deriveRecordAt, listSubjects } from "../../model/recovery/derive.ts";
 import { listVmRecordNames } from "../../model/recovery/holds.ts";
@@ -77,6 +77,12 @@ export function createPoolRecorder({ nodeId, store, openPool, clock }: Deps): Co
     return isGlobal || hasSubjects || tables.has("pools") || tables.has("nodes");
   }
 
+  /** A pool that was opened before the take-over may still show the storage that it had then. */
+  function isAwaited({ id, adoptedId }: Pool): boolean {
+    const pool = store.view().pools.get(id);
+    return pool !== undefined && pool.adoptedId === adoptedId && awaitsSearch(pool, nodeId);
+  }
+
   async function report({ poolId }: Place, { found = [], missing = [], isComplete = false }: Report): Promise<void> {
     const { generation } = store.view().cluster!;
     await store.propose({ type: "recovery.report", poolId, generation, found, missing, isComplete }, { actor: `node:${nodeId}` });
@@ -107,7 +113,7 @@ export function createPoolRecorder({ nodeId, store, openPool, clock }: Deps): Co
     const missing = isReviewed ? await listAbsences(view, storage, place, found, hadRecords) : [];
     for (const batch of toBatches(missing)) await report(place, { missing: batch });
     await claimPool(store.view(), storage, header);
-    if (isReviewed) await report(place, { isComplete: true });
+    if (isReviewed || isAwaited(storage.pool)) await report(place, { isComplete: true });
   }
 
   async function giveUpSearch(place: Place): Promise<void> {
@@ -135,7 +141,7 @@ export function createPoolRecorder({ nodeId, store, openPool, clock }: Deps): Co
   async function runFullPass(storage: StoragePool, place: Place, header: PoolHeader | null, backlog: Backlog): Promise<void> {
     const present = await listRecordNames(storage);
     const isUnsearched = findReview(store.view())?.searched.includes(toPlaceKey(place)) === false;
-    if (isUnsearched || !isOwnHeader(store.view(), header)) await search(storage, place, present, header);
+    if (isUnsearched || isAwaited(storage.pool) || !isOwnHeader(store.view(), header)) await search(storage, place, present, header);
     const expected = listSubjects(store.view()).filter((subject) => deriveRecordAt(store.view(), subject, place) !== null);
     await update(storage, place, [...new Set([...present, ...expected.map(toRecordName)])], backlog);
   }
@@ -172,7 +178,7 @@ export function createPoolRecorder({ nodeId, store, openPool, clock }: Deps): Co
       const backlog = backlogs.getOrInsert(pool.id, { changedIds: new Set(), names: new Set(), fullPassAtMs: 0, headerAtMs: 0 });
       const place = toPlace(pool, nodeId);
       const nowMs = clock.monotonicMs();
-      const isDue = nowMs >= backlog.fullPassAtMs;
+      const isDue = nowMs >= backlog.fullPassAtMs || awaitsSearch(pool, nodeId);
       const names = isDue ? [] : listChangedNames(store.view(), place, backlog);
       backlog.changedIds.clear();
       if (!isDue && names.length === 0 && (!pool.shared || nowMs < backlog.headerAtMs)) return;

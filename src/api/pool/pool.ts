@@ -35,8 +35,15 @@ export const poolService: ApiHandlers<"PoolService"> = {
       throw invalid("node", "is required for a local pool", "use `--node` to name the node that has the storage");
     const first = chooseNode(view.nodes.values(), { state: "responsive", role: "host", where: (node) => isPoolAllowedOn(row, node.id) });
     const nodeId = request.node === "" && first !== undefined ? first.id : findNode(view, request.node).id;
-    await propose(context, { type: "pool.take-over", name: request.name, nodeId }, request.requestId);
-    await waitForNodes(context, (node) => hasPool(node, id), nodeId, TAKE_OVER_TIMEOUT_MS);
+    await propose(
+      context,
+      { type: "pool.take-over", name: request.name, nodeId, ...(request.fromPool !== "" && { from: request.fromPool }) },
+      request.requestId,
+    );
+    // So that `roost recovery show` lists all that the storage has.
+    const isSearched = (): boolean => context.store.view().pools.get(id)?.takeOver?.awaitsSearch !== true;
+    await waitForNodes(context, (node) => hasPool(node, id) && isSearched(), nodeId, TAKE_OVER_TIMEOUT_MS);
+    if (row.shared && isSearched()) await waitForNodes(context, (node) => !isPoolAllowedOn(row, node.id) || hasPool(node, id));
     const after = context.store.view();
     const pool = after.pools.get(id);
     return { pool: pool === undefined ? null : POOL.toMessage(pool, after) };

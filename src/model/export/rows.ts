@@ -94,6 +94,7 @@ const NODE_INFO: Exported<NodeInfo> = {
   pools: {
     ...keep("poolId", "lunId"),
     foreign: keep("formerNodeId", "use", "evidence", "originalPoolId"),
+    otherPools: keep("id", "ownerId", "vmNames"),
     problem: SENTENCE,
     mount: { ...keep("type", "source", "at"), options: DROP },
     warnings: sentences("what", "do"),
@@ -149,7 +150,7 @@ export const EXPORTED_ROWS = {
   } satisfies Exported<Node>,
   vms: VM,
   zoneRoles: KEEP,
-  pools: { ...POOL, kind: KEEP, takeOver: keep("nodeId", "evidence") } satisfies Exported<Pool>,
+  pools: { ...POOL, kind: KEEP, adoptedId: KEEP, takeOver: keep("nodeId", "evidence") } satisfies Exported<Pool>,
   networks: { ...NETWORK, base: KEEP, fixed: keep("ip", "mac"), lan: keep("bridge") } satisfies Exported<Network>,
   policies: {
     ...keep("id", "name", "members", "vdcs", "strength"),

@@ -28,7 +28,7 @@ import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk
 import { type DiskDefinition, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings, hasInheritedVolumes } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
-import { describeNewerFile } from "./recovery.ts";
+import { describeNewerFile, hasNewerRecord } from "./recovery.ts";
 import { describeFailover } from "./replicas.ts";
 import type { FindingCode } from "./titles.ts";
 import { type Finding, findingKey, findingSubject, type Subject } from "./finding.ts";
@@ -371,7 +371,7 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         what: `the file is in ${where}, but does not belong to any VM`,
         do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
         ...(hasInheritedVolumes(view.pools.get(poolId)) && describeInheritedFile(name, where)),
-        ...(mayBeNewer && describeNewerFile(view, name, where)),
+        ...((mayBeNewer || hasNewerRecord(view, name)) && describeNewerFile(view, name, where)),
         ...describeExpectedFile(view, pool, name, nodeId, where),
       };
       found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });

@@ -5,12 +5,14 @@ import { describeSwitch, findContinuedDisk, recoveredVolumeName } from "../volum
 import type { View } from "../view.ts";
 import { describeTrashItem, listHeldTrash } from "../retention/trash.ts";
 
+/** True if a record that has not been taken over yet describes the file. */
+export function hasNewerRecord({ differences }: Pick<View, "differences">, file: string): boolean {
+  return differences.values().some((one) => one.is === "newer" && one.stored.record.kind === "volume" && one.stored.record.file === file);
+}
+
 /** What replaces the finding about an orphaned file, in a cluster that has been recovered. */
 export function describeNewerFile(view: View, file: string, where: string): Pick<Finding, "code" | "severity" | "what" | "do" | "scope"> {
-  const isRecorded = view.differences
-    .values()
-    .some((one) => one.is === "newer" && one.stored.record.kind === "volume" && one.stored.record.file === file);
-  if (isRecorded) {
+  if (hasNewerRecord(view, file)) {
     const what = `the file in ${where} belongs to a volume whose record is newer than the state`;
     return { code: "newer-data", severity: "warning", what, do: "take it over with `roost recovery finish`", scope: { vmIds: [] } };
   }

@@ -6,6 +6,7 @@ import { findPoolByName, hasFiles } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import { findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
 import { type Finding, findingSubject } from "./finding.ts";
+import { hasNewerRecord } from "./recovery.ts";
 import { recoveredVolumeName } from "../volume/newer-data.ts";
 import { hasInheritedVolumes } from "../pool/backing.ts";
 
@@ -24,7 +25,10 @@ export function leftoverFindings(view: View, inspections: readonly Inspection[])
 export function listRepairs(view: View, inspections: readonly Inspection[]): Repair[] {
   const keep = formatDuration(getSettings(view)["trash.keepMs"]);
   const isInherited = ({ pool }: { pool: string }): boolean => hasInheritedVolumes(findPoolByName(view, pool));
+  // After a recovery, an admin may want a file as a volume, to choose between it and the one in the state.
+  const awaitsTakeOver = ({ name }: OrphanedFile): boolean => view.cluster?.recoveredAtMs === undefined && hasNewerRecord(view, name);
   const adoptions = findOrphanedFiles(view, inspections)
+    .filter((file) => !awaitsTakeOver(file))
     .filter(
       (file) => canAdoptExpectedFile(view, file) || isAdoptable(view, file.pool, file.name) || findReclaimer(view, file.pool, file.name),
     )

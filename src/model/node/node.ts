@@ -284,6 +284,20 @@ const foreignStorageSchema = object({
   formerNodeId: optional(text),
   /** The directory is there, and only lacks its marker file. */
   isUnmarked: optional(oneOf(true)),
+  /** It may describe VMs, which `roost recovery finish` takes over. */
+  hasRecords: optional(oneOf(true)),
+});
+
+/** The volumes of another pool in the same Ceph pool. */
+export type OtherPool = Infer<typeof otherPoolSchema>;
+const otherPoolSchema = object({
+  /** The ID in their names. */
+  id: text,
+  /** The pool that uses them. It differs from `id` if they have been taken over before. */
+  ownerId: text,
+  volumeCount: number,
+  /** A few, by which an admin can recognize it. */
+  vmNames: list(text),
 });
 
 /** A pool as one node sees it. */
@@ -309,6 +323,8 @@ const poolStatusSchema = object({
   isLunReplaced: optional(flag),
   /** Set if it is unavailable because of whose its storage is. */
   foreign: optional(foreignStorageSchema),
+  /** What it could take over. Reported only while it has no volumes of its own. */
+  otherPools: optional(list(otherPoolSchema)),
   /** The file system of a shared pool, if detected. */
   mount: optional(poolMountSchema),
   /** What is wrong although the pool works, such as a lost path. */

@@ -37,7 +37,11 @@ export interface Pool {
     evidence?: string;
     /** The cluster's generation, if the storage was a copy of the LUN of another pool that was available. */
     copiedInGeneration?: number;
+    /** The storage has another cluster's records, and not all of them have been reported yet. */
+    awaitsSearch?: true;
   };
+  /** For `rbd`: it has taken over the volumes of the pool with this ID, and uses that ID in all names instead of its own. */
+  adoptedId?: string;
   /** Another generation of this cluster has claimed the pool (../recovery/supersession.ts). `isExpelled`: an admin is taking it back. */
   rival?: { generation: number; revision: number; isExpelled?: true };
   /** The pool of the cluster storage (ceph.ts). The cluster maintains its settings, and users cannot change or delete it. */
@@ -91,6 +95,11 @@ function listPreferredPools({ pools, vdcs }: PoolView, vdc: string): Pool[] {
 
 export function isPoolAllowedOn({ nodeIds }: Pick<Pool, "nodeIds">, nodeId: string): boolean {
   return nodeIds?.includes(nodeId) ?? true;
+}
+
+/** True if a take-over is waiting for this node to report the records that it has found. */
+export function awaitsSearch({ shared, takeOver }: Pool, nodeId: string): boolean {
+  return takeOver?.awaitsSearch === true && (shared || takeOver.nodeId === nodeId);
 }
 
 export function notAllowedError(pool: Pool, node: { name: string }): Error {
@@ -196,7 +205,7 @@ export function formatVolumeLocation(pool: Pool, file: string): string {
 
 /** The fields that the user provides. */
 export const newPoolSchema = objectSchema<
-  Omit<Pool, "secrets" | "lunId" | "allowVolatileReservations" | "rival" | "managed" | "createdAtMs" | "revision">
+  Omit<Pool, "secrets" | "lunId" | "allowVolatileReservations" | "adoptedId" | "rival" | "managed" | "createdAtMs" | "revision">
 >({
   id: text,
   name: text,
@@ -206,7 +215,15 @@ export const newPoolSchema = objectSchema<
   shared: flag,
   nodeIds: optional(list(text)),
   proven: optional(oneOf(true)),
-  takeOver: optional(object({ nodeId: text, index: wholeNumber, evidence: optional(text), copiedInGeneration: optional(wholeNumber) })),
+  takeOver: optional(
+    object({
+      nodeId: text,
+      index: wholeNumber,
+      evidence: optional(text),
+      copiedInGeneration: optional(wholeNumber),
+      awaitsSearch: optional(oneOf(true)),
+    }),
+  ),
 });
 
 // Space thresholds. New volumes are refused well before a pool is full, because existing disks need space to grow. Pure.

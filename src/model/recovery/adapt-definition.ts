@@ -22,7 +22,7 @@ export interface Adaptation {
   known: VmDefinition | undefined;
   /** These see the volumes as they will be. */
   findSource: (id: string) => Volume | undefined;
-  /** The volume that holds an own disk, or nothing if there is none. */
+  /** The volume that holds an own disk, if any. */
   findDiskVolume: (disk: DiskDefinition) => Volume | undefined;
   /** Null for a snapshot. */
   vmId: string | null;

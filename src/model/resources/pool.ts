@@ -29,10 +29,11 @@ import { DEFAULT_POOL_KIND, formatPoolKinds, getPoolDriver } from "../pool/drive
 import { requireDroppedNodesIdle } from "../pool/allowed-nodes.ts";
 import { getShownReport } from "../node/report.ts";
 import { listPoolWarnings } from "../pool/warnings.ts";
+import { listOtherPoolFindings } from "../pool/other-pools.ts";
 import { listNodes } from "../node/choose.ts";
 import { parseWwid } from "../pool/wwid.ts";
 
-export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "rival" | "managed" | "createdAtMs" | "revision">;
+export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "adoptedId" | "rival" | "managed" | "createdAtMs" | "revision">;
 
 /** Nodes allow pools below /mnt by default. */
 const NFS_MOUNT_DIR = "/mnt/roost";
@@ -162,14 +163,17 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       ...one,
       what: `needs attention on ${formatList(one.nodes)}: ${one.what}`,
     }));
-    const findings = [...poolMountFindings(view, pool), ...listStorageNodeFindings(pool), ...degraded].map(
-      ({ severity, nodes, ...text }) => ({
-        severity,
-        nodes,
-        message: text.what,
-        hint: text.do,
-      }),
-    );
+    const findings = [
+      ...poolMountFindings(view, pool),
+      ...listStorageNodeFindings(pool),
+      ...degraded,
+      ...listOtherPoolFindings(view, pool),
+    ].map(({ severity, nodes, ...text }) => ({
+      severity,
+      nodes,
+      message: text.what,
+      hint: text.do,
+    }));
     const status = { nodes: listPoolNodes(view, pool), findings, managed: pool.managed === true };
     return {
       id,

@@ -1,11 +1,14 @@
 /** Appliers for storage pools. */
-import { notFound, precondition } from "../../base/errors.ts";
+import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { hasPool } from "../../model/node/choose.ts";
-import { isResponsive } from "../../model/node/node.ts";
+import { isResponsive, type Node, type OtherPool } from "../../model/node/node.ts";
+import { formatOtherPool, hasVolumes, listOtherPools } from "../../model/pool/other-pools.ts";
 import { getPoolDriver } from "../../model/pool/drivers.ts";
 import {
   describeLocation,
+  hasFiles,
   isLunId,
+  isOnWholeDisk,
   isPoolAllowedOn,
   notAllowedError,
   type Pool,
@@ -66,12 +69,14 @@ export function forgetPoolVolumes(tx: Transaction, { id, name }: Pool): void {
 }
 
 /** Its revision stays, because other nodes need not open it again. */
-export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-over">): CommandResult {
+export function takeOver(tx: Transaction, { name, nodeId, from }: Command<"pool.take-over">): CommandResult {
   const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
   if (pool === undefined) throw notFound("pool", name);
   const node = tx.requireNode(nodeId);
   if (node.witness === true) throw witnessError(node);
   if (!isPoolAllowedOn(pool, nodeId)) throw notAllowedError(pool, node);
+  const other = chooseOtherPool(tx, pool, node, from);
+  if (other !== undefined) return adopt(tx, pool, node, other);
   if (isSuperseded(pool)) {
     takeBack(tx, pool);
     return { ids: [pool.id] };
@@ -80,13 +85,14 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   if (status?.available === true) throw precondition("pool-already-used", `node ${node.name} is already using pool ${name}`);
   if (status?.foreign?.use === "active")
     throw precondition("pool-storage-in-use", `node ${node.name} cannot take over pool ${name}: ${status.problem}`);
-  const { evidence, originalPoolId = "", formerNodeId } = status?.foreign ?? {};
+  const { evidence, originalPoolId = "", formerNodeId, hasRecords } = status?.foreign ?? {};
   dismissHeir(tx, pool.id, nodeId);
   if (formerNodeId !== undefined) appointHeir(tx, formerNodeId, pool.id, nodeId);
   const request = {
     nodeId,
     index: tx.index,
     ...(evidence !== undefined && { evidence }),
+    ...(hasRecords && { awaitsSearch: hasRecords }),
     ...(hasPool(node, originalPoolId) && { copiedInGeneration: tx.requireCluster().generation }),
   };
   tx.put("pools", pool.id, { ...pool, takeOver: request });
@@ -94,15 +100,49 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   return { ids: [pool.id] };
 }
 
-/** No node can prove that the other hosts of a LUN are off. */
+function chooseOtherPool(tx: Transaction, pool: Pool, node: Node, from: string | undefined): OtherPool | undefined {
+  const others = listOtherPools(tx.state, pool, node);
+  const found = others.map(formatOtherPool).join(", ");
+  if (from === undefined) {
+    if (isSuperseded(pool)) return undefined;
+    if (others.length <= 1) return others[0];
+    throw invalid("from_pool", `is required, because several pools have left volumes there: ${found}`, "choose one with `--from-pool ID`");
+  }
+  const chosen = others.find(({ id }) => id === from);
+  if (chosen !== undefined) return chosen;
+  const hint = others.length === 0 ? "it applies only to an `rbd` pool that has no volumes yet" : `choose one of ${found}`;
+  throw invalid("from_pool", `node ${node.name} has found no volumes of a pool with the ID ${JSON.stringify(from)}`, hint);
+}
+
+/** The pool gets the other one's prefix, so all nodes open it again. They can use it once this one has cut the previous owner off. */
+function adopt(tx: Transaction, pool: Pool, node: Node, other: OtherPool): CommandResult {
+  if (hasVolumes(tx.state, pool)) {
+    const hint = "move them to another pool, or delete them, also from the trash";
+    throw precondition("pool-already-used", `pool ${pool.name} cannot take over other volumes, because it has its own`, hint);
+  }
+  const request = { nodeId: node.id, index: tx.index, evidence: other.ownerId, awaitsSearch: true } as const;
+  tx.put("pools", pool.id, { ...pool, adoptedId: other.id, takeOver: request, revision: tx.index });
+  tx.emit("pool.taken-over", pool.id, pool.name, msg("pool-taken-over", { node: node.name, location: describeLocation(pool) }), node.id);
+  return { ids: [pool.id] };
+}
+
+/** No node can prove that another cluster's hosts are off. */
 export function listTakeOverLosses(tx: Transaction): Loss[] {
-  return tx.writtenRows("pools").flatMap(({ id, name, takeOver: request }): Loss | [] => {
+  return tx.writtenRows("pools").flatMap((pool): Loss | [] => {
+    const { id, takeOver: request } = pool;
     if (request?.index !== tx.index || request.evidence === undefined) return [];
     return {
       id: `${id}/${request.evidence}`,
       kind: "unknown",
-      action: `cut another cluster's hosts off from the LUN of pool ${name}, so that any VM that is still running there loses its disks`,
+      action: describeTakeOver(pool),
       rescue: "make sure that all hosts of that cluster are off, or delete the pool there",
     };
   });
+}
+
+function describeTakeOver(pool: Pool): string {
+  if (hasFiles(pool))
+    return `take the directory of pool ${pool.name} from another cluster, so that a VM which is still running there may run twice`;
+  const storage = isOnWholeDisk(pool) ? "LUN" : "volumes";
+  return `cut another cluster's hosts off from the ${storage} of pool ${pool.name}, so that any VM that is still running there loses its disks`;
 }

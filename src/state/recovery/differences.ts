@@ -1,6 +1,6 @@
 /** Keeps what the nodes have found in the pools. Nothing here changes a VM or a volume: a record can only hold a VM back. */
 import { denied, exhausted, invalid, notFound, precondition } from "../../base/errors.ts";
-import { isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
+import { awaitsSearch, isPoolAllowedOn, type Pool } from "../../model/pool/pool.ts";
 import { isCovered, isUnsettled, listAspects, type NewerRecord } from "../../model/recovery/compare.ts";
 import { describeHold, hasTakenFile, listMissingFirewalls, listVmRecordNames } from "../../model/recovery/holds.ts";
 import { toPlace } from "../../model/recovery/places.ts";
@@ -26,6 +26,10 @@ export function report(tx: Transaction, { poolId, generation, found, missing, is
   const place = toPlace(pool, origin);
   for (const stored of found) addRecord(tx, place, stored);
   if (found.length > 0) tx.emit("pool.changed", pool.id, pool.name, msg("records-differ", { count: found.length }), origin);
+  if (isComplete && awaitsSearch(pool, origin)) {
+    const { awaitsSearch: _, ...takeOver } = pool.takeOver!;
+    tx.put("pools", pool.id, { ...pool, takeOver });
+  }
   const review = tx.get("review", "self");
   if (review === undefined || review.searched.includes(toPlaceKey(place))) return {};
   for (const one of missing) addAbsence(tx, place, one);

@@ -32,7 +32,7 @@ export function tick(tx: Transaction, { lastRevision, passedMs }: Command<"trash
   tx.put("trashClock", "self", { ...before, elapsedMs, wallMs: tx.atMs, revision: tx.index });
   updateTimers(tx, elapsedMs);
 
-  // The clock stands still from the time of a recovered state until the end of its review.
+  // The clock is stopped from the time of a recovered state until the end of its review.
   const jumpMs = before === undefined || isRecoveredSince(before.revision, tx.index) ? 0 : Math.round(tx.atMs - before.wallMs - passedMs);
   if (Math.abs(jumpMs) > MAX_CLOCK_ERROR_MS) holdDeletion(tx, { kind: "clock-jump", jumpMs });
   else if (deletionHold?.cause.kind === "clock-jump" && elapsedMs - deletionHold.renewedMs >= STEADY_CLOCK_MS) release(tx);

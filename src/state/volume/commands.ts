@@ -121,7 +121,7 @@ export const DISK_REPLICA_COMMANDS = {
 
 export const POOL_COMMANDS = {
   /** Lets a node use the pool's directory although its marker is missing, or belongs to a removed node or deleted pool. */
-  "pool.take-over": command({ name: text, nodeId: text }),
+  "pool.take-over": command({ name: text, nodeId: text, from: optional(text) }),
 };
 
 export const CEPH_COMMANDS = {

@@ -11,6 +11,7 @@ import { isNameTaken } from "./names.ts";
 import { getVolumePool } from "./volumes.ts";
 import { chooseFormat } from "../../model/pool/pool.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
+import { hasNewerRecord } from "../../model/health/recovery.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
 import { recoveredVolumeName } from "../../model/volume/newer-data.ts";
@@ -26,7 +27,8 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
     rehomeVm(tx, owner, tx.requireNode(nodeId).id);
     return { ids: [] };
   }
-  const isKept = tx.requireCluster().recoveredAtMs !== undefined || hasInheritedVolumes(getVolumePool(tx, { pool }));
+  const isKept =
+    tx.requireCluster().recoveredAtMs !== undefined || hasInheritedVolumes(getVolumePool(tx, { pool })) || hasNewerRecord(tx.state, file);
   const homes = locateKnownFiles(tx.state).get(`${pool}/${file}`) ?? [];
   const isExpectedHere = homes.some((home) => shared || (home ?? nodeId) === nodeId);
   if (isExpectedHere || !(canAdoptExpectedFile(tx.state, { pool, name: file, nodeId }) || isAdoptable(tx.state, pool, file)))

@@ -3,12 +3,18 @@
  * pools, from a directory with the same name on another file system.
  */
 import { join } from "node:path";
+import { nullIfMissing } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import { readFile } from "../../base/files/no-follow.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
 import type { Pool } from "../../model/pool/pool.ts";
+import { HEADER_NAME } from "../../model/recovery/records.ts";
 import { checkOwner, formatTakeOverCommand, isTakeOverAllowed, type OwnerContext, type OwnerProblem } from "../ownership.ts";
+import type { OpenOptions } from "../pool.ts";
+import { MAX_RECORD_BYTES } from "../records.ts";
 import { errorCode } from "./errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
+import { RECORDS_NAME } from "./records.ts";
 
 export const MARKER_NAME = ".roost-pool";
 
@@ -44,7 +50,23 @@ export async function checkMarker(pool: PoolWithPath, viewer: OwnerContext): Pro
       text: `${pool.path} was created as a ${marker.shared ? "shared" : "local"} pool, but ${JSON.stringify(pool.name)} is now ${pool.shared ? "shared" : "local"}`,
     };
   }
-  return checkOwner(pool, marker, viewer, pool.path);
+  const problem = checkOwner(pool, marker, viewer, pool.path);
+  const clusterId = problem?.use === "none" && marker.poolId !== pool.id ? await findOtherClusterId(pool, viewer) : null;
+  if (clusterId === null) return problem;
+  return {
+    use: "unknown",
+    evidence: clusterId,
+    hasRecords: true,
+    text: `${pool.path} belongs to another cluster (ID ${clusterId}); if all of its hosts are off, run \`${takeOver}\``,
+  };
+}
+
+/** Only the records tell another cluster's directory from that of a deleted pool. */
+async function findOtherClusterId({ path }: PoolWithPath, viewer: OwnerContext): Promise<string | null> {
+  const header = await nullIfMissing(readFile(join(path, RECORDS_NAME, HEADER_NAME), MAX_RECORD_BYTES)).catch(ignore("denied", null));
+  const { clusterId } = parseJsonFields(header?.toString() ?? "");
+  const isValid = typeof clusterId === "string" && /^[\w-]{1,64}$/.test(clusterId);
+  return isValid && viewer.clusterId !== undefined && clusterId !== viewer.clusterId ? clusterId : null;
 }
 
 /** Marks the directory for this pool unless it is already marked. `checkMarker` then tells who owns it. */
@@ -53,8 +75,9 @@ export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<v
 }
 
 /** Gives the directory with its contents to this pool, unless a known node or pool uses it. */
-export async function takeOver(pool: PoolWithPath, viewer: OwnerContext): Promise<void> {
-  if (isTakeOverAllowed(await checkMarker(pool, viewer), viewer))
+export async function takeOver(pool: PoolWithPath, viewer: OwnerContext & Pick<OpenOptions, "acceptedEvidence">): Promise<void> {
+  const problem = await checkMarker(pool, viewer);
+  if (isTakeOverAllowed(problem, viewer) || (problem?.use === "unknown" && problem.evidence === viewer.acceptedEvidence))
     await writeAtomically(join(pool.path, MARKER_NAME), formatMarker(pool, viewer.nodeId), viewer.nodeId, { replace: true });
 }
 

@@ -177,6 +177,14 @@ export class RbdClients {
     if (found !== null) await this.#evict(volume, found, toAddresses([...(await this.#withoutAgents(found.watchers)), ...found.lockers]));
   }
 
+  /** For the take-over of another cluster's image. A paused host has lost its watch, but its clients are on record. */
+  async evictAll(volume: string): Promise<void> {
+    const [found, writers] = await Promise.all([this.#list(volume), this.#readWriters(volume)]);
+    const present = toAddresses([...(found?.watchers ?? []), ...(found?.lockers ?? [])]);
+    await this.#evict(volume, found, [...present, ...writers.flatMap(({ addresses }) => addresses)]);
+    await this.#updateWriters(volume, () => []);
+  }
+
   async forgetOwner(owner: string): Promise<void> {
     await this.#ceph.update(`owner.${owner}`, ownerSchema, () => null);
   }

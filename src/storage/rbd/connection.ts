@@ -42,7 +42,7 @@ export class RbdConnection {
     this.pool = pool;
     this.options = options;
     this.cephPool = pool.settings?.["pool"] ?? "";
-    this.prefix = `roost.${pool.id}.`;
+    this.prefix = toPrefix(pool.adoptedId ?? pool.id);
   }
 
   /** In an RBD name, `@` would start the name of a snapshot. */
@@ -140,6 +140,10 @@ export class RbdConnection {
       auth: { user, secretId: toUuid(`${id} ${user}`), secretPath },
     };
   }
+}
+
+export function toPrefix(poolId: string): string {
+  return `roost.${poolId}.`;
 }
 
 export function hasCode(error: unknown, code: string): error is CephError {

@@ -9,6 +9,7 @@ import { getDataPool } from "../../model/pool/storage-policy.ts";
 import type { VolumeTags } from "../../model/volume/tags.ts";
 import { compareVolumes, copyVolume, measureVolume } from "../copy/copy-volume.ts";
 import { createRecordedMarks, markRecordSchema, type GenerationMarks } from "../generation-marks.ts";
+import type { OwnerProblem } from "../ownership.ts";
 import type { PoolRecords } from "../records.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import {
@@ -37,6 +38,7 @@ import { tagIndexSchema, updateTagIndex } from "../tag-index.ts";
 import { RbdClients } from "./clients.ts";
 import { hasCode, RbdConnection } from "./connection.ts";
 import { RbdImages } from "./images.ts";
+import { RbdOwnership } from "./ownership.ts";
 import { RbdStatus } from "./status.ts";
 
 /** Reads pass through every ancestor, so beyond these depths a volume is copied. Snapshots of VMs get more, so that it is a rollback that copies. */
@@ -63,9 +65,11 @@ const opened = new Map<string, { settings: string; pool: RbdPool }>();
 
 export async function openRbdPool(pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
   const key = `${options.nodeId} ${pool.id}`;
-  const settings = JSON.stringify([pool.name, pool.settings, pool.secrets]);
+  const settings = JSON.stringify([pool.name, pool.settings, pool.secrets, pool.adoptedId]);
   if (opened.get(key)?.settings !== settings) opened.set(key, { settings, pool: new RbdPool(new RbdConnection(pool, options)) });
-  return opened.get(key)!.pool;
+  const storage = opened.get(key)!.pool;
+  if (options.takeOver === true) storage.acceptTakeOver(options.acceptedEvidence);
+  return storage;
 }
 
 interface Layout {
@@ -77,11 +81,10 @@ class RbdPool implements StoragePool {
   readonly pool: Pool;
   readonly marks: GenerationMarks;
   readonly records: PoolRecords;
-  /** The name of every image and record has the pool's ID, so pools can share a Ceph pool. */
-  readonly ownerProblem = null;
   readonly #ceph: RbdConnection;
   readonly #clients: RbdClients;
   readonly #images: RbdImages;
+  readonly #ownership: RbdOwnership;
   readonly #status: RbdStatus;
 
   constructor(ceph: RbdConnection) {
@@ -89,12 +92,16 @@ class RbdPool implements StoragePool {
     this.#ceph = ceph;
     this.#clients = new RbdClients(ceph);
     this.#images = new RbdImages(ceph, this.#clients);
-    this.#status = new RbdStatus(ceph, () => this.#clients.register());
-    const object = { name: `${ceph.prefix}records` };
+    this.#ownership = new RbdOwnership(ceph, this.#clients, this.#images);
+    this.#status = new RbdStatus(ceph, () => this.#ownership.admit().then(() => this.#clients.register()));
+    const callRecords = async <T>(operation: string, args: object): Promise<T> => {
+      await this.#ownership.require();
+      return await ceph.call<T>(operation, { name: `${ceph.prefix}records`, ...args });
+    };
     this.records = {
-      list: () => ceph.call<string[]>("list_keys", object),
-      read: async (keys) => new Map(await ceph.call<[string, string][]>("read_keys", { ...object, keys })),
-      write: (texts) => ceph.call("write_keys", { ...object, texts: [...texts] }),
+      list: () => callRecords<string[]>("list_keys", {}),
+      read: async (keys) => new Map(await callRecords<[string, string][]>("read_keys", { keys })),
+      write: (texts) => callRecords("write_keys", { texts: [...texts] }),
     };
     this.marks = createRecordedMarks(ceph.pool.name, ceph.options.nodeId, {
       read: (owner) => ceph.read(`marks.${owner}`, markRecordSchema),
@@ -106,12 +113,22 @@ class RbdPool implements StoragePool {
     });
   }
 
+  get ownerProblem(): OwnerProblem | null {
+    return this.#ownership.problem;
+  }
+
+  /** The next check of its status carries it out. */
+  acceptTakeOver(ownerId: string | undefined): void {
+    this.#ownership.acceptedOwnerId = ownerId;
+  }
+
   async status(): Promise<PoolStatus> {
     const status = await this.#status.read();
     if (!status.available) return status;
     runInBackground("sweeping a pool", this.#images.sweep());
     const warnings = this.#images.listWarnings();
-    return warnings.length === 0 ? status : { ...status, warnings };
+    const { otherPools } = this.#ownership;
+    return { ...status, ...(warnings.length > 0 && { warnings }), ...(otherPools.length > 0 && { otherPools }) };
   }
 
   async list(): Promise<VolumeInfo[]> {
@@ -161,6 +178,7 @@ class RbdPool implements StoragePool {
   async resize(name: string, sizeBytes: number, options: CallOptions = {}): Promise<VolumeInfo> {
     checkSize(sizeBytes);
     checkFileName(name);
+    await this.#ownership.require();
     const details = (await this.#clients.requireUnused(name)) ? await this.#images.describe(name) : null;
     if (details === null) throw this.#notFoundError(name);
     rejectShrinking(name, details.sizeBytes, sizeBytes);
@@ -174,6 +192,7 @@ class RbdPool implements StoragePool {
 
   async delete(name: string, { stamp }: DeleteOptions = {}): Promise<boolean> {
     checkFileName(name);
+    await this.#ownership.require();
     if (!(await this.#clients.requireUnused(name, { forgetsAll: true }))) return false;
     if (stamp !== undefined && (await this.#readStamp(name)) !== stamp) return false;
     await this.#images.trash(name);
@@ -182,6 +201,7 @@ class RbdPool implements StoragePool {
 
   async attach(name: string, want: AttachRequest): Promise<VolumeLocation> {
     checkFileName(name);
+    await this.#ownership.require();
     if (!(await this.#clients.attach(name, want))) throw this.#notFoundError(name);
     return await this.#ceph.locate(this.#ceph.toImage(name));
   }
@@ -203,6 +223,7 @@ class RbdPool implements StoragePool {
     { isInUse, checkpoint }: { isInUse: boolean; checkpoint?: Checkpoint | undefined },
   ): Promise<VolumeSnapshot> {
     checkFileName(name);
+    await this.#ownership.require();
     if (isInUse) await this.#clients.requireResponsiveWriter(name);
     else await this.#requireNoWriter(name);
     return await this.#images.prepareSnapshot(name, checkpoint);
@@ -238,6 +259,7 @@ class RbdPool implements StoragePool {
     checkVolumeName(name);
     const ceph = this.#ceph;
     const taken = (): RoostError => alreadyExists(`volume in pool ${JSON.stringify(this.pool.name)}`, name);
+    await this.#ownership.require();
     if ((await ceph.call<string | null>("image_id", { name: ceph.toImage(name) }, options)) !== null) throw taken();
     await this.#requireSpace(0);
     const policy = this.pool.managed === true ? options.policy : undefined;

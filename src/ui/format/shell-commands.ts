@@ -1,7 +1,7 @@
 /** Builds the shell commands that forms show. They can contain other users' input, so every word is quoted as needed. */
 import { shellQuote } from "../../base/text/shell-quote.ts";
 
-type Flags = Record<string, string | readonly string[] | boolean | undefined>;
+export type Flags = Record<string, string | readonly string[] | boolean | undefined>;
 
 /** `addDisk` is `add-disk`. */
 export function toFlag(key: string): string {

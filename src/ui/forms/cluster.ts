@@ -1,11 +1,12 @@
 /** Forms for settings, tasks and the self-test. */
 import { formatList } from "../../base/text/words.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
-import { formatCommand } from "../format/shell-commands.ts";
+import { type Flags, formatCommand } from "../format/shell-commands.ts";
 import { formatSettingValue, settingDisplay, settingUnits } from "../view-models/settings.ts";
 import { nodes } from "../client/store.ts";
 import { createConsentFields, listAccepted } from "./consents.ts";
 import { choices, confirmForm, form, type Form, type FormField, post } from "./form.ts";
+import { splitList } from "../../base/text/option-values.ts";
 
 /** A list for a choice, a number and its unit for a duration or size, and otherwise text. */
 function settingFields({ key, value }: Setting__Output): Record<string, FormField> {
@@ -107,7 +108,8 @@ export function cancelSelfTest(): Form {
 
 /** @param revision at which the page has read the differences */
 export function finishRecovery(revision: number): Form {
-  const toFlags = (values: Record<"withoutFirewalls" | "discard", string>): { withoutFirewalls: boolean; discard: boolean } => ({
+  const toFlags = (values: Record<"skip" | "withoutFirewalls" | "discard", string>): Flags => ({
+    skip: splitList(values.skip),
     withoutFirewalls: values.withoutFirewalls === "true",
     discard: values.discard === "true",
   });
@@ -116,6 +118,7 @@ export function finishRecovery(revision: number): Form {
     about: "Takes the newer records over. Users' credentials then work again, and schedules, services and replicas resume.",
     isFinal: true,
     fields: {
+      skip: { label: "Records to decline", help: "Their names, separated by commas", isWide: true },
       withoutFirewalls: { label: "Let VMs start without the firewalls that they had", isCheckbox: true, isWide: true },
       discard: { label: "Give up the records that are blocked", isCheckbox: true, isWide: true },
     },

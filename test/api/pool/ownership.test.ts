@@ -50,6 +50,44 @@ await t.test("a take-over is refused while the storage is in use, and needs cons
   t.match(getPool("san").takeOver, { nodeId: n1, evidence: "before" });
 });
 
+await t.test("an empty rbd pool takes over the volumes of one other pool, with consent", async (t) => {
+  const settings = { monitors: "ceph.example", pool: "vms", user: "roost" };
+  store.state.write({ table: "pools", key: "ceph", row: { ...getPool("san"), id: "ceph", name: "ceph", kind: "rbd", settings } });
+  const found = (...ids: string[]) =>
+    report({ poolId: "ceph", otherPools: ids.map((id) => ({ id, ownerId: `${id}-heir`, volumeCount: 2, vmNames: ["web"] })) });
+  const takeOver = "pool take-over ceph --node n1";
+  await found("fast");
+  t.match(await run(takeOver), { err: "already using pool ceph" }, "never those of a pool of this cluster");
+  await found("east", "west");
+  t.match((await run("pool show ceph")).out, /east \(2 volumes; VMs such as web\), west .*pool take-over ceph --from-pool ID/s);
+  t.match(await run(takeOver), { err: /--from.*several pools.*east.*west/ });
+  t.match(await run(`${takeOver} --from-pool north`), { err: /no volumes of a pool with the ID "north".*choose one of east/s });
+
+  const { err } = await run(`${takeOver} --from-pool west --yes`);
+  t.match(err, "cut another cluster's hosts off from the volumes of pool ceph");
+  const accept = /--accept-loss \w+/.exec(err)?.[0];
+  t.match(await run(`${takeOver} --from-pool east ${accept}`), { code: 4 }, "consent holds only for the pool that it names");
+
+  const { ids } = await store.propose(
+    { type: "volume.adopt-orphan", pool: "ceph", file: `vol-${"3".repeat(36)}.raw`, nodeId: n1, sizeBytes: 512 },
+    { actor: "test" },
+  );
+  t.match(await run(`${takeOver} --from-pool west ${accept}`), { code: 4, err: "because it has its own" });
+  t.notMatch((await run("pool show ceph")).out, "take-over");
+  store.state.write({ table: "volumes", key: ids![0]!, row: null });
+
+  // The command waits for the records.
+  const stop = store.subscribe(() => {
+    if (getPool("ceph").adoptedId === undefined) return;
+    stop();
+    const done = { poolId: "ceph", generation: store.view().cluster!.generation, found: [], missing: [], isComplete: true };
+    setImmediate(() => void store.propose({ type: "recovery.report", ...done }, { actor: "test" }));
+  });
+  t.match(await run(`${takeOver} --from-pool west ${accept}`), { code: 0 });
+  t.match(getPool("ceph"), { adoptedId: "west", takeOver: { evidence: "west-heir", awaitsSearch: undefined } });
+  store.state.write({ table: "pools", key: "ceph", row: null });
+});
+
 await t.test("the disks in a pool that was taken over become volumes, and not trash", async (t) => {
   const file = `vol-${"1".repeat(36)}.qcow2`;
   const volumes = [{ poolId: "san", name: file, allocatedBytes: 512, sizeBytes: 512 }];

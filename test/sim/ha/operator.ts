@@ -127,9 +127,11 @@ export class Operator {
           term: at.term,
         };
         apply(of, { ...envelope, command: { type: "cluster.recover", ...command } }, at);
+        skipReview(of);
         return at;
       }
       const { position } = rebuild(of, command, by);
+      skipReview(of);
       if (mutation === "place-unaccounted") {
         for (const { leftOut: _, ...node } of of.nodes.values()) of.write({ table: "nodes", key: node.id, row: node });
       }
@@ -267,4 +269,9 @@ export class Operator {
     // Nobody got as far as going on without them.
     if (this.#generations.length === 1) for (const host of this.#history.hosts) host.supply(true);
   }
+}
+
+/** It only holds VMs back. The claims must keep a VM from running twice without that. */
+function skipReview(state: State): void {
+  state.write({ table: "review", key: "self", row: null });
 }

@@ -9,7 +9,7 @@ import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { followGuide, listGuideTags } from "../../support/read-disks-guide.ts";
 import { cephMissing, startCeph } from "../../support/real/ceph.ts";
-import { connect, openOnTwoNodes, openRbd, qemuIo, RBD_BYTES, run } from "./support.ts";
+import { connect, openOnTwoNodes, openRbd, qemuIo, RBD_BYTES, rbdRow, run } from "./support.ts";
 
 await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t) => {
   const ceph = await startCeph();
@@ -26,6 +26,39 @@ await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t
     },
   });
   await storageFenceContract(t, { open: (t) => openOnTwoNodes(t, ceph), connect: async (at) => (await connect(t, at)).write });
+
+  await t.test("a take-over gets another cluster's volumes and records, and cuts that cluster off", async (t) => {
+    await ceph.createPool("lost");
+    const { a: old } = await openOnTwoNodes(t, ceph, { settings: { pool: "lost" } });
+    const request = { format: "raw", exclusive: true, holder: { owner: "vm", generation: 1 } } as const;
+    await old.create("disk", { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });
+    await old.records!.write(new Map([["vm-damaged", "{"]]));
+    const guest = await connect(t, await old.attach("disk", request));
+    t.ok(await guest.write());
+
+    const row = rbdRow(ceph, { settings: { pool: "lost" } });
+    const { otherPools } = await (await openRbd(t, row, "new", ceph.user.key)).status();
+    t.same(otherPools, [{ id: old.pool.id, ownerId: old.pool.id, volumeCount: 1, vmNames: [] }]);
+    const adopt = (acceptedEvidence: string) =>
+      openRbd(t, { ...row, adoptedId: old.pool.id }, "new", ceph.user.key, { takeOver: true, acceptedEvidence });
+    const refused = await adopt("another owner");
+    t.match(await refused.status(), { available: false, problem: /belong to another cluster/ });
+    await t.rejects(refused.delete("disk"), /belong to another cluster/);
+    t.ok(await guest.write(), "nothing happens without consent");
+
+    const heir = await adopt(old.pool.id);
+    await waitFor("the take-over", async () => (await heir.status()).available, 30_000);
+    t.notOk(await guest.write(), "the old guest is blocklisted");
+    await t.rejects(old.attach("disk", request), /belong to another cluster/, "and its cluster cannot start it again");
+    await t.rejects(old.delete("disk"), /belong to another cluster/);
+    t.match(old.ownerProblem, { use: "unknown", evidence: row.id });
+    t.same(await heir.records!.list(), ["vm-damaged"]);
+    const disk = await heir.attach("disk", { ...request, holder: { owner: "vm", generation: 2 } });
+    t.equal(await RBD_BYTES.read(disk, 0, 2), "\x01\x01");
+    const successor = await connect(t, disk);
+    await (await adopt(old.pool.id)).status();
+    t.ok(await successor.write(), "repeating it cuts nobody off");
+  });
 
   await t.test("a disk can be found by its tags, and read without roost", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph);

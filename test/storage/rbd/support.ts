@@ -9,7 +9,7 @@ import { CEPH_POOL } from "../../../src/model/pool/storage-policy.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
 import { toQemuImage } from "../../../src/model/volume/qemu-image.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
-import type { StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
+import type { OpenOptions, StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
 import type { VolumeBytes } from "../../contract/pool.ts";
 import type { TestCeph } from "../../support/real/ceph.ts";
 import { poolRow } from "../support.ts";
@@ -22,9 +22,16 @@ export function rbdRow(ceph: TestCeph, over: Partial<Pool> = {}): Pool {
   return row;
 }
 
-export async function openRbd(t: Test, row: Pool, nodeId: string, key: string): Promise<StoragePool> {
+export async function openRbd(t: Test, row: Pool, nodeId: string, key: string, options: Partial<OpenOptions> = {}): Promise<StoragePool> {
   const runDir = `${t.testdirName}-run/${nodeId}`;
-  const pool = await openPool(row, { nodeId, runDir, mayInitialise: false, secrets: async () => ({ key }), limits: { statusMs: 30_000 } });
+  const pool = await openPool(row, {
+    nodeId,
+    runDir,
+    mayInitialise: false,
+    secrets: async () => ({ key }),
+    limits: { statusMs: 30_000 },
+    ...options,
+  });
   t.teardown(() => pool.forget?.().then(() => run("rm", ["-rf", `${t.testdirName}-run`])));
   return pool;
 }

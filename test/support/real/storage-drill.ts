@@ -5,6 +5,7 @@ import type { Test } from "tap";
 import { nodeDirsEnv } from "../../../scripts/lab/agent.ts";
 import { roostOn, waitForAgent } from "../../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../../scripts/lab/lab.ts";
+import { AbortWaitError } from "../../../scripts/lab/wait.ts";
 import type { GetStorageResponse__Output, Storage__Output } from "../../../src/gen/roost/v1/cluster_storage.ts";
 import { getCephDir } from "./cluster-storage.ts";
 import type { Cluster } from "./e2e.ts";
@@ -14,6 +15,28 @@ import { startWriter } from "./storage-writer.ts";
 export const STEP_MS = 150_000;
 
 export const isUp = ({ state }: { state: string }): boolean => state === "up" || state === "slow";
+
+/** Runs `roost storage init` with one block device for each node. */
+export async function initOnDevices(cluster: Cluster, devices: readonly string[], options: readonly string[] = []): Promise<void> {
+  const disks = cluster.lab.nodes.flatMap(({ name }, index) => ["--disk", `${name}:${devices[index]}`]);
+  const init = ["storage", "init", ...disks, ...options, "--yes", "--timeout", `${STEP_MS}ms`];
+  // Unlike real hosts, lab nodes share a kernel. So a disk is in use for one node at the instant at which another inspects it.
+  await waitFor(
+    "the disks to be free",
+    async () => {
+      const { code, stdout, stderr } = await cluster.roost(init, { timeoutMs: STEP_MS });
+      if (code !== 0 && !stderr.includes("it is in use"))
+        throw new AbortWaitError(`roost storage init: exit code ${code}\n${stderr}${stdout}`);
+      return code === 0;
+    },
+    STEP_MS,
+  );
+}
+
+/** Until it reboots. */
+export async function hideOtherDisks(node: LabNode, devices: readonly string[]): Promise<void> {
+  for (const device of devices.toSpliced(node.place.index - 1, 1)) await node.must(`mount --bind /dev/null ${device}`);
+}
 
 /** After each `step`, all daemons must come up, and Ceph must have what the guest has written. */
 export async function startDrill(t: Test, cluster: Cluster) {

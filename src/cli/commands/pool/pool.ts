@@ -29,8 +29,9 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
       "Take over a pool's storage with its current contents. An empty disk is formatted. Use this after replacing a disk, to reuse the storage of a removed node, a deleted pool or a lost cluster, for a copy of a LUN, or to take a shared pool back from a restored copy of this cluster. It is refused while somebody else is using the storage.",
     )
     .option("--node <node>", "Node that has the storage (not needed for a shared pool)")
-    .sessionAction(async ({ call }, name: string, { node = "" }: { node?: string }) => {
-      const { pool } = await call("PoolService", "TakeOverPool", { name, node });
+    .option("--from-pool <id>", "For an rbd pool: the ID of the pool whose volumes to take over, if several have left some")
+    .sessionAction(async ({ call }, name: string, { node = "", fromPool = "" }: { node?: string; fromPool?: string }) => {
+      const { pool } = await call("PoolService", "TakeOverPool", { name, node, fromPool });
       const missing = pool === null ? "" : listPoolProblems(pool).join("; ");
       io.out(`${name}: ${missing === "" ? "available on all of its nodes" : `still unavailable on ${missing}`}\n`);
     });

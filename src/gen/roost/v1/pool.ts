@@ -102,6 +102,8 @@ export interface TakeOverPoolRequest__Output {
   /** Can be empty for a shared pool. */
   node: string;
   requestId: string;
+  /** For an `rbd` pool: the ID of the pool whose volumes it takes over. Can be empty if only one has left volumes there. */
+  fromPool: string;
 }
 export type TakeOverPoolRequest = Sent<TakeOverPoolRequest__Output>;
 
