@@ -9,14 +9,14 @@ import type { Pool } from "./pool.ts";
 /** Those that the node has found, without this cluster's own. */
 export function listOtherPools({ pools }: Pick<View, "pools">, pool: Pool, { info }: Node): OtherPool[] {
   if (pool.adoptedId !== undefined) return [];
-  const ownIds = new Set(pools.values().flatMap(({ id, adoptedId = id }) => [id, adoptedId]));
+  const ownIds = new Set([...pools.values()].flatMap(({ id, adoptedId = id }) => [id, adoptedId]));
   const { otherPools = [] } = info?.pools.find(({ poolId }) => poolId === pool.id) ?? {};
   return otherPools.filter(({ id }) => !ownIds.has(id));
 }
 
 /** A pool has one prefix, so its own volumes would disappear if it took others over. */
 export function hasVolumes({ volumes }: Pick<View, "volumes">, { name }: Pool): boolean {
-  return volumes.values().some(({ pool }) => pool === name);
+  return [...volumes.values()].some(({ pool }) => pool === name);
 }
 
 /** `ID (5 volumes; VMs such as db and web)` */
