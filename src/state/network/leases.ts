@@ -137,8 +137,9 @@ function allocateLease(tx: Transaction, { vmId, vdc, cursors }: LeaseOwner, nic:
   const mac = nic.mac === "" ? (listedMac(network, ip) ?? ipToMac(ip)) : nic.mac;
   const why = checkMac(network, ip, mac);
   if (why !== null) throw invalid(`${field}.mac`, why, "omit `mac` to have the matching address assigned");
-  const same =
-    tx.state.leases.findByMac(network.id, mac) ?? tx.writtenRows("leases").find((row) => row.networkId === network.id && row.mac === mac);
+  // This command may have released it.
+  const stored = tx.get("leases", tx.state.leases.findByMac(network.id, mac)?.ip ?? "");
+  const same = [stored, ...tx.writtenRows("leases")].find((row) => row?.networkId === network.id && row.mac === mac);
   if (same !== undefined)
     throw invalid(`${field}.mac`, `${mac} is already used by ${describeHolder(tx, same, vdc)}`, "omit `mac` to have one assigned");
   tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });

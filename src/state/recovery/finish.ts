@@ -107,6 +107,7 @@ function applyPlan(tx: Transaction, plan: TakeOverPlan): void {
   }
   const numbers = new Set([...tx.rows("vms"), ...tx.rows("trash").map(({ vm }) => vm)].map(({ number }) => number));
   for (const planned of plan.vms) takeOverVm(tx, planned, numbers);
+  for (const planned of plan.vms) if (planned.power !== "trash") connectVm(tx, planned);
 }
 
 /** A replica's file may since have become the VM's disk, or gone to the trash. */
@@ -141,7 +142,14 @@ function takeOverVm(tx: Transaction, planned: PlannedVm, numbers: Set<number>): 
     tx.put("policies", policy.id, { ...policy, members: [...policy.members, id], revision: tx.index });
   if (live !== undefined && live.definition.name !== name) onVmRenamed(tx, live.definition.name, name, getVdcName(vm.definition));
   tx.putVm(vm);
-  const unlinked = tx.attempt(() => tx.putVm(leaseAddresses(tx, vm, live === undefined)));
+}
+
+/** Gives it its addresses, and starts it. All other VMs have their new NICs by now. */
+function connectVm(tx: Transaction, planned: PlannedVm): void {
+  const { id } = planned.record;
+  const vm = tx.requireVm(id);
+  const isNew = !tx.state.vms.has(id);
+  const unlinked = tx.attempt(() => tx.putVm(leaseAddresses(tx, vm, isNew)));
   if (unlinked !== null) {
     releaseLeases(tx, vm);
     const { nextDefinition: _, ...row } = vm;
@@ -151,7 +159,7 @@ function takeOverVm(tx: Transaction, planned: PlannedVm, numbers: Set<number>): 
       reason: msg("nics-left-out"),
     });
   }
-  tx.emit(live === undefined ? "vm.created" : "vm.changed", id, name, msg("taken-from-record"));
+  tx.emit(isNew ? "vm.created" : "vm.changed", id, vm.definition.name, msg("taken-from-record"));
   if (planned.power === "off" || unlinked !== null) return;
   const row = tx.requireVm(id);
   tx.putVm(tx.transitionVm({ ...row, desired: { ...row.desired, power: "on" } }, "pending", msg("taken-from-record")));
