@@ -64,7 +64,8 @@ export function tryQueueStoreTask(tx: Transaction, store: BackupStoreRow, task: 
 export function requestNameRecords(tx: Transaction, storeId: string): void {
   const store = { ...requireStore(tx, storeId), namesChangedRevision: tx.index };
   tx.put("backupStores", storeId, store);
-  tryQueueStoreTask(tx, store, { action: "record-names", cause: msg("routine-maintenance") });
+  // A recovered state may have old names.
+  if (tx.get("review", "self") === undefined) tryQueueStoreTask(tx, store, { action: "record-names", cause: msg("routine-maintenance") });
 }
 
 function chooseNode(tx: Transaction, store: BackupStoreRow, uses: Task["uses"] = []): string {
