@@ -407,7 +407,10 @@ export class DataModel {
     return disks.flatMap(({ target, sourceId }) => (command.targets.includes(target) && this.hasData(sourceId) ? target : []));
   }
 
-  #isDisposable({ removed, vmId, role, image }: Volume): boolean {
+  #isDisposable({ id, removed, vmId, role, image, imageId, copy }: Volume): boolean {
+    const isTwin = (other: Volume): boolean => other.id !== id && other.imageId === imageId && other.state === "ready";
+    // Another node has the same image.
+    if (copy === true && this.#view.volumes.values().some(isTwin)) return true;
     // Only its row goes away (foreign-disks.ts).
     if (role.kind === "in-place") return true;
     const { vms, trash, snapshots } = this.#view;

@@ -111,7 +111,7 @@ function deriveVolumeRecord(view: View, volume: Volume | undefined): VolumeRecor
     ...toOwner(view, id, vdc),
     role,
     ...pick(volume, ["name", "file", "format", "sizeBytes", "vmId", "lastVmId", "groupId", "sourceId"]),
-    ...pick(volume, ["isPublic", "writerVdc", "image", "imageId", "policy", "backing"]),
+    ...pick(volume, ["isPublic", "writerVdc", "image", "imageId", "copy", "policy", "backing"]),
     isPlanned: state === "planned",
     hasData: volume.writtenSince !== undefined,
     ...(removed !== undefined && { removedFrom: removed.vm }),

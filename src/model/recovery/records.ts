@@ -45,6 +45,7 @@ const recordSchema = tagged("kind", {
     writerVdc: optional(text),
     image: optional(text),
     imageId: optional(text),
+    copy: optional(oneOf(true)),
     policy: optional(storagePolicySchema),
     backing: optional(object({ backupId: text, disk: text })),
     /** It is in the trash: the name of the VM that it was removed from, or empty. */
