@@ -246,11 +246,14 @@ class Draft {
     return `${volumeReference(volume)} ${isLocalPool(this.#view, volume.pool) ? nodeId : ""}`;
   }
 
-  /** A VM whose record and disks are all gone was deleted. With local disks, it may instead have moved to a node that is down. */
+  /** A VM was deleted if its record is gone, and its files are gone or other volumes'. With local disks, it may instead have moved to a node that is down. */
   #planAbsentVms(): void {
     const isAllSearched = listUnsearchedPlaces(this.#view).length === 0;
-    const isGone = ({ id, pool }: Volume): boolean =>
-      this.#absences.get(toRecordName({ kind: "volume", id })) === "gone" && (!isLocalPool(this.#view, pool) || isAllSearched);
+    const claimed = new Set(this.#list("volume").map(([, { id }]) => this.#locate(this.#volumes.get(id)!)));
+    const isGone = (volume: Volume): boolean =>
+      this.#absences.get(toRecordName({ kind: "volume", id: volume.id })) === "gone"
+        ? !isLocalPool(this.#view, volume.pool) || isAllSearched
+        : isAllSearched && this.#hasLeft("volume", volume.id) && claimed.has(this.#locate(volume));
     for (const name of this.#absences.keys()) {
       const { kind, id } = parseRecordName(name)!;
       const vm = findVmOrTrashed(this.#view, kind === "vm" ? id : (this.#view.volumes.get(id)?.vmId ?? ""));
