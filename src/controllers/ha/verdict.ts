@@ -5,6 +5,7 @@
 import { type Steps, mapSteps } from "../../base/async/steps.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import { listDisplacedVms, isNodeDown, listVmsAtRisk } from "../../model/placement/tolerance.ts";
+import { cachePerView } from "../../model/frozen-view.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { RiskModel, type Headroom } from "../../scheduler/tolerance/risk.ts";
@@ -70,6 +71,9 @@ const LOST_DISK_CODES: ReadonlySet<string> = new Set<FindingCode>([
   "unreadable-disk",
 ]);
 
+/** The nodes whose VMs are known to fit on the others. Unlike a verdict, this depends neither on an evaluator's budgets nor on its problems. */
+const getSurvivableNodes = cachePerView((): Set<string> => new Set());
+
 export function isLostDisk({ code }: Problem): boolean {
   return LOST_DISK_CODES.has(code);
 }
@@ -83,17 +87,21 @@ export function createHaEvaluator(view: View, problems: readonly Problem[] = lis
   const unchecked = new Set(problems.filter(({ code }) => code === "unasked").map(({ where }) => where));
   const obstacles = new Map<string, (vm: Vm) => Obstacle | null>();
   const placements = new Map<string, (vm: Vm) => VmVerdict>();
+  const survivable = getSurvivableNodes(view);
   const work = { left: CAPACITY_BUDGET };
   let planWork = PLAN_BUDGET;
   let shared: { room: Headroom; homeless: Vm[] } | undefined;
 
   const planFailure = (nodeId: string): ((vm: Vm) => VmVerdict) => {
+    if (survivable.has(nodeId)) return () => PROTECTED;
     const { room, homeless } = (shared ??= { room: new RiskModel(view).headroom(view, work), homeless: listDisplacedVms(view) });
     const displaced = [...homeless, ...listVmsAtRisk(view, nodeId)];
     // These shortcuts leave out VMs with local disks.
     const hasReplicas = [...(view.claimsByNode.get(nodeId) ?? [])].some((id) => view.diskReplicas.has(id));
-    if (work.left > 0 && !hasReplicas && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null))
+    if (work.left > 0 && !hasReplicas && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null)) {
+      survivable.add(nodeId);
       return () => PROTECTED;
+    }
     if (planWork <= 0) return () => UNPROVEN;
     planWork -= view.nodes.size + displaced.length + view.vms.size / 10;
     const fates = new Map(

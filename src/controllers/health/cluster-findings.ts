@@ -4,6 +4,7 @@ import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { Node } from "../../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../../model/placement/tolerance.ts";
 import { findLocalPool, getSettings, type RejectionCode } from "../../model/placement/constraints.ts";
+import { cachePerView } from "../../model/frozen-view.ts";
 import type { View } from "../../model/view.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import { describeNodeWait, describeVmWait } from "../../model/health/wait-reasons.ts";
@@ -127,7 +128,7 @@ interface Stuck extends VmVerdict {
 }
 
 /** VMs that the failure of their node would leave without a place, whatever `ha.tolerate` is. */
-export function failoverProblems(view: View): ScopedProblem[] {
+export const failoverProblems = cachePerView((view): ScopedProblem[] => {
   const judge = createHaEvaluator(view);
   const vms = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null).sort((a, b) => a.number - b.number);
   const stuck = vms.map((vm): Stuck => ({ vm, ...judge(vm) })).filter(({ code }) => code !== "protected");
@@ -145,7 +146,7 @@ export function failoverProblems(view: View): ScopedProblem[] {
     ),
     ...describeDifference(select("no-other-host", (one) => isRejected(one, DIFFERENCE) && !isRejected(one, CAPACITY))),
   ];
-}
+});
 
 function isAlerted(view: View, code: string, subject?: string): boolean {
   return listOpenAlerts(view).some((alert) => alert.code === code && (subject ?? alert.subject) === alert.subject);

@@ -22,6 +22,7 @@ import {
 } from "../volume/volume.ts";
 import { listOpenAlerts } from "./alert.ts";
 import type { Network } from "../network/network.ts";
+import { cachePerView } from "../frozen-view.ts";
 import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk, RESCUE_FIRST } from "../volume/detached-disks.ts";
@@ -508,14 +509,13 @@ export function volumeFindings(view: View, inspections: readonly Inspection[]): 
 }
 
 /** Returns the nodes that should have each `POOL/FILE`; null: any node. */
-export function locateKnownFiles(view: View): Map<string, (string | null)[]> {
+export const locateKnownFiles = cachePerView((view): ReadonlyMap<string, readonly (string | null)[]> => {
   const known = new Map<string, (string | null)[]>();
-  const add = (pool: string, file: string, nodeId: string | null): void =>
-    void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);
+  const add = (pool: string, file: string, nodeId: string | null): void => void known.getOrInsert(`${pool}/${file}`, []).push(nodeId);
   for (const volume of view.volumes.values()) add(volume.pool, volume.file, volumeNodeId(view, volume));
   // Release 0.1.0 left the state of an earlier firmware without a row.
   for (const vm of listVmsWithTrashed(view))
     for (const nvram of listPossibleNvramDisks(vm.definition.disks))
       if (!view.volumes.has(diskVolumeId(vm.id, nvram))) add(nvram.pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
   return known;
-}
+});

@@ -3,12 +3,11 @@ import { formatList } from "../../base/text/words.ts";
 import { type Finding, findingSubject, toScope } from "./finding.ts";
 import { formatBackupCommand, getBackupEvidence } from "../backup/evidence.ts";
 import { findFailedPull, listRestoringDisks } from "../backup/dependencies.ts";
+import { cachePerView } from "../frozen-view.ts";
 import type { View } from "../view.ts";
 import { formatText } from "../messages/format.ts";
 
-export function restoreFindings(view: View): Finding[] {
-  return [...liveRestoreFindings(view), ...testFindings(view)];
-}
+export const restoreFindings = cachePerView((view): Finding[] => [...liveRestoreFindings(view), ...testFindings(view)]);
 
 function liveRestoreFindings(view: View): Finding[] {
   return [...view.vms.values()].flatMap((vm): Finding | [] => {

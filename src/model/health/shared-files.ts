@@ -1,10 +1,10 @@
 /** Files that VMs share in a way that roost refuses today (../volume/uses.ts). Only data from release 0.1.0 has any. Pure. */
-import type { View } from "../view.ts";
+import { cachePerView } from "../frozen-view.ts";
 import { isLocalPool } from "../volume/disk-transfer.ts";
 import { isCompatible, listVmUses, type Use } from "../volume/uses.ts";
 import { type Finding, findingSubject } from "./finding.ts";
 
-export function sharedFileFindings(view: View): Finding[] {
+export const sharedFileFindings = cachePerView((view): Finding[] => {
   const uses = [...view.vms.values()].flatMap((vm) => listVmUses(view, vm));
   return [...Map.groupBy(uses, ({ sourceId }) => sourceId).values()].flatMap((sharers) => {
     const writers = sharers.filter(({ access }) => access !== "read");
@@ -15,7 +15,7 @@ export function sharedFileFindings(view: View): Finding[] {
       return writer === undefined ? [] : describeSharing(use, writer);
     });
   });
-}
+});
 
 function describeSharing({ holder: { name }, source }: Use, writer: Use): Finding {
   const { reference, slot, kind } = source!;
