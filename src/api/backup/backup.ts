@@ -1,6 +1,7 @@
 /** Backups of VMs. */
 import { setImmediate } from "node:timers/promises";
 import { getErrorCode, invalid, RoostError } from "../../base/errors.ts";
+import { MINUTE_MS } from "../../base/units.ts";
 import { pick } from "../../base/pick.ts";
 import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
 import {
@@ -28,6 +29,8 @@ import type { Command } from "../../state/commands.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../lookup.ts";
+import { shareWithLaterPages } from "../pages.ts";
+import { asState } from "../../state/state.ts";
 import { BackupChooser, findBackupToInspect, findBackupToUse, toSkippedMessages } from "./choice.ts";
 import { findBackupById } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
@@ -90,13 +93,31 @@ function getState({ missing, damaged }: VmBackup, trashed: TrashedBackup | undef
 /** Later than any backup, so that a key made from the difference sorts the newest first. */
 export const END_OF_TIME_MS = 2e15;
 
+interface Minute {
+  startMs: number;
+  backups: VmBackup[];
+}
+
+/** The newest first. */
+function groupByMinute(all: readonly VmBackup[]): Minute[] {
+  const groups = Map.groupBy(all, ({ atMs }) => Math.floor(atMs / MINUTE_MS));
+  return [...groups].map(([minute, backups]) => ({ startMs: minute * MINUTE_MS, backups })).sort((a, b) => b.startMs - a.startMs);
+}
+
 /** Builds and sorts keys only for the rows that can be on the page, because there may be hundreds of thousands. */
-function paginateBackups(backups: readonly VmBackup[], request: { pageSize: number; pageToken: string }) {
+function paginateBackups(minutes: readonly Minute[], request: { pageSize: number; pageToken: string }) {
   const [position = ""] = Buffer.from(request.pageToken, "base64url").toString().split(" ");
   const afterMs = END_OF_TIME_MS - (Number(position) || 0);
-  const times = new Float64Array(backups.map(({ atMs }) => atMs)).filter((atMs) => atMs < afterMs).sort();
-  const oldestMs = times.at(-MAX_PAGE_SIZE - 1) ?? 0;
-  const candidates = backups.filter(({ atMs }) => atMs >= oldestMs && atMs <= afterMs);
+  const candidates: VmBackup[] = [];
+  let olderCount = 0;
+  for (const { startMs, backups } of minutes) {
+    if (startMs > afterMs) continue;
+    for (const backup of backups) {
+      candidates.push(backup);
+      if (backup.atMs < afterMs) olderCount++;
+    }
+    if (olderCount > MAX_PAGE_SIZE) break;
+  }
   return paginateByKey(candidates, ({ atMs, id }) => `${END_OF_TIME_MS - atMs} ${id}`, request);
 }
 
@@ -177,12 +198,19 @@ function maintainStore(
 }
 
 export const backupService: ApiHandlers<"BackupService"> = {
-  ListBackups: serveRead((view, request) => {
+  ListBackups: serveRead(async (view, request, context) => {
     const storeId = request.store === "" ? null : chooseStore(view, request.store).id;
-    const backups = listRequested(view, request).filter(
-      (backup) => (storeId === null || backup.storeId === storeId) && (!request.damaged || !isIntact(backup)),
+    const matches = (backup: VmBackup): boolean =>
+      (storeId === null || backup.storeId === storeId) && (!request.damaged || !isIntact(backup));
+    // With the versions of the tables, so that no page is older than its read.
+    const { vmBackups, backupTrash, backupStores } = asState(unfiltered(view));
+    const versions = [vmBackups, backupTrash, backupStores].map(({ writeCount }) => writeCount);
+    const query = `ListBackups ${JSON.stringify([request.vm, storeId, request.damaged, request.trash, versions])}`;
+    const group = async (): Promise<Minute[]> => groupByMinute(listRequested(view, request).filter(matches));
+    const { rows, nextPageToken } = paginateBackups(
+      await shareWithLaterPages(context, { query, pageToken: request.pageToken }, group),
+      request,
     );
-    const { rows, nextPageToken } = paginateBackups(backups, request);
     const uses = indexBackupUses(view);
     return { backups: rows.map((backup) => toBackup(view, backup, uses)), nextPageToken };
   }),

@@ -126,7 +126,8 @@ await t.test("a node gets a store's secrets only while it has a job there", asyn
 
 await t.test("a long list comes in pages, newest first", async (t) => {
   const row = [...state.vmBackups.values()][0]!;
-  for (let i = 0; i < 2_500; i++) state.write({ table: "vmBackups", key: `b${i}`, row: { ...row, id: `b${i}`, atMs: Math.floor(i / 7) } });
+  for (let i = 0; i < 2_500; i++)
+    state.write({ table: "vmBackups", key: `b${i}`, row: { ...row, id: `b${i}`, atMs: Math.floor(i / 7) * (i < 1_200 ? 1 : 20_000) } });
   const all = await fetchAllPages(
     (pageToken) => root.call("BackupService", "ListBackups", { pageToken }, LIMITS),
     (page) => page.backups,
