@@ -1,5 +1,7 @@
 /** Which VMs a change can concern, so that comparing the states before and after it costs what it has changed. In doubt, all do. Pure. */
 import { differsOnlyIn } from "../../base/pick.ts";
+import { listScheduledVms } from "../../model/backup/schedule.ts";
+import { listSelectedVms } from "../../model/vm/selector.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
@@ -22,8 +24,42 @@ type ListConcerned = (key: string, change: StateChange) => Iterable<string> | nu
 const ownVm: ListConcerned = (vmId) => [vmId];
 const noVm: ListConcerned = () => [];
 
+/** The VMs that a row names or selects, before or after the change. A VM that the change itself renames or relabels is concerned by its own row. */
+function byRow<Row>(getRows: (view: View) => ReadonlyMap<string, Row>, listVmIds: (row: Row, view: View) => string[]): ListConcerned {
+  return (key, { before, after }) =>
+    [before, after].flatMap((view) => {
+      const row = getRows(view).get(key);
+      return row === undefined ? [] : listVmIds(row, view);
+    });
+}
+
+/** The comparisons of VMs do not read these. The limits that schedules and snapshots run into are compared for the whole cluster anyway. */
+export const UNCOMPARED_TABLES: readonly TableName[] = [
+  "users",
+  "endedSessions",
+  "provider",
+  "tokens",
+  "receivers",
+  "subscriptions",
+  "certificates",
+  "backups",
+  "backupTrash",
+  "snapshots",
+  "schedules",
+  "scheduleRuns",
+  "loadBalancers",
+  "floatingIps",
+  "natGateways",
+  "peerings",
+  "vpns",
+  "vpnPeers",
+  "clusterAddresses",
+  "edges",
+];
+
 /** A row of any other table, or one for which the answer is null, concerns all VMs. */
 const CONCERNED: Readonly<Partial<Record<TableName, ListConcerned>>> = {
+  ...Object.fromEntries(UNCOMPARED_TABLES.map((table) => [table, noVm])),
   vms: ownVm,
   vmBackupStatus: ownVm,
   trash: noVm,
@@ -31,6 +67,22 @@ const CONCERNED: Readonly<Partial<Record<TableName, ListConcerned>>> = {
   tasks: noVm,
   leases: noVm,
   userData: noVm,
+  vmBackups: byRow(
+    (view) => view.vmBackups,
+    ({ vmId }) => [vmId],
+  ),
+  portForwards: byRow(
+    (view) => view.portForwards,
+    ({ vmId }) => [vmId],
+  ),
+  firewalls: byRow(
+    (view) => view.firewalls,
+    (firewall, { vms }) => listSelectedVms(vms, firewall).map(({ id }) => id),
+  ),
+  backupSchedules: byRow(
+    (view) => view.backupSchedules,
+    (schedule, view) => listScheduledVms(view, schedule).map(({ id }) => id),
+  ),
   volumes: (id, { before, after }) => {
     const rows = [before, after].flatMap(({ volumes }) => volumes.get(id) ?? []);
     const owners = rows.flatMap(({ vmId }) => vmId ?? []);

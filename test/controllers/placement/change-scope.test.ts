@@ -8,16 +8,18 @@ import { RoostError } from "../../../src/base/errors.ts";
 import { pick } from "../../../src/base/pick.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { diffVmEffects } from "../../../src/controllers/placement/change-effects.ts";
-import { scopeChange, type StateChange } from "../../../src/controllers/placement/change-scope.ts";
+import { scopeChange, type StateChange, UNCOMPARED_TABLES } from "../../../src/controllers/placement/change-scope.ts";
 import { Simulation } from "../../../src/controllers/placement/what-if.ts";
 import { diffProtection } from "../../../src/controllers/protection/losses.ts";
+import { listLimitsAhead } from "../../../src/model/health/limits-ahead.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { borrowScratchState, RECORD_TABLES } from "../../../src/state/scratch.ts";
-import type { State } from "../../../src/state/state.ts";
+import type { RowChange, State } from "../../../src/state/state.ts";
 import type { Table } from "../../../src/state/table.ts";
-import { TABLE_NAMES } from "../../../src/state/tables.ts";
+import { TABLE_NAMES, type TableName } from "../../../src/state/tables.ts";
 import { createFirewall } from "../../support/cluster/commands.ts";
 import { type AutoCluster, autoCluster } from "../../support/cluster/live-cluster.ts";
+import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { typicalVm } from "../../support/web/scenarios.ts";
 
 const firstSeed = Number(process.env["ROOST_SEED"] ?? 1);
@@ -126,4 +128,69 @@ t.test("a dry run that stops VMs reads no other VM, and reports them together", 
   reads = 0;
   const { effects } = await dryRun(cluster.as(), "StopVm", stopBoth, { vm: "a" });
   t.same([effects, reads], [[{ vms: ["a", "b"], action: "stop" }], 0]);
+});
+
+/** Writes or deletes a firewall, port forward, backup schedule or backup. */
+function writeSelectingRow(state: State, random: Random): [TableName, string] {
+  const vm = draw(random, [...state.vms.values()]);
+  const key = `row${random.below(2)}`;
+  const isNamed = random.unit() < 0.5;
+  const labels = draw(random, [{}, { web: "yes" }]);
+  const shared = { id: key, name: key, revision: 1 };
+  const keep = { last: 1, daily: 0, weekly: 0, monthly: 0 };
+  const rows = {
+    firewalls: { ...shared, vms: isNamed ? [vm.definition.name] : [], labels, allow: draw(random, [[], ["tcp/22"]]) },
+    portForwards: { ...shared, vmId: vm.id, protocol: "tcp", port: 2_222, vmPort: 22, ip: "10.0.0.1" },
+    backupSchedules: { ...shared, storeId: "", crons: {}, keep, vmIds: isNamed ? [vm.id] : [], ...(!isNamed && { match: { labels } }) },
+    vmBackups: null,
+  };
+  const table = draw(random, Object.keys(rows) as (keyof typeof rows)[]);
+  const isDeletion = random.unit() < 0.3;
+  if (table === "vmBackups" && !isDeletion) storeBackup(state, vm, { id: key, atMs: 1 });
+  else state.write({ table, key, row: isDeletion ? null : rows[table] } as RowChange);
+  return [table, key];
+}
+
+async function createLabeledVms(): Promise<State> {
+  const cluster = await autoCluster(3, 8_192);
+  const vms = ["a", "b", "c", "d"].map((name) => typicalVm(cluster, name, 256));
+  for (const { definition } of vms.slice(0, 2)) definition.labels = { web: "yes" };
+  await cluster.store.propose({ type: "vm.create", vms }, { actor: "test" });
+  await cluster.settle();
+  return cluster.store.state;
+}
+
+t.test("a row that names or selects VMs concerns only those", async (t) => {
+  const random = seededRandom(firstSeed);
+  const state = await createLabeledVms();
+  const withEffects = new Set<string>();
+  for (let round = 0; round < 400; round++) {
+    writeSelectingRow(state, random);
+    using scratch = borrowScratchState(state);
+    const [table, key] = writeSelectingRow(scratch.state, random);
+    const views = { before: state, after: scratch.state };
+    const change = scopeChange(views, new Map([[table, new Set([key])]]));
+    const plain = compare(views);
+    if (!isDeepStrictEqual(compare(change), plain)) return t.same(compare(change), plain, `round ${round}`);
+    if (plain.losses.length + plain.effects.length > 0 && (change.vmIds?.size ?? Infinity) < state.vms.size) withEffects.add(table);
+  }
+  t.same([...withEffects].toSorted(), ["backupSchedules", "firewalls", "portForwards", "vmBackups"]);
+});
+
+t.test("the tables that concern no VM are read only for the limits", async (t) => {
+  const random = seededRandom(firstSeed);
+  const state = await createLabeledVms();
+  const listReads = (read: (watch: (source: State) => State) => unknown): TableName[] => {
+    const fields = new Set<unknown>();
+    read((source) => new Proxy(source, { get: (target, field) => (fields.add(field), Reflect.get(target, field)) }));
+    return UNCOMPARED_TABLES.filter((table) => fields.has(table));
+  };
+  for (let round = 0; round < 20; round++) writeSelectingRow(state, random);
+  using scratch = borrowScratchState(state);
+  for (const [key, vm] of state.vms)
+    scratch.state.write({ table: "vms", key, row: { ...vm, definition: { ...vm.definition, labels: {} } } });
+  t.same(
+    listReads((watch) => compare({ before: watch(state), after: watch(scratch.state) })),
+    listReads((watch) => listLimitsAhead(watch(state))),
+  );
 });
