@@ -10,6 +10,10 @@ export interface WriteLog {
   listWrittenSince(writeCount: number): readonly string[] | null;
 }
 
+export function hasWriteLog<Rows extends object>(rows: Rows): rows is Rows & WriteLog {
+  return "listWrittenSince" in rows;
+}
+
 /** The rows with a value, in no particular order. Do not keep this function while the table changes. */
 export type FindRows<Row> = (value: string) => Row[];
 
@@ -33,7 +37,7 @@ export function defineIndex<Row>(listValues: (row: Row) => readonly string[]): (
     for (const value of values) rowsByValue.set(value, (rowsByValue.get(value) ?? new Map<string, Row>()).set(key, row!));
   };
   return (rows) => {
-    const log = "listWrittenSince" in rows ? (rows as unknown as WriteLog) : undefined;
+    const log = hasWriteLog(rows) ? rows : undefined;
     const known = indexes.get(rows);
     const written = known && log?.listWrittenSince(known.writeCount);
     const index: Index<Row> = written ? known : { writeCount: 0, rowsByValue: new Map(), valuesByKey: new Map() };

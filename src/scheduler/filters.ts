@@ -62,7 +62,9 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   "start-order": (context, vm) => describeStartWait(context.view, vm) ?? "",
   outage: (context, vm) => getAwaitedHome(context.view, vm) ?? "",
   target: (_context, vm) => findTarget(vm) ?? "",
-  hypervisor: ({ view }, vm) => `${getHypervisor(vm.definition)} ${listNeededFeatures(view, vm).join()}`,
+  // Only a plugin can lack a feature.
+  hypervisor: (context, vm) =>
+    `${getHypervisor(vm.definition)} ${getNodeFacts(context).hasPlugin ? listNeededFeatures(context.view, vm).join() : ""}`,
   architecture: (_context, vm) => vm.definition.arch,
   cpu: (_context, vm) =>
     JSON.stringify([
@@ -76,7 +78,7 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   // Not the bridges themselves, because each of hundreds of networks would then be a class, although every node has all of them.
   bridge: (context, vm) => vm.definition.nics.map((nic) => listNodesWithout(context, nic)).join(" "),
   "cut-off": (context, vm) => {
-    const { cutOffIds } = getNetworkFacts(context);
+    const { cutOffIds } = getNodeFacts(context);
     if (cutOffIds.size === 0) return "";
     return `${vm.definition.nics.map(toBridgeKey).join()} ${listTiedNodes(context.view, vm)
       .filter((id) => cutOffIds.has(id))
@@ -91,11 +93,12 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
 };
 
 /** What the keys need to know about all nodes. Like the fixed filters' answers, it holds for the whole plan. */
-const networkFacts = new WeakMap<FilterContext, { cutOffIds: ReadonlySet<string>; nodesWithout: Map<string, string> }>();
+const nodeFacts = new WeakMap<FilterContext, { cutOffIds: ReadonlySet<string>; hasPlugin: boolean; nodesWithout: Map<string, string> }>();
 
-function getNetworkFacts(context: FilterContext) {
-  return networkFacts.getOrInsertComputed(context, ({ view }) => ({
+function getNodeFacts(context: FilterContext) {
+  return nodeFacts.getOrInsertComputed(context, ({ view }) => ({
     cutOffIds: new Set(view.nodes.values().flatMap(({ id, linkLosses }) => (linkLosses === undefined ? [] : [id]))),
+    hasPlugin: view.nodes.values().some(({ info }) => info?.computePlugin !== undefined),
     nodesWithout: new Map(),
   }));
 }
@@ -106,7 +109,7 @@ function toBridgeKey(nic: NicDefinition): string {
 
 /** The ids of the nodes to which the NIC cannot be attached, as one text. */
 function listNodesWithout(context: FilterContext, nic: NicDefinition): string {
-  return getNetworkFacts(context).nodesWithout.getOrInsertComputed(toBridgeKey(nic), () =>
+  return getNodeFacts(context).nodesWithout.getOrInsertComputed(toBridgeKey(nic), () =>
     [...context.view.nodes.values()]
       .filter(({ info }) => info !== null && !canAttachNic(info, nic))
       .map(({ id }) => id)

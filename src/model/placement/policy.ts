@@ -1,5 +1,6 @@
 /** Placement policies. A `must` excludes nodes that passed the hard checks; a `prefer` only ranks them. */
 import { flag, type Infer, list, number, object, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
+import { defineIndex, hasWriteLog } from "../../base/row-index.ts";
 import { listClaims } from "../ha/claim.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
@@ -56,9 +57,27 @@ export function listVmPolicies(view: PolicyView, vmId: string, definition?: VmDe
   if (vm === undefined) return [];
   const member = { id: vmId, definition: definition ?? vm.definition };
   const found: Policy[] = [];
-  for (const policy of view.policies.values())
+  for (const policy of listCandidatePolicies(view.policies, member))
     if (policy.enabled && isPolicyMember(policy, member) && (policy.target.kind !== "clouds" || vm.homeNodeId === null)) found.push(policy);
   return found.sort((a, b) => b.weight - a.weight || (a.id < b.id ? -1 : 1));
+}
+
+/** Up to this many, trying each policy is faster than the index. */
+const MAX_UNINDEXED_POLICIES = 8;
+
+/** By the ids of its named members, and by one of the labels that all its other members have. */
+const indexPolicies = defineIndex<Policy>(({ members, memberLabels = {} }) => {
+  const [label] = Object.entries(memberLabels);
+  return label === undefined ? members : [...members, label.join("=")];
+});
+
+/** Includes every policy of which the VM is a member. */
+function listCandidatePolicies(policies: View["policies"], { id, definition }: Pick<Vm, "id" | "definition">): Iterable<Policy> {
+  if (policies.size <= MAX_UNINDEXED_POLICIES || !hasWriteLog(policies)) return policies.values();
+  const find = indexPolicies(policies);
+  const candidates = new Set(find(id));
+  for (const key in definition.labels) for (const policy of find(`${key}=${definition.labels[key]}`)) candidates.add(policy);
+  return candidates;
 }
 
 /** True if the policy names the VM, or chooses it by its labels. */

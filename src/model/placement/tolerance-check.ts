@@ -6,6 +6,8 @@ import { formatCount } from "../../base/text/words.ts";
 import { computeUsage, copyUsage, findCpuStep, getNodeLimits, nodeUsage, replaceVm, type Usage } from "./capacity.ts";
 import type { Node } from "../node/node.ts";
 import { getAwaitedHome } from "../cluster/shutdown.ts";
+import { hasVlans } from "../network/vlans.ts";
+import { canAttachNic } from "./bridges.ts";
 import { isPinned } from "./cpu-pinning.ts";
 import { PLACEMENT_CHECKS, checkPlacement, findLocalPool, listRequiredPools, getSettings } from "./constraints.ts";
 import { needsScarceHardware } from "./huge-pages.ts";
@@ -21,7 +23,7 @@ import {
   type ToleranceProof,
 } from "./tolerance.ts";
 import type { View } from "../view.ts";
-import { getVmSize, type Vm } from "../vm/vm.ts";
+import { getVmSize, type NicDefinition, type Vm } from "../vm/vm.ts";
 import { nodeName } from "../node/name.ts";
 import { withoutBooking } from "./holds.ts";
 
@@ -167,9 +169,10 @@ function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; 
   const fixed = PLACEMENT_CHECKS.filter(({ kind }) => kind === "fixed");
   const groups = new Map<string, { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }>();
   const known = new Map<string, { nodes: Node[]; key: string }>();
+  const toNicKey = createNicKeys(view);
   const nodesFor = (vm: Vm): { nodes: Node[]; key: string } => {
     const unpinned = { ...vm, desired: { ...vm.desired, nodeId: null } };
-    const facts = constraintKey(view, unpinned);
+    const facts = constraintKey(view, unpinned, toNicKey);
     let found = known.get(facts);
     if (found === undefined) {
       const allows = (node: Node): boolean => fixed.every((link) => link.check(context, unpinned, node) === null);
@@ -191,15 +194,26 @@ function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; 
  * Everything that the fixed checks depend on, apart from the node. Irrelevant per-VM fields are omitted, or every VM would be checked against
  * every node. A new definition field is included unless it is excluded here.
  */
-function constraintKey(view: View, vm: Vm): string {
+function constraintKey(view: View, vm: Vm, toNicKey: (nic: NicDefinition) => string): string {
   const { definition } = vm;
   const unused = { name: 0, memoryMib: 0, cpus: 0, cpuShare: 0, description: 0, context: 0, labels: 0, disks: 0 };
   return JSON.stringify([
-    { ...definition, ...unused, nics: definition.nics.map(({ bridge }) => bridge) },
+    { ...definition, ...unused, nics: definition.nics.map(toNicKey) },
     listRequiredPools(definition),
     findLocalPool(view, definition) === null ? getAwaitedHome(view, vm) : [vm.homeNodeId, getAwaitedHome(view, vm)],
     listVmPolicies(view, vm.id).map(({ id }) => id),
   ]);
+}
+
+/** NICs that the same nodes can attach get the same key. Otherwise each of hundreds of networks would be checked against every node. */
+function createNicKeys(view: View): (nic: NicDefinition) => string {
+  const nodes = [...view.nodes.values()];
+  const isAnyCutOff = nodes.some(({ linkLosses }) => linkLosses !== undefined);
+  const keys = new Map<string, string>();
+  return (nic) =>
+    keys.getOrInsertComputed(`${nic.bridge} ${hasVlans(nic)}`, (ownKey) =>
+      isAnyCutOff ? ownKey : nodes.flatMap(({ id, info }) => (info === null || canAttachNic(info, nic) ? [] : id)).join(),
+    );
 }
 
 /** Sum of the `count` largest. */

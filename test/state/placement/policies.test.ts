@@ -1,6 +1,8 @@
 /** Policies, zones' roles, edits of nodes, settings of a vdc, cold migration: rows that name rows. */
 import t from "tap";
-import type { Policy } from "../../../src/model/placement/policy.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { listVmPolicies, type Policy } from "../../../src/model/placement/policy.ts";
+import type { View } from "../../../src/model/view.ts";
 import { mentions } from "../../support/messages.ts";
 import { CommandLog } from "../log.ts";
 import { createResource, deleteResource, updateResource } from "../../support/cluster/commands.ts";
@@ -199,3 +201,34 @@ for (const action of ["restart", "force-restart"] as const)
     log.hello("n1");
     log.ok(restart);
   });
+
+t.test("among many policies, a VM's own are found without reading the others", async (t) => {
+  const random = seededRandom(Number(process.env["ROOST_SEED"] ?? 1));
+  const drawLabels = () => Object.fromEntries(["x", "y"].flatMap((key) => (random.below(3) === 0 ? [] : [[key, `${random.below(2)}`]])));
+  const log = CommandLog.withNodes(2);
+  log.create("a");
+  const { state } = log;
+  const { definition } = state.vms.get("a")!;
+  let reads = 0;
+  const other = new Proxy(
+    { ...policy("other", { members: [], memberLabels: { z: "1" } }), revision: 1 },
+    { get: (row, field) => (reads++, Reflect.get(row, field)) },
+  );
+  state.write({ table: "policies", key: "other", row: other });
+  const listIndexed = (labels: Record<string, string>) => listVmPolicies(state, "a", { ...definition, labels });
+  for (let round = 0; round < 200; round++) {
+    const key = `p${random.below(30)}`;
+    const row = policy(key, {
+      members: random.below(4) === 0 ? ["a"] : [],
+      memberLabels: drawLabels(),
+      weight: random.below(3),
+      enabled: random.below(5) > 0,
+    });
+    state.write({ table: "policies", key, row: random.below(5) === 0 ? null : { ...row, revision: 1 } });
+    const labels = drawLabels();
+    const plain = listVmPolicies({ ...(state as View), policies: new Map(state.policies) }, "a", { ...definition, labels });
+    if (JSON.stringify(listIndexed(labels)) !== JSON.stringify(plain)) return t.same(listIndexed(labels), plain, `round ${round}`);
+  }
+  reads = 0;
+  t.same([listIndexed({ x: "0", y: "1" }).length > 0, reads], [true, 0]);
+});
