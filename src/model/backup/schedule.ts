@@ -45,15 +45,24 @@ export interface BackupSchedule extends BackupScheduleSpec {
 }
 
 /** The VMs that the schedule applies to, in order of their ids. VMs that have never been started have no disks to back up. */
-export function listScheduledVms({ vms }: Pick<View, "vms">, { vmIds, match }: BackupScheduleSpec): Vm[] {
+export function listScheduledVms({ vms }: Pick<View, "vms">, schedule: BackupScheduleSpec): Vm[] {
+  return [...vms.values()].filter(createVmFilter(schedule)).sort((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+/** Returns whether any of the schedules applies to a VM. */
+export function createScheduledCheck(schedules: readonly BackupScheduleSpec[]): (vm: Vm) => boolean {
+  const filters = schedules.map(createVmFilter);
+  return (vm) => filters.some((applies) => applies(vm));
+}
+
+function createVmFilter({ vmIds, match }: BackupScheduleSpec): (vm: Vm) => boolean {
   const named = new Set(vmIds);
   const labels = Object.entries(match?.labels ?? {});
   const matches = ({ definition }: Vm): boolean =>
     match !== undefined &&
     reachesVdc("backupSchedules", { named: match.vdc === undefined ? undefined : [match.vdc] }, getVdcName(definition)) &&
     labels.every(([key, value]) => definition.labels[key] === value);
-  const applies = (vm: Vm): boolean => canBackUp(vm) && vm.definition.backup !== "off" && (named.has(vm.id) || matches(vm));
-  return [...vms.values()].filter(applies).toSorted((a, b) => (a.id < b.id ? -1 : 1));
+  return (vm) => canBackUp(vm) && vm.definition.backup !== "off" && (named.has(vm.id) || matches(vm));
 }
 
 export function warnLeftOutVms({ vms }: Pick<View, "vms">, { vmIds }: BackupScheduleSpec): string[] {

@@ -2,7 +2,7 @@
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { DAY_MS, formatDuration, HOUR_MS } from "../../base/units.ts";
 import { compareBackups, isIntact, listStoredBackups, listVmBackups, MAX_CLOCK_SKEW_MS, type VmBackup } from "../backup/backup.ts";
-import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../backup/schedule.ts";
+import { type BackupSchedule, canBackUp, isScheduledBy, createScheduledCheck, listScheduledVms } from "../backup/schedule.ts";
 import { type BackupStoreRow, forecastFull, listStoreFailures, type StoreFailures } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
 import { formatDaysLeft, listStoreProblems, NEVER_SHRINKS } from "../resources/backup-store.ts";
@@ -29,12 +29,10 @@ export function backupFindings(view: View, nowMs: number, listPastTicks: ListPas
   if (view.backupStores.size === 0) return [];
   const stores = sortedRows(view.backupStores);
   const schedules = sortedRows(view.backupSchedules).filter(({ paused }) => paused !== true);
-  const scheduled = new Set(schedules.flatMap((schedule) => listScheduledVms(view, schedule)));
+  const isScheduled = createScheduledCheck(schedules);
   // A day leaves time to set up a schedule for a new store or VM.
   const storeSinceMs = Math.min(...stores.map(({ createdAtMs }) => createdAtMs));
-  const neglected = listVmsWithoutBackup(view).filter(
-    (vm) => !scheduled.has(vm) && nowMs - Math.max(vm.createdAtMs, storeSinceMs) > DAY_MS,
-  );
+  const neglected = listVmsWithoutBackup(view).filter((vm) => !isScheduled(vm) && nowMs - Math.max(vm.createdAtMs, storeSinceMs) > DAY_MS);
   return [
     ...stores.flatMap((store) => damageFindings(view, store)),
     ...stores.flatMap((store) => missingFindings(view, store)),
@@ -59,9 +57,9 @@ export function isExempt({ definition }: Vm): boolean {
 /** A rollback or restore can remove the label that a schedule selects, and the VM's old backups then hide that it gets no new ones. */
 function unscheduledFindings(view: View, nowMs: number): Finding[] {
   const schedules = [...view.backupSchedules.values()];
-  const scheduled = new Set(schedules.flatMap((schedule) => listScheduledVms(view, schedule)));
+  const isScheduled = createScheduledCheck(schedules);
   const vms = [...view.vms.values()].filter((vm) => {
-    if (scheduled.has(vm) || !canBackUp(vm) || isExempt(vm)) return false;
+    if (isScheduled(vm) || !canBackUp(vm) || isExempt(vm)) return false;
     const [newest] = listVmBackups(view, vm.id);
     return newest !== undefined && nowMs - newest.atMs > DAY_MS && schedules.some((schedule) => isScheduledBy(newest, schedule));
   });
@@ -105,8 +103,8 @@ function suggestExemption(vms: readonly Vm[]): string {
 function suggestFirstBackup(view: View, vms: readonly Vm[]): string {
   if (view.backupStores.size === 0) return "add a store with `roost backup store create`; see `roost docs backups`";
   const schedules = sortedRows(view.backupSchedules).filter(({ paused }) => paused !== true);
-  const scheduled = new Set(schedules.flatMap((schedule) => listScheduledVms(view, schedule)));
-  const others = vms.filter((vm) => !scheduled.has(vm));
+  const isScheduled = createScheduledCheck(schedules);
+  const others = vms.filter((vm) => !isScheduled(vm));
   if (others.length > 0) {
     const which = others.length < vms.length ? ` for ${formatVms(others)}` : "";
     return `create a schedule${which} with \`roost backup schedule create\`; if a VM needs no backup, ${suggestExemption(others)}`;

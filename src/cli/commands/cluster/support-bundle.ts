@@ -68,7 +68,7 @@ async function collect({ client, io }: Session, host: Handlers | null, flags: { 
     }
   };
   let nodes: { name: string }[] = [];
-  await forEachConcurrently(Object.entries(EXPORTED_READS), CONCURRENCY, ([part, { service, method, rules }]) =>
+  const reads = forEachConcurrently(Object.entries(EXPORTED_READS), CONCURRENCY, ([part, { service, method, rules }]) =>
     add(`${part}.json`, async () => {
       // A stale read also works without quorum.
       const response = (await client.call(service, method as never, { consistency: "CONSISTENCY_STALE" } as never, limits)) as object;
@@ -76,7 +76,7 @@ async function collect({ client, io }: Session, host: Handlers | null, flags: { 
       return formatJson(toJson(getMethodTypes(`/roost.v1.${service}/${method}`).response, response), rules);
     }),
   );
-  await add("events.log", async () => {
+  const history = add("events.log", async () => {
     const stream = client.watch("ClusterService", "WatchEvents", { noFollow: true, consistency: "CONSISTENCY_STALE" }, limits);
     const events = (await Array.fromAsync(stream)).flatMap(({ event }) => event ?? []);
     return formatLog(
@@ -87,6 +87,7 @@ async function collect({ client, io }: Session, host: Handlers | null, flags: { 
       })),
     );
   });
+  await Promise.all([reads, history]);
   await forEachConcurrently(nodes, CONCURRENCY, ({ name: node }) =>
     add(`logs/${node}.log`, async () =>
       formatLog(await Array.fromAsync(client.watch("NodeService", "WatchLog", { node, lines: LOG_LINES }, limits))),
