@@ -56,7 +56,7 @@ t.test("the dry run, the confirmation and the command name the same losses", asy
 t.test("a cluster that is too large to simulate for each VM still reports the VM's own losses", async (t) => {
   const host = await cliHost();
   t.teardown(() => host.close());
-  const { createVm } = await startBackups(t, host.cluster);
+  const { createVm, createStore } = await startBackups(t, host.cluster);
   await createVm("db", { labels: { tier: "gold" }, protected: true });
   await host.run("firewall create gold --selector tier=gold --allow tcp/22".split(" "));
   await host.run("firewall create own --vms db --default-inbound allow --deny tcp/23".split(" "));
@@ -73,6 +73,18 @@ t.test("a cluster that is too large to simulate for each VM still reports the VM
   t.match(
     (await host.run("vm set data --label tier=none".split(" "))).err,
     "data will no longer have a firewall that blocks inbound traffic by default",
+  );
+
+  const run = (line: string) => host.run(line.split(" "));
+  await run("vdc create shop --max-backup 7GiB --pools default");
+  await createVm("till", { vdc: "shop", labels: { keep: "yes" } });
+  await createVm("stock", { vdc: "shop" });
+  await createStore();
+  t.notMatch((await run("backup schedule create nightly --cron @daily --vdc shop --selector keep=yes --keep-daily 5")).err, /quota|error/);
+  t.match(
+    (await run("vm set stock --label keep=yes")).err,
+    "will stop getting scheduled backups",
+    "and a quota that it shares with others",
   );
 });
 

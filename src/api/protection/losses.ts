@@ -62,12 +62,13 @@ function planComparison(
   requester: Requester & { origin: string },
   identity: Identity,
 ): Steps<ProtectionLoss[]> {
-  const isPartial = state.vms.size > MAX_SIMULATED_VMS && BULK_COMMAND.test(command.type);
+  const isLarge = state.vms.size > MAX_SIMULATED_VMS && BULK_COMMAND.test(command.type);
   // Without schedules, the first VMs and those that are not compared with others have nothing to lose.
   const hasSchedules = state.schedules.size + state.backupSchedules.size > 0;
-  if (!hasSchedules && (state.vms.size === 0 || (isPartial && command.type === "vm.create"))) return findNothing();
+  if (!hasSchedules && (state.vms.size === 0 || (isLarge && command.type === "vm.create"))) return findNothing();
   const changes = previewChanges(state, { ...requester, command, requestId: "", term: state.term });
   if (changes.every(({ table }) => UNRELATED_TABLES.has(table))) return findNothing();
+  const isPartial = isLarge && !(hasSchedules && changes.some((change) => changesVmUnderQuota(state, change)));
   if (isPartial) return diffProtection({ ...narrowToChanges(state, changes), isPartial }, isVmSeenBy(identity));
   const before = freezeState(state);
   return (function* () {
@@ -77,6 +78,14 @@ function planComparison(
     yield* simulation.schedule();
     return yield* diffProtection(scopeChange({ before, after: scratch.state, isPartial }, simulation.written), isVmSeenBy(identity));
   })();
+}
+
+/** Whether the schedules of a vdc fit its quota depends on all of its VMs. */
+function changesVmUnderQuota(state: State, { table, key, row }: RowChange): boolean {
+  if (table !== "vms" || row === null) return false;
+  const { definition } = row as Vm;
+  const quota = state.vdcs.get(getVdcName(definition))?.quota;
+  return definition !== state.vms.get(key)?.definition && (quota?.diskBytes ?? quota?.backupBytes) !== undefined;
 }
 
 function* findNothing(): Steps<ProtectionLoss[]> {
