@@ -20,7 +20,7 @@ import { MAX_MIGRATIONS } from "../../model/vm/migration-queue.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { PlannedMigration } from "../placement/migration-plan.ts";
-import { countUnsettled, type DrainStep, listBlockers, planDrain, reviewMigration } from "./drain-plan.ts";
+import { countUnsettled, type DrainOptions, type DrainStep, listBlockers, planDrain, reviewMigration } from "./drain-plan.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 
 const RETRY_MIN_MS = 2_000;
@@ -31,6 +31,8 @@ const PROPOSE_TIMEOUT_MS = 5_000;
  * of times on average. The age limit keeps the report of blocked VMs current.
  */
 const FOLLOWED_PLAN = { share: 1 / 8, maxAgeMs: 5_000 };
+/** A host that is shutting down does not wait long enough for disks to be copied. */
+const EVACUATION: DrainOptions = { allowRestart: false, accepted: [], keepsDisks: true };
 
 export function createDrainController(store: Store, effects: { clock: Clock; nodeId: string }): Controller {
   const drainer = new Drainer(store, effects.clock, `leader:${effects.nodeId}`);
@@ -57,7 +59,7 @@ class Drainer {
   /** By node, when this leader learned of its drain. The row's time may be skewed, so each leader restarts the timeout. */
   readonly #timers = new Map<string, { beganMs: number; sinceMs: number }>();
   /** By node, the next migrations of its latest plan. */
-  readonly #ahead = new Map<string, { moves: PlannedMigration[]; drain: Drain; untilMs: number }>();
+  readonly #ahead = new Map<string, { moves: PlannedMigration[]; options: DrainOptions; untilMs: number }>();
 
   constructor(store: Store, clock: Clock, actor: string) {
     this.#store = store;
@@ -70,7 +72,7 @@ class Drainer {
     this.#term = term;
     const { nodes } = this.#store.view();
     for (const nodeId of this.#timers.keys()) if (nodes.get(nodeId)?.drain === undefined) this.#timers.delete(nodeId);
-    for (const [nodeId, { drain }] of this.#ahead) if (nodes.get(nodeId)?.drain !== drain) this.#ahead.delete(nodeId);
+    for (const [nodeId, { untilMs }] of this.#ahead) if (this.#clock.monotonicMs() >= untilMs) this.#ahead.delete(nodeId);
     for (const [vmId, { fromNodeId }] of this.#migrations) if (nodes.get(fromNodeId)?.drain === undefined) this.#migrations.delete(vmId);
     for (const node of nodes.values()) {
       const restarted = await this.#startEvictedVms(node);
@@ -101,7 +103,8 @@ class Drainer {
     if (drain.done && listClaimedVms(this.#store.view(), node.id).some(({ isCanary }) => isCanary === true)) return;
     if (!drain.done && isOverdue) return await this.#giveUp(node, drain);
     this.#collectMigrations(node);
-    if (await this.#followPlan(node, drain)) return;
+    const free = drain.parallel - countUnsettled(this.#store.view(), node);
+    if (await this.#followPlan(node, drain, free, (step) => this.#takeStep(node, step))) return;
     const steps = planDrain(this.#store.view(), node, drain);
     await this.#takeSteps(node, steps, drain);
     const blocked = steps.flatMap((step) => this.#findBlock(step) ?? []);
@@ -141,20 +144,25 @@ class Drainer {
       action === "migrate" || (action === "wait" && vm.migration?.phase !== "incoming" && !restarting.includes(vm.id));
     const evictions = steps.some(mayMigrateLater) ? [] : due.filter(({ action }) => action === "restart" || action === "stop");
     const free = Math.max(0, parallel - steps.filter(({ action }) => action === "wait").length);
-    const moves = migrations.slice(free, Math.floor(migrations.length * FOLLOWED_PLAN.share)).map(({ move }) => move!);
-    this.#ahead.set(node.id, { moves, drain, untilMs: this.#clock.monotonicMs() + FOLLOWED_PLAN.maxAgeMs });
+    this.#keepPlan(node, drain, migrations, free);
     for (const step of [...migrations, ...evictions].slice(0, free)) await this.#takeStep(node, step);
   }
 
-  /** Returns false if the drain needs a new plan. */
-  async #followPlan(node: Node, drain: Drain): Promise<boolean> {
-    const { moves = [], untilMs = 0 } = this.#ahead.get(node.id) ?? {};
-    if (moves.length === 0 || this.#clock.monotonicMs() >= untilMs) return false;
-    for (let free = drain.parallel - countUnsettled(this.#store.view(), node); free > 0; free--) {
-      const move = moves.shift();
-      const step = move === undefined ? null : reviewMigration(this.#store.view(), move, drain);
+  /** @param started how many of the migrations the caller starts now */
+  #keepPlan({ id }: Node, options: DrainOptions, migrations: readonly DrainStep[], started: number): void {
+    const moves = migrations.slice(started, Math.floor(migrations.length * FOLLOWED_PLAN.share)).map(({ move }) => move!);
+    this.#ahead.set(id, { moves, options, untilMs: this.#clock.monotonicMs() + FOLLOWED_PLAN.maxAgeMs });
+  }
+
+  /** Starts the next `count` migrations of the node's plan. Returns false if it needs a new plan. */
+  async #followPlan({ id }: Node, options: DrainOptions, count: number, start: (step: DrainStep) => Promise<void>): Promise<boolean> {
+    const ahead = this.#ahead.get(id);
+    if (ahead?.options !== options || ahead.moves.length === 0) return false;
+    for (let i = 0; i < count; i++) {
+      const move = ahead.moves.shift();
+      const step = move === undefined ? null : reviewMigration(this.#store.view(), move, options);
       if (step === null) return false;
-      await this.#takeStep(node, step);
+      await start(step);
     }
     return true;
   }
@@ -198,17 +206,24 @@ class Drainer {
    * that remain.
    */
   async #evacuate(node: Node): Promise<void> {
-    // The host does not wait long enough for disks to be copied.
-    const steps = planDrain(this.#store.view(), node, { allowRestart: false, accepted: [], keepsDisks: true });
-    const movable = steps.flatMap(({ move, vm }) => (move === null || this.#findBackoff(vm) !== null ? [] : [{ move, vm }]));
-    const free = MAX_MIGRATIONS.from - steps.filter(({ vm }) => vm.state === "migrating").length;
-    for (const { move, vm } of movable.slice(0, Math.max(0, free))) {
+    const countFree = (): number => {
+      const leaving = listClaimedVms(this.#store.view(), node.id).filter((vm) => vm.claim?.nodeId === node.id && vm.state === "migrating");
+      return Math.max(0, MAX_MIGRATIONS.from - leaving.length);
+    };
+    const start = async ({ vm, move }: DrainStep): Promise<void> => {
       // The migration would wait for it, and the host does not.
       const capture = findCaptureTask(this.#store.view(), vm.id);
       if (capture !== undefined) await this.#propose({ type: "task.cancel", taskId: capture.id });
-      const refusal = await this.#propose({ type: "vm.migrate", ...move, why: `${node.name} is shutting down` });
+      const refusal = await this.#propose({ type: "vm.migrate", ...move!, why: `${node.name} is shutting down` });
       if (refusal !== null) this.#backOff(vm, refusal);
-    }
+    };
+    if (countFree() === 0 || (await this.#followPlan(node, EVACUATION, countFree(), start))) return;
+    const movable = planDrain(this.#store.view(), node, EVACUATION).filter(
+      ({ move, vm }) => move !== null && this.#findBackoff(vm) === null,
+    );
+    const free = countFree();
+    this.#keepPlan(node, EVACUATION, movable, free);
+    for (const step of movable.slice(0, free)) await start(step);
   }
 
   #backOff({ id }: Vm, why: string): void {

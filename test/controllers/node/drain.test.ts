@@ -64,6 +64,27 @@ t.test("VMs migrate off a host that is shutting down, a few at a time, without l
   t.equal(node().drain, undefined);
 });
 
+t.test("a full host that is shutting down follows its plan for a while", async (t) => {
+  const { log, leader, say, node, moving, moves, vm } = cluster(64);
+  const service = leader();
+  // Only a plan reads a VM's disks, and this one is the last to migrate.
+  let reads = 0;
+  const definition = new Proxy(vm("v9").definition, { get: (target, field) => (field === "disks" && reads++, Reflect.get(target, field)) });
+  log.state.write({ table: "vms", key: "v9", row: { ...vm("v9"), definition } });
+  const notReady = { why: "the host is shutting down", blind: false, leaving: true } as const;
+  await say("n1", { type: "node.info", nodeId: "n1", info: { ...node().info!, notReady } });
+  await reconcileAll(service, 1);
+  for (const id of moving()) await moves(id);
+  reads = 0;
+  await reconcileAll(service, 2);
+  t.same([moving().length, reads], [4, 0]);
+  for (let round = 0; round < 15; round++) {
+    for (const id of moving()) await moves(id);
+    await reconcileAll(service, 1);
+  }
+  t.equal(log.state.claimsByNode.get("n1")?.size ?? 0, 0);
+});
+
 t.test("a large drain follows its plan for a while, unless that has become impossible", async (t) => {
   const { log, leader, drain, say, moving, moves, vm } = cluster(48);
   const service = leader();
