@@ -201,6 +201,7 @@ const NOT_IN_BULK = ["vm unpause", "vm resume"];
 export const BULK_LINES = [
   "apply --file {dir}/export.yaml --dry-run",
   "apply --file {dir}/export.yaml",
+  `vm set ${BATCH} --label tier=gold --yes`,
   "node drain n3 --wait",
   ...["stop --yes", "start", "delete --yes"].map((verb) => `vm ${verb} ${BATCH} --wait`),
 ];
