@@ -257,7 +257,7 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
 
 /** An instance has a disk even if its definition lists none. The rows of its snapshots go only later, when the cloud has deleted it. */
 function listInstanceLosses(tx: Transaction, { id, definition }: Vm): Loss[] {
-  const snapshots = tx.rows("snapshots", ({ source, inCloud }) => source.id === id && inCloud !== undefined);
+  const snapshots = tx.find("snapshots", "byVmOrVolume", id).filter(({ inCloud }) => inCloud !== undefined);
   return [
     deleted(`${id}/instance`, `the disk of VM ${definition.name}, because a cloud has no trash`),
     ...snapshots.map((snapshot) => deleted(snapshot.id, describeSnapshot(snapshot))),

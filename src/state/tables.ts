@@ -3,7 +3,6 @@
  * unless the table says otherwise. A transaction reads and writes all of them by name. What follows from a change to a row is in reactions.ts.
  */
 import type { Ceph, CephDisk } from "../model/ceph/ceph.ts";
-import type { Snapshot } from "../model/snapshot/snapshot.ts";
 import type { Provider } from "../model/access/identity-provider.ts";
 import type { RevokedSession, User } from "../model/access/user.ts";
 import type { Alert } from "../model/health/alert.ts";
@@ -30,6 +29,7 @@ import { EventRing } from "./events.ts";
 import { HistoryRows } from "./history-rows.ts";
 import { LeaseRows } from "./network/rows.ts";
 import { NodeResults } from "./requests/deduplication.ts";
+import { SnapshotRows } from "./snapshot/rows.ts";
 import { Table, type TableRows } from "./table.ts";
 import { TaskRows } from "./task/rows.ts";
 import { indexReferences, TrashRows, VmRows } from "./vm/rows.ts";
@@ -201,8 +201,13 @@ export const TABLES = {
     prefix: "21",
     rows: () =>
       new Table({
-        // Several nodes may have a file of the same name, each in its own local pool.
-        indexes: { byFile: (volume: Volume) => [volumeReference(volume)], bySourceId: (volume: Volume) => [getSourceId(volume)] },
+        indexes: {
+          // Several nodes may have a file of the same name, each in its own local pool.
+          byFile: (volume: Volume) => [volumeReference(volume)],
+          bySourceId: (volume: Volume) => [getSourceId(volume)],
+          byName: ({ name }: Volume) => (name === undefined ? [] : [name]),
+          byOwner: ({ role }: Volume) => ("ownerId" in role ? [role.ownerId] : []),
+        },
         count: (usage, before, after) => usage.replaceVolume(before, after),
       }),
     scheduler: "nothing",
@@ -234,12 +239,7 @@ export const TABLES = {
   backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing", onRecovery: "keep" }),
   /** One row, `self`. */
   selfTests: table({ prefix: "91", rows: () => new Table<SelfTest>(), scheduler: "nothing", onRecovery: "keep" }),
-  snapshots: table({
-    prefix: "60",
-    rows: () => new Table({ indexes: indexReferences(({ config }: Snapshot) => (config === null ? [] : [config.definition])) }),
-    scheduler: "nothing",
-    onRecovery: "keep",
-  }),
+  snapshots: table({ prefix: "60", rows: () => new SnapshotRows(), scheduler: "nothing", onRecovery: "keep" }),
   nodeRemains: table({ prefix: "98", rows: () => new Table<NodeRemains>(), scheduler: "nothing", onRecovery: "keep" }),
   vmBackups: table({
     prefix: "61",

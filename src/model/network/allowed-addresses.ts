@@ -55,7 +55,7 @@ export function listProtectedRanges(view: View, own: Network, vdc: string): Prot
       add({ first: leases.last + 1, last: subnet.last }, `the nodes' addresses in ${name}`);
     } else add(subnet, name);
   }
-  for (const { ip, networkId, vmId, holder } of view.leases.values()) {
+  for (const { ip, networkId, vmId, holder } of routable.size === 0 ? [] : view.leases.values()) {
     if (!routable.has(networkId)) continue;
     if ((holder?.vdc ?? getVdcName(view.vms.get(vmId)?.definition ?? {})) !== vdc) add(parseBlock(ip), "an address of another vdc");
   }

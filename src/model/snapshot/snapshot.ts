@@ -1,5 +1,6 @@
 /** Snapshots and templates. Each owns complete copies of its disks, so it depends on neither its source nor another snapshot. Pure. */
 import { exhausted, precondition, type RoostError } from "../../base/errors.ts";
+import { defineIndex } from "../../base/row-index.ts";
 import type { View } from "../view.ts";
 import { isNvram } from "../volume/nvram.ts";
 import { type Volume, volumeName } from "../volume/volume.ts";
@@ -133,6 +134,9 @@ export function findSourceName({ vms, volumes }: Pick<View, "vms" | "volumes">, 
   return volume === undefined || volume.state === "deleting" ? null : volumeName(volume);
 }
 
+const indexUndoSnapshots = defineIndex((row: Snapshot) => (isUndoSnapshot(row) ? [row.source.id] : []));
+const indexVmsByMac = defineIndex(({ definition }: Vm) => definition.nics.map(({ mac }) => mac));
+
 /** Why the source cannot be rolled back to this snapshot, or null. */
 export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "snapshots">, snapshot: Snapshot): RoostError | null {
   const { id, name, kind, state, source } = snapshot;
@@ -151,7 +155,7 @@ export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "sn
   }
   const refusal = checkComplete(snapshot) ?? checkMacsFree(view, snapshot);
   if (refusal !== null) return refusal;
-  const replaced = [...view.snapshots.values()].filter((row) => isUndoSnapshot(row) && row.source.id === source.id);
+  const replaced = indexUndoSnapshots(view.snapshots)(source.id);
   if (replaced.length < SNAPSHOT_LIMITS.perSource) return null;
   return exhausted(
     "trash-full",
@@ -177,7 +181,7 @@ function checkMacsFree({ vms }: Pick<View, "vms">, { id, name, config, source }:
   const isUsedBy = ({ definition }: Vm, nic: NicDefinition): boolean =>
     definition.nics.some(({ mac, bridge }) => mac === nic.mac && bridge === nic.bridge);
   const taken = config?.definition.nics.find((nic) => {
-    const users = nic.network === undefined ? [...vms.values()].filter((vm) => isUsedBy(vm, nic)) : [];
+    const users = nic.network === undefined ? indexVmsByMac(vms)(nic.mac).filter((vm) => isUsedBy(vm, nic)) : [];
     return users.length > 0 && !users.some((vm) => vm.id === source.id);
   });
   if (taken === undefined) return null;

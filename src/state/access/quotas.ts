@@ -9,6 +9,7 @@ import { DEFAULT_VDC, listDefinitions, type Vm, VM_LIMITS } from "../../model/vm
 import { isNvram } from "../../model/volume/nvram.ts";
 import { findOwnerId, needsSource, parseCaptureSource, type Volume, isInternalVolume } from "../../model/volume/volume.ts";
 import { findSourceSize } from "../task/vm-volumes.ts";
+import { getReplacedId, isReplacing } from "../task/rows.ts";
 import { Table } from "../table.ts";
 import { isBackedUp } from "../../model/backup/contents.ts";
 import { findDiskVolume } from "../../model/volume/expected-file.ts";
@@ -36,8 +37,11 @@ export function requireQuotas(tx: Transaction): void {
   const moreDefinitionBytes = more.all().reduce((sum, [, { definitionBytes }]) => sum + definitionBytes, 0);
   // Large user data counts toward the same quota, but has its own cluster-wide limit.
   for (const change of changes) if (change.table === "userData") state.userData.count(more, change.key, change.row);
-  for (const [name, usage] of more.all())
-    requireQuota(tx.get("vdcs", name), isPlainReturn(tx, name) ? { ...usage, diskBytes: 0 } : usage, getUsage(tx, name));
+  for (const [name, usage] of more.all()) {
+    const diskBytes = isPlainReturn(tx, name) ? 0 : usage.diskBytes;
+    // The allowances concern only disks, and take a scan to find.
+    requireQuota(tx.get("vdcs", name), { ...usage, diskBytes }, diskBytes > 0 ? getUsage(tx, name) : state.vdcUsage(name));
+  }
   requireDefinitionSpace(moreDefinitionBytes, state.definitionsBytes());
   requireFairShares(tx, changes);
 }
@@ -87,22 +91,13 @@ function isPlainReturn(tx: Transaction, vdc: string): boolean {
   const disks = task.copy!.disks.filter(({ target = "" }) => !isNvram({ target }));
   if (disks.some(({ volumeId, replaces }) => getSize(volumeId) > getSize(replaces))) return false;
   const sourceId = getReplacedId(task);
-  const trashed = tx.rows("snapshots", (row) => row.source.id === sourceId && isUndoSnapshot(row));
-  const earlier = tx.rows("tasks", (other) => other.id !== task.id && isReplacing(other, vdc) && getReplacedId(other) === sourceId);
+  const trashed = tx.find("snapshots", "byVmOrVolume", sourceId).filter(isUndoSnapshot);
+  const earlier = tx.find("tasks", "byReplaced", sourceId).filter((other) => other.id !== task.id && other.vdc === vdc);
   return trashed.length + earlier.length <= 1;
 }
 
-function isReplacing(task: Task, vdc: string): boolean {
-  return task.vdc === vdc && task.endedAtMs === null && task.copy?.disks.some(({ replaces }) => replaces !== undefined) === true;
-}
-
 function listNewReplacements(tx: Transaction, vdc: string): Task[] {
-  return tx.writtenRows("tasks").filter((task) => isReplacing(task, vdc) && !tx.state.tasks.has(task.id));
-}
-
-/** The ID of the VM or volume that a rollback or restore changes. */
-function getReplacedId({ copy }: Task): string | undefined {
-  return copy?.destination.kind === "vm" ? copy.destination.vmId : copy?.disks[0]?.replaces;
+  return tx.writtenRows("tasks").filter((task) => task.vdc === vdc && isReplacing(task) && !tx.state.tasks.has(task.id));
 }
 
 /** Everything in the trash counts, except against the request that takes a change back. */
@@ -118,7 +113,7 @@ function getUsage(tx: Transaction, vdc: string): VdcUsage {
  */
 function listReplacedVolumes(tx: Transaction, vdc: string): string[] {
   if (listNewReplacements(tx, vdc).length === 0) return [];
-  const open = tx.rows("tasks", (task) => isReplacing(task, vdc));
+  const open = tx.rows("tasks", (task) => task.vdc === vdc && isReplacing(task));
   const replaced = open.flatMap(({ copy }) => copy!.disks.flatMap(({ replaces }) => replaces ?? []));
   const trashed = tx.rows("snapshots", (row) => row.vdc === vdc && isUndoSnapshot(row)).toSorted((a, b) => a.createdAtMs - b.createdAtMs);
   const latest = [...new Map(trashed.map((row) => [row.source.id, row])).values()];
@@ -133,10 +128,9 @@ function listFilesMovedFrom(tx: Transaction, vdc: string): string[] {
   return copies.flatMap((copy) => {
     const diskId = findOwnerId(copy, "copy");
     if (diskId === undefined) return [];
-    const left = tx.rows(
-      "volumes",
-      (old) => findOwnerId(old, "copy") === diskId && old.removed !== undefined && old.pool === copy.pool && old.vdc === vdc,
-    );
+    const left = tx
+      .find("volumes", "byOwner", diskId)
+      .filter((old) => findOwnerId(old, "copy") === diskId && old.removed !== undefined && old.pool === copy.pool && old.vdc === vdc);
     return left.toSorted((a, b) => (b.sizeBytes ?? 0) - (a.sizeBytes ?? 0))[0]?.id ?? [];
   });
 }

@@ -83,7 +83,7 @@ export function onInstanceSnapshotDeleted(tx: Transaction, { state, object, jobs
   const snapshot = getSnapshotParams(jobs[0]!).deleted as Snapshot | undefined;
   const vm = tx.get("vms", object.id);
   if (state === "done" || snapshot === undefined || vm?.instance === undefined) return;
-  const isNameTaken = tx.rows("snapshots", ({ source, name }) => source.id === vm.id && name === snapshot.name).length > 0;
+  const isNameTaken = tx.find("snapshots", "byVmOrVolume", vm.id).some(({ name }) => name === snapshot.name);
   const name = isNameTaken ? `kept-${snapshot.id.slice(0, 8)}` : snapshot.name;
   tx.put("snapshots", snapshot.id, { ...snapshot, name, source: { id: vm.id, name: vm.definition.name }, revision: tx.index });
 }
@@ -114,6 +114,6 @@ export function onInstanceSnapshotEnded(tx: Transaction, task: Task): void {
 export function dropInstanceSnapshots(tx: Transaction, { key, before, after }: Change<Vm>): void {
   if (before?.instance === undefined || after?.instance !== undefined) return;
   for (const task of tx.listOpenTasks(key)) if (task.action in CLOUD_TASKS) abandonTask(tx, task, msg("instance-left-cloud"));
-  for (const { id } of tx.rows("snapshots", ({ source, inCloud }) => inCloud !== undefined && source.id === key))
+  for (const { id } of tx.find("snapshots", "byVmOrVolume", key).filter(({ inCloud }) => inCloud !== undefined))
     tx.put("snapshots", id, null);
 }

@@ -22,7 +22,9 @@ export function limitFirewallRules(tx: Transaction): void {
     // A firewall without rules still has to be resolved for each combination.
     const sizes = new Map(firewalls.map((firewall) => [firewall, Math.max(1, listRules(firewall).length)]));
     const sum = (some: readonly Firewall[]): number => some.reduce((total, one) => total + sizes.get(one)!, 0);
-    const vms = tx.rows("vms", ({ definition }) => getVdcName(definition) === vdc);
+    // Each firewall is in half of all possible combinations. If even those fit, the VMs need not be read.
+    if (sum(firewalls) * 2 ** (firewalls.length - 1) <= MAX_TENANT_RULES) continue;
+    const vms = tx.find("vms", "byVdc", vdc);
     const combined = groupBySelectors(vms, firewalls).reduce((total, { selectors }) => total + sum(selectors), 0);
     const count = Math.max(sum(firewalls), combined);
     if (count > MAX_TENANT_RULES)

@@ -18,13 +18,14 @@ import {
 } from "../../model/network/network.ts";
 import { spellKind } from "../../base/text/words.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import type { NicDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { listProtectedRanges } from "../../model/network/allowed-addresses.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { requireReportedVm } from "../vm/guest-agent.ts";
+import { listNics } from "../vm/rows.ts";
 import { getGuest, updateGuest } from "../../model/vm/guest.ts";
 import type { GuestAddress } from "../../model/vm/records.ts";
 
@@ -149,9 +150,9 @@ function allocateLease(tx: Transaction, { vmId, vdc, cursors }: LeaseOwner, nic:
 /** A NIC without a lease is identified by its MAC address, which also names its tap interface. */
 function chooseLanMac(tx: Transaction, vmId: string, requested: string, field: string): string {
   const findUsers = (mac: string): Vm[] =>
-    tx.rows("vms", (vm) =>
-      listDefinitions(vm).some(({ nics }) => nics.some((nic) => nic.mac === mac && nic.network !== undefined && nic.ip === undefined)),
-    );
+    tx
+      .find("vms", "byMac", mac)
+      .filter((vm) => listNics(vm).some((nic) => nic.mac === mac && nic.network !== undefined && nic.ip === undefined));
   if (requested !== "") {
     if (findUsers(requested).every(({ id }) => id === vmId)) return requested;
     throw invalid(`${field}.mac`, `${requested} is already used by another VM`, "omit `mac` to have one assigned");
@@ -237,7 +238,8 @@ export function recordObservedLease(tx: Transaction, command: Command<"guest.lea
   const isPrevious = ({ definition }: Vm, lease: { mac: string; ip: string }): boolean =>
     lease.ip === ip && definition.nics.some((nic) => nic.mac === lease.mac && nic.network === network.name);
   const listLeases = (row: Vm): GuestAddress[] => getGuest(row).leases ?? [];
-  for (const other of tx.rows("vms", (row) => row.id !== vm.id && listLeases(row).some((lease) => isPrevious(row, lease))))
+  const others = tx.find("vms", "byObservedIp", ip).filter(({ id }) => id !== vm.id);
+  for (const other of others.filter((row) => listLeases(row).some((lease) => isPrevious(row, lease))))
     tx.putVm(updateGuest(other, { leases: listLeases(other).filter((lease) => !isPrevious(other, lease)) }));
   const kept = listLeases(vm).filter((lease) => lease.mac !== mac && vm.definition.nics.some((nic) => nic.mac === lease.mac));
   tx.putVm(updateGuest(vm, { leases: [...kept, { mac, ip }] }));

@@ -19,7 +19,7 @@ export function expireOldSnapshots(tx: Transaction, { before, after }: Change<Sn
   if (!mayDelete(tx.cluster(), "expired snapshots")) return;
   const [schedule] = tx.rows("schedules", (row) => scheduleActor(row) === after.createdBy && row.vdc === after.vdc);
   if (schedule === undefined) return;
-  const ofSource = tx.rows("snapshots", ({ source }) => source.id === after.source.id);
+  const ofSource = tx.find("snapshots", "byVmOrVolume", after.source.id);
   for (const { sequence: _, ...row } of listRetainedSnapshots(schedule, ofSource).slice(schedule.keep)) {
     tx.put("snapshots", row.id, { ...row, inTrash: true, expiredAtMs: after.createdAtMs, revision: tx.index });
     tx.emit("snapshot.changed", row.id, row.name, msg("snapshot-expired", { schedule: schedule.name }));
@@ -36,15 +36,17 @@ export function retainSnapshot(tx: Transaction, snapshotId: string): void {
   if (!mayDelete(tx.cluster(), "expired snapshots that crowd out new ones")) return;
   const isExpired = ({ vdc, expiredAtMs, isHeld }: Snapshot): boolean =>
     vdc === snapshot.vdc && expiredAtMs !== undefined && isHeld !== true;
-  const listOldestFirst = (): Snapshot[] => tx.rows("snapshots", isExpired).toSorted((a, b) => a.expiredAtMs! - b.expiredAtMs!);
+  const listOldestFirst = (rows: Snapshot[]): Snapshot[] => rows.filter(isExpired).toSorted((a, b) => a.expiredAtMs! - b.expiredAtMs!);
   const purge = (row: Snapshot): unknown => tx.attempt(() => deleteSnapshot(tx, row, msg("purged-for-space")));
+  const isOverQuota = (): boolean => tx.attempt(() => requireQuotas(tx))?.fault.kind === "exhausted";
 
-  const own = listOldestFirst().filter(({ source }) => source.id === snapshot.source.id);
+  const own = listOldestFirst(tx.find("snapshots", "byVmOrVolume", snapshot.source.id));
   // One at a time, so that a large number that expired together still has its time in the trash.
   if (own.length >= SNAPSHOT_LIMITS.expiredPerSource || (own.length > 0 && isPoolFillingUp(tx, snapshot))) purge(own[0]!);
-  for (const row of listOldestFirst().slice(0, SNAPSHOT_LIMITS.expiredPerSource)) {
-    if (tx.attempt(() => requireQuotas(tx))?.fault.kind !== "exhausted") return;
+  if (!isOverQuota()) return;
+  for (const row of listOldestFirst(tx.find("snapshots", "expiredByVdc", snapshot.vdc)).slice(0, SNAPSHOT_LIMITS.expiredPerSource)) {
     purge(row);
+    if (!isOverQuota()) return;
   }
 }
 
@@ -67,7 +69,7 @@ export function undelete(tx: Transaction, { snapshotId }: Command<"snapshot.unde
     const hint = `copy a disk out of it with \`roost snapshot copy ${snapshotId} --name NAME\`, or roll back to it`;
     throw precondition("undo-snapshot", `snapshot ${name} holds only the disks that a rollback or restore replaced`, hint);
   }
-  const isNameTaken = tx.rows("snapshots", (row) => row.source.id === source.id && row.name === name && row.inTrash !== true).length > 0;
+  const isNameTaken = tx.find("snapshots", "byVmOrVolume", source.id).some((row) => row.name === name && row.inTrash !== true);
   if (isNameTaken) throw alreadyExists("snapshot", name, "delete the other snapshot of that name first");
   tx.put("snapshots", snapshotId, { ...snapshot, revision: tx.index });
   tx.emit("snapshot.changed", snapshotId, name, msg("untrashed"));

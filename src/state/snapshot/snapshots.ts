@@ -28,7 +28,7 @@ import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume
 import { findCopyTask } from "../task/volumes.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
-import { listRetainedSnapshots } from "../../model/schedule/schedule.ts";
+import { listRetainedSnapshots, type Schedule } from "../../model/schedule/schedule.ts";
 
 type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */
@@ -108,20 +108,20 @@ export function requireCreatable(
   if (isTrashName(name)) throw invalid("name", `names like ${name} are reserved for the trash`, "choose another name");
   if (typeof description === "string" && description.length > VM_LIMITS.descriptionLength)
     throw invalid("description", `expected at most ${VM_LIMITS.descriptionLength} characters, not ${description.length}`);
-  const all = [...tx.state.snapshots.values()].filter(({ expiredAtMs }) => expiredAtMs === undefined);
-  const overdue = listOverdueSnapshots(tx.state, sourceId).length;
+  const { snapshots, schedules } = tx.state;
+  const related = kind === "template" ? snapshots.find("byTemplateName", name) : snapshots.find("byVmOrVolume", sourceId);
   const what = kind === "template" ? "template" : "snapshot";
-  const siblings = all.filter((row) => row.kind === kind && row.inTrash !== true && (kind === "template" || row.source.id === sourceId));
+  const siblings = related.filter((row) => row.kind === kind && row.inTrash !== true && row.expiredAtMs === undefined);
   if (siblings.some((row) => row.name === name)) throw alreadyExists(what, name, "choose another name");
   const hint = `delete one with \`roost ${what} delete\``;
-  if (kind !== "template" && siblings.length - overdue >= SNAPSHOT_LIMITS.perSource)
+  if (kind !== "template" && siblings.length - listOverdueSnapshots(schedules, related).length >= SNAPSHOT_LIMITS.perSource)
     throw limitError(`this ${kind === "vm" ? "VM" : "volume"} already has ${formatCount(siblings.length, "snapshot")}`, hint);
-  if (all.length >= SNAPSHOT_LIMITS.total) throw limitError(`the cluster already has ${all.length} snapshots and templates`, hint);
+  const total = snapshots.countUnexpired();
+  if (total >= SNAPSHOT_LIMITS.total) throw limitError(`the cluster already has ${total} snapshots and templates`, hint);
 }
 
 /** Those that only a hold on deletions has kept from expiring. If they counted, the hold would in the end stop their schedule. */
-function listOverdueSnapshots({ snapshots, schedules }: Transaction["state"], sourceId: string): Snapshot[] {
-  const ofSource = [...snapshots.values()].filter(({ source }) => source.id === sourceId);
+function listOverdueSnapshots(schedules: ReadonlyMap<string, Schedule>, ofSource: readonly Snapshot[]): Snapshot[] {
   return [...schedules.values()].flatMap((schedule) => listRetainedSnapshots(schedule, ofSource).slice(schedule.keep));
 }
 
@@ -236,7 +236,7 @@ function discardSnapshotVolumes(tx: Transaction, id: string, cause: Message): st
 }
 
 function listLiveVolumes(tx: Transaction, id: string): Volume[] {
-  return tx.rows("volumes", (volume) => findOwnerId(volume, "snapshot") === id && volume.state !== "deleting");
+  return tx.find("volumes", "byOwner", id).filter((volume) => findOwnerId(volume, "snapshot") === id && volume.state !== "deleting");
 }
 
 /** No snapshot may refer to a volume that is gone, whatever removed it. */
@@ -257,7 +257,7 @@ export function followVolumeRename(tx: Transaction, { key, before, after }: Chan
 /** Users look for the snapshots of a deleted VM or volume under its last name. */
 function renameSource(tx: Transaction, id: string, before: string | undefined, name: string | undefined): void {
   if (before === undefined || name === undefined || name === before) return;
-  for (const row of tx.rows("snapshots", ({ source }) => source.id === id))
+  for (const row of tx.find("snapshots", "byVmOrVolume", id))
     tx.put("snapshots", row.id, { ...row, source: { ...row.source, name }, revision: tx.index });
 }
 

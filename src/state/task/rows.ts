@@ -5,12 +5,17 @@ import { queueKey, conflictingTaskIds, findBlockingTask, listTaskUses, useKey } 
 import { listTaskVolumeIds } from "../../model/volume/uses.ts";
 import { reindex, Table } from "../table.ts";
 
-export class TaskRows extends Table<Task, "byNode" | "bySource"> {
+export class TaskRows extends Table<Task, "byNode" | "bySource" | "byReplaced" | "byUsed"> {
   readonly index = new TaskIndex();
 
   constructor() {
     super({
-      indexes: { byNode: ({ jobs }) => jobs.filter(isDispatched).flatMap(({ nodeId }) => nodeId ?? []), bySource: listTaskVolumeIds },
+      indexes: {
+        byNode: ({ jobs }) => jobs.filter(isDispatched).flatMap(({ nodeId }) => nodeId ?? []),
+        bySource: listTaskVolumeIds,
+        byReplaced: (task) => (isReplacing(task) ? [getReplacedId(task)] : []),
+        byUsed: ({ state, uses = [] }) => (FINISHED_STATES.has(state) ? [] : uses.map(({ id }) => id)),
+      },
     });
   }
 
@@ -29,6 +34,16 @@ export class TaskRows extends Table<Task, "byNode" | "bySource"> {
     super.copyFrom(source, keys);
     this.index.copyFrom(source.index);
   }
+}
+
+/** True for an unfinished rollback or restore that replaces disks. */
+export function isReplacing({ endedAtMs, copy }: Task): boolean {
+  return endedAtMs === null && copy?.disks.some(({ replaces }) => replaces !== undefined) === true;
+}
+
+/** The ID of the VM or volume that a rollback or restore changes. */
+export function getReplacedId({ copy }: Task): string {
+  return copy?.destination.kind === "vm" ? copy.destination.vmId : (copy?.disks[0]?.replaces ?? "");
 }
 
 export class TaskIndex {

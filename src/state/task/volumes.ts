@@ -71,5 +71,5 @@ export function listCaptures(tx: Transaction, vmId: string): Task[] {
 
 /** An unfinished task that reads or writes the volume, although it is about something else. */
 export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined {
-  return tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true)[0];
+  return tx.find("tasks", "byUsed", volume.id)[0];
 }

@@ -1,9 +1,11 @@
 /** The tables whose rows hold VM definitions. */
+import { getVdcName } from "../../model/access/vdc.ts";
 import { listClaims } from "../../model/ha/claim.ts";
 import { copyUsage, emptyUsage, replaceVm, type Usage } from "../../model/placement/capacity.ts";
+import { getGuest } from "../../model/vm/guest.ts";
 import type { TrashedVm } from "../../model/vm/trash.ts";
 import { definitionBytes } from "../../model/vm/validate.ts";
-import { isSameSpec, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { getSystemUuid, isSameSpec, listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { listHeldSources, getSourceAccess, isWriting } from "../../model/volume/uses.ts";
 import { Table } from "../table.ts";
 
@@ -21,7 +23,9 @@ export function indexReferences<Row>(listRowDefinitions: (row: Row) => VmDefinit
   };
 }
 
-export class VmRows extends Table<Vm, "byNode" | "byBookedNode" | "byFormerName" | Reference> {
+type VmIndex = "byNode" | "byBookedNode" | "byFormerName" | "byVdc" | "byMac" | "byNicTarget" | "byObservedIp" | "byIdentity";
+
+export class VmRows extends Table<Vm, VmIndex | Reference> {
   /** Sums of what VMs use, for checking placements. */
   readonly usage: Usage = emptyUsage();
   /** The total size of all definitions. */
@@ -34,6 +38,12 @@ export class VmRows extends Table<Vm, "byNode" | "byBookedNode" | "byFormerName"
         byNode: (vm) => listClaims(vm).map(({ nodeId }) => nodeId),
         byBookedNode: ({ booking }) => (booking === undefined ? [] : [booking.nodeId]),
         byFormerName: ({ formerNames = [] }) => formerNames,
+        byVdc: ({ definition }) => [getVdcName(definition)],
+        byMac: (vm) => listNics(vm).map(({ mac }) => mac),
+        byNicTarget: (vm) => listNics(vm).flatMap(({ target }) => target ?? []),
+        byObservedIp: (vm) => getGuest(vm).leases?.map(({ ip }) => ip) ?? [],
+        // The IDs by which the guest knows itself: cloud-init's instance ID and the system UUID.
+        byIdentity: (vm) => [vm.instanceId ?? vm.id, getSystemUuid(vm)],
         ...indexReferences<Vm>(listDefinitions),
       },
       count: (usage, before, after) => usage.replaceVm(before, after),
@@ -52,6 +62,11 @@ export class VmRows extends Table<Vm, "byNode" | "byBookedNode" | "byFormerName"
     this.definitionsBytes = source.definitionsBytes;
     Object.assign(this.usage, copyUsage(source.usage));
   }
+}
+
+/** Of all its definitions. */
+export function listNics(vm: Vm): NicDefinition[] {
+  return listDefinitions(vm).flatMap(({ nics }) => nics);
 }
 
 function vmBytes(vm: Vm | null): number {

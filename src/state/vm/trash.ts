@@ -5,9 +5,8 @@
 import { alreadyExists, notFound, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { isUnclaimed } from "../../model/ha/claim.ts";
-import { groupNicsByMac } from "../../model/network/mac.ts";
 import { formatPurgeSuffix, type TrashedVm } from "../../model/vm/trash.ts";
-import { VM_LIMITS, type Vm } from "../../model/vm/vm.ts";
+import { VM_LIMITS, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { reallocateLeases } from "../network/leases.ts";
@@ -84,14 +83,10 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   const definition = reallocateLeases(tx, vmId, deriveDefinition(vm.definition, { purpose: "undelete", newcomer }));
   if (tx.state.vmIdByName.has(definition.name))
     throw alreadyExists("vm", definition.name, `restore it under another name with \`roost vm undelete ${vmId} --name NAME\``);
-  const present = tx.rows("vms").map((other) => other.definition);
-  const nicsByMac = groupNicsByMac([...present, definition]);
-  const rivals = definition.nics
-    .flatMap(({ mac }) => (nicsByMac.get(mac) ?? []).map((nic) => nic.vm))
-    .filter((other) => other !== definition.name);
+  const rivals = listMacRivals(tx, definition);
   if (rivals.length > 0) {
     const hint = "delete that VM first, or leave this one in the trash";
-    const users = tx.rows("vms", (other) => rivals.includes(other.definition.name)).map((other) => describeOtherVm(other, definition));
+    const users = rivals.map((other) => describeOtherVm(other, definition));
     throw precondition("mac-in-use", `its MAC address is now used by ${formatList(users)}`, hint);
   }
   const uuid = twin !== undefined && { smbiosUuid: deriveVolumeId(`${vmId}/${tx.index}`) };
@@ -107,6 +102,14 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   }
   tx.emit("vm.created", vmId, definition.name, msg("vm-untrashed", { twin: twin?.definition.name ?? "" }));
   return { ids: [vmId] };
+}
+
+/** The VMs that use one of these MAC addresses now, in order of their IDs. */
+function listMacRivals(tx: Transaction, { nics }: VmDefinition): Vm[] {
+  const rivals = nics
+    .filter(({ mac }) => mac !== "")
+    .flatMap(({ mac }) => tx.find("vms", "byMac", mac).filter(({ definition }) => definition.nics.some((nic) => nic.mac === mac)));
+  return [...new Set(rivals)].toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
 /** Deletes the disks permanently. */

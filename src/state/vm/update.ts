@@ -147,7 +147,7 @@ function requireInstanceChange(tx: Transaction, vm: Vm, wanted: VmDefinition): v
   const before = live.disks[0]?.sizeBytes ?? 0;
   const after = disks[0]?.sizeBytes ?? 0;
   if (after < before) throw invalid("disks[0].size", `expected ${formatBytesExact(before)} or more: a disk can only grow`);
-  if (after > before && tx.rows("snapshots", ({ source }) => source.id === vm.id).length > 0)
+  if (after > before && tx.find("snapshots", "byVmOrVolume", vm.id).length > 0)
     throw precondition(
       "vm-has-snapshots",
       `its cloud cannot grow the disk of VM ${live.name} while that has snapshots`,

@@ -3,5 +3,5 @@ import { holdsName } from "../../model/volume/volume.ts";
 import type { Transaction } from "../transaction.ts";
 
 export function isNameTaken(tx: Transaction, vdc: string, name: string): boolean {
-  return tx.rows("volumes", (volume) => volume.name === name && volume.vdc === vdc && holdsName(volume)).length > 0;
+  return tx.find("volumes", "byName", name).some((volume) => volume.vdc === vdc && holdsName(volume));
 }
