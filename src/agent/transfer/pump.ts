@@ -3,7 +3,6 @@ import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { assert } from "../../base/errors.ts";
 import type { SharedLimiter } from "./limiter.ts";
-import type { ZeroFilter } from "./zero-filter.ts";
 
 const SLAB_BYTES = 512 * 1024;
 /** Many directions carry almost nothing. */
@@ -15,11 +14,19 @@ const NOTHING = Buffer.alloc(0);
 
 const freeSlabs: Buffer[] = [];
 
+/** Rewrites a stream. */
+export interface Filter {
+  /** Returns what to send for these bytes, which may be views of them. The pump takes the parts in order, as the sink has space for them. */
+  push(input: Buffer): Iterable<Buffer>;
+}
+
 /** One direction of a connection: reads a socket, and writes to the sink that `splice` gives it. */
 export class Pump {
   readonly source: Socket;
   readonly #limiter: SharedLimiter | null;
-  readonly #filter: ZeroFilter | null;
+  readonly #filter: Filter | null;
+  /** What is left to do with the sink, in order. Each pauses while the sink is full. */
+  readonly #backlog: Iterator<void>[] = [];
   #sink: Socket | null = null;
   #slab: Buffer = Buffer.allocUnsafeSlow(FIRST_SLAB_BYTES);
   /** The part of the slab that was read but not yet written. */
@@ -30,7 +37,7 @@ export class Pump {
   #throttle: NodeJS.Timeout | null = null;
 
   /** @param source must not have buffered any data */
-  constructor(source: Socket, limiter: SharedLimiter | null = null, filter: ZeroFilter | null = null) {
+  constructor(source: Socket, limiter: SharedLimiter | null = null, filter: Filter | null = null) {
     this.source = source;
     this.#limiter = limiter;
     this.#filter = filter;
@@ -45,10 +52,10 @@ export class Pump {
     source.on("error", () => {}); // `close` follows
     source.once("end", () => {
       this.#flush();
-      sink.end();
+      this.#enqueue(callLater(() => sink.end()));
     });
     // What was sent before an orderly end is still delivered.
-    source.once("close", () => (source.readableEnded ? sink.destroySoon() : sink.destroy()));
+    source.once("close", () => (source.readableEnded ? this.#enqueue(callLater(() => sink.destroySoon())) : sink.destroy()));
     source.resume();
   }
 
@@ -73,16 +80,39 @@ export class Pump {
     const slab = this.#slab;
     const isFull = this.#end === slab.length;
     const read = slab.subarray(this.#start, this.#end);
-    const parts = this.#filter?.push(read) ?? [read];
-    this.#charge(parts.reduce((sum, part) => sum + part.length, 0));
-    for (const part of parts.slice(0, -1)) this.#sink.write(part);
-    // Writes complete in order, so a slab is free once its last part is written.
-    this.#sink.write(parts.at(-1) ?? NOTHING, (error) => {
-      if (isFull && !error && slab.length === SLAB_BYTES && freeSlabs.length < MAX_FREE_SLABS) freeSlabs.push(slab);
-      this.#resumeIfFree();
-    });
     if (isFull) [this.#slab, this.#end] = [freeSlabs.pop() ?? Buffer.allocUnsafeSlow(SLAB_BYTES), 0];
     this.#start = this.#end;
+    this.#enqueue(this.#write(this.#sink, this.#filter?.push(read) ?? [read], isFull ? slab : null));
+  }
+
+  /** @param fullSlab can be reused afterwards */
+  *#write(sink: Socket, parts: Iterable<Buffer>, fullSlab: Buffer | null): Generator<void> {
+    let last: Buffer | null = null;
+    let bytes = 0;
+    for (const part of parts) {
+      bytes += part.length;
+      if (last !== null) {
+        sink.write(last, () => this.#proceed());
+        while (sink.writableLength >= MAX_QUEUED_BYTES) yield;
+        if (!sink.writable) return;
+      }
+      last = part;
+    }
+    this.#charge(bytes);
+    // Writes complete in order, so a slab is free once its last part is written.
+    sink.write(last ?? NOTHING, (error) => {
+      if (!error && fullSlab?.length === SLAB_BYTES && freeSlabs.length < MAX_FREE_SLABS) freeSlabs.push(fullSlab);
+      this.#proceed();
+    });
+  }
+
+  #enqueue(step: Iterator<void>): void {
+    this.#backlog.push(step);
+    this.#drain();
+  }
+
+  #drain(): void {
+    while (this.#backlog[0]?.next().done === true) this.#backlog.shift();
   }
 
   #charge(bytes: number): void {
@@ -90,19 +120,24 @@ export class Pump {
     if (waitMs < 1) return;
     this.#throttle ??= setTimeout(() => {
       this.#throttle = null;
-      this.#resumeIfFree();
+      this.#proceed();
     }, waitMs);
   }
 
   #mayRead(): boolean {
-    return this.#throttle === null && (this.#sink?.writableLength ?? 0) < MAX_QUEUED_BYTES;
+    return this.#throttle === null && this.#backlog.length === 0 && (this.#sink?.writableLength ?? 0) < MAX_QUEUED_BYTES;
   }
 
-  #resumeIfFree(): void {
+  #proceed(): void {
+    this.#drain();
     if (!this.#isPaused || !this.#mayRead() || this.source.destroyed) return;
     this.#isPaused = false;
     this.source.resume();
   }
+}
+
+function callLater(action: () => void): Iterator<void> {
+  return { next: () => ({ done: true, value: action() }) };
 }
 
 /** Copies in both directions until both have ended. An error on either socket destroys both. */

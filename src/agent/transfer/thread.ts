@@ -21,6 +21,7 @@ import { SharedLimiter } from "./limiter.ts";
 import type { FromThread, Peer, Role, ThreadData, ToThread } from "./protocol.ts";
 import { Pump, splice } from "./pump.ts";
 import { BlankDisks, ZeroFilter } from "./zero-filter.ts";
+import { encodeZeroRuns, ZERO_RUNS_PROTOCOL, ZeroRunDecoder } from "./zero-runs.ts";
 import { connectSocket } from "../../base/files/runtime-dirs.ts";
 
 const HEARTBEAT_MS = 1_000;
@@ -123,6 +124,7 @@ function accept(raw: Socket, offers: ReadonlyMap<string, Offer>): void {
   const options = {
     isServer: true,
     requestCert: true,
+    ALPNProtocols: [ZERO_RUNS_PROTOCOL],
     rejectUnauthorized: false,
     // Without a key there is no certificate, so the handshake fails before it costs a signature.
     SNICallback: (name: string, done: (error: Error | null, context?: SecureContext) => void) => done(null, findOffer(name)?.context),
@@ -142,8 +144,9 @@ function accept(raw: Socket, offers: ReadonlyMap<string, Offer>): void {
       exchangeHeartbeats(socket, offer.scope);
     } else if (socket.servername === `${offer.key}.data` && offer.isClaimed) {
       const local = connectLocal(offer.socketPath, offer.scope);
-      if (offer.acknowledges) local.once("connect", () => socket.write(SIGNAL));
-      splice(new Pump(socket), new Pump(local, limiter));
+      const encoder = socket.alpnProtocol === ZERO_RUNS_PROTOCOL ? { push: encodeZeroRuns } : null;
+      if (offer.acknowledges) local.once("connect", () => socket.write(Buffer.concat([...(encoder?.push(SIGNAL) ?? [SIGNAL])])));
+      splice(new Pump(socket), new Pump(local, limiter, encoder));
     } else {
       socket.destroy();
     }
@@ -155,7 +158,7 @@ async function dial(role: RoleOf<"dial">, scope: Scope): Promise<void> {
   const secureContext = createContext(role);
   const open = (purpose: "control" | "data", onSecure: (socket: TLSSocket) => void): TLSSocket => {
     const options = { host, port, servername: `${key}.${purpose}`, secureContext, rejectUnauthorized: false, allowHalfOpen: true };
-    const socket = connectTls(options);
+    const socket = connectTls({ ...options, ALPNProtocols: [ZERO_RUNS_PROTOCOL] });
     const late = setTimeout(() => socket.destroy(new Error("the connection timed out")), UNAUTHENTICATED.handshakeMs);
     scope.own(socket.setNoDelay());
     socket.once("close", () => clearTimeout(late));
@@ -174,8 +177,9 @@ async function dial(role: RoleOf<"dial">, scope: Scope): Promise<void> {
     const abandon = (): void => void local.destroy();
     open("data", (remote) => {
       remote.off("close", abandon);
+      const decoder = remote.alpnProtocol === ZERO_RUNS_PROTOCOL ? new ZeroRunDecoder() : null;
       if (local.destroyed) remote.destroy();
-      else splice(new Pump(local, limiter, disks && new ZeroFilter(disks)), new Pump(remote));
+      else splice(new Pump(local, limiter, disks && new ZeroFilter(disks)), new Pump(remote, null, decoder));
     }).once("close", abandon);
   });
 }

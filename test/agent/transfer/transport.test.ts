@@ -80,6 +80,27 @@ t.test("a reader that stalls holds back the writer, and then gets everything", a
   t.equal((await buffer(await accepted.promise)).length, written * MIB);
 });
 
+t.test("runs of zeros come back intact, however late they are read", async (t) => {
+  const sent = Buffer.concat([3, 40 * MIB, 0, 16_383, 16_385, 1, 9 * MIB].flatMap((zeros) => [randomBytes(5_000), Buffer.alloc(zeros)]));
+  const finished = Promise.withResolvers<void>();
+  const { tunnel } = await openTunnel(t, (socket) => socket.end(sent, finished.resolve));
+  const reader = connect(tunnel.socketPath);
+  // Without the encoding, the buffers on the way would be too small for this.
+  await finished.promise;
+  t.ok((await buffer(reader)).equals(sent));
+});
+
+t.test("a node that does not know runs of zeros gets them as they are", async (t) => {
+  const sent = Buffer.alloc(MIB).fill(1, 5, 9);
+  const offer = await a.offer(await listen(t, a, (socket) => socket.end(sent)), { peerId: "b" });
+  t.teardown(() => offer.close());
+  const options = { host: "127.0.0.1", port: getPort(offer.ticket), rejectUnauthorized: false, ...(await identify("b")) };
+  const open = (purpose: string): Socket => connectTls({ ...options, servername: `${offer.ticket.slice(0, 32)}.${purpose}` });
+  const control = open("control").on("error", () => {});
+  await once(control, "data");
+  t.ok((await buffer(open("data"))).equals(sent));
+});
+
 t.test("the bandwidth limit is shared by all connections", async (t) => {
   const { tunnel } = await openTunnel(t, (socket) => socket.resume().on("end", () => socket.end()));
   b.limitBandwidth(10);
