@@ -121,8 +121,8 @@ export const PRIVILEGES = declare({
     environment: CURL_SETTINGS,
   },
   download: {
-    purpose: "Download an image into a pool",
-    programs: ["curl"],
+    purpose: "Download an image into a pool, with curl and dd",
+    programs: ["bash"],
     usedIn: ["storage/images/curl.ts"],
     root: FOR_NFS,
     hidesProcesses: true,
@@ -522,7 +522,7 @@ export const PRIVILEGES = declare({
     unconfined: "It needs CAP_SYS_ADMIN and every disk, which together are root, and it works with udev and the host's mounts.",
   },
   zfsChanges: {
-    purpose: "List the blocks that changed between two ZFS snapshots",
+    purpose: "List the holes of a ZFS snapshot, or the blocks that changed between two",
     programs: ["bash"],
     usedIn: ["storage/zfs/changes.ts"],
     unconfined: "`zfs send` needs root and /dev/zfs.",

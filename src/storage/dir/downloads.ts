@@ -16,7 +16,7 @@ import { cutUrls } from "../../model/export/redact.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { findPluginScheme } from "../../model/volume/volume.ts";
 import { verifyChecksum } from "../images/checksum.ts";
-import { curlToFile, describeCurlError } from "../images/curl.ts";
+import { CURL_EXIT, curlToFile, describeCurlError } from "../images/curl.ts";
 import { errorCode } from "./errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
 import { identifyImage, inspectImage, verifyImage } from "../images/header.ts";
@@ -60,8 +60,6 @@ const CORRUPT_COPY_HINT = "delete the image and import it again; the copy on the
 /** Placeholder if the server sends no validator. A download with a checksum can still resume, because that would reveal a change. */
 const NO_VERSION = "unnamed";
 
-/** Exit codes of curl, see its man page. */
-const CURL_EXIT = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
 /** Cannot resolve or connect, cut off, too slow, no TLS, nothing sent, cannot send or receive, HTTP/2 stream broken. */
 const TRANSIENT_EXIT_CODES: readonly unknown[] = [5, 6, 7, 16, 18, 28, 35, 52, 55, 56, 92];
 const RANGE_NOT_SATISFIABLE = 416;
@@ -73,6 +71,8 @@ interface Attempt {
   socketPath?: string;
   checksum: string | null;
   isForeign?: boolean;
+  /** Its size says nothing about the space that it needs. */
+  isSparse?: boolean;
   /** The validator and size of what earlier attempts downloaded. */
   version: string | null;
   before: number;
@@ -117,7 +117,7 @@ export class DirDownloads implements Downloads {
         const { fault, message, hint } = asRoostError(thrown);
         throw isRetryable(fault) ? new InterruptedError(`${work}: ${message}`, false, hint ?? OTHER_NODE_HINT) : thrown;
       });
-      const from = { url: "http://localhost/", socketPath: remote.socketPath, checksum, ...soFar };
+      const from = { url: "http://localhost/", socketPath: remote.socketPath, checksum, isSparse: isRaw, ...soFar };
       await using _ = deferAsync(() => remote.close());
       await this.#attempt(path, from, work, options);
     });
@@ -200,7 +200,7 @@ export class DirDownloads implements Downloads {
   /** One connection. Throws InterruptedError if another attempt may fetch the rest. */
   async #attempt(
     path: string,
-    { url, socketPath, checksum, isForeign, version, before }: Attempt,
+    { url, socketPath, checksum, isForeign, isSparse, version, before }: Attempt,
     work: string,
     options: ProgressOptions | undefined,
   ): Promise<void> {
@@ -211,7 +211,7 @@ export class DirDownloads implements Downloads {
     const look = async (): Promise<void> => {
       const { size } = await this.#dir.withPool(work, () => lstat(path));
       const total = answer.totalBytes ?? answer.bytes;
-      await this.#dir.requireSpace(Math.max(0, (total ?? size) - size), work);
+      await this.#dir.requireSpace(isSparse === true ? 0 : Math.max(0, (total ?? size) - size), work);
       if (total !== null) options?.progress?.(size, total);
     };
     const stopLooking = startPolling(look, (thrown) => {
@@ -231,8 +231,8 @@ export class DirDownloads implements Downloads {
     try {
       await curlToFile(
         url,
-        { path, socketPath },
-        ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", ...resume],
+        { path, offset: before, socketPath },
+        ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), ...resume],
         {
           what: work,
           signal,

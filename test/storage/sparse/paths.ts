@@ -315,7 +315,7 @@ export const NOT_COVERED: Record<string, string> = {
   "storage/block/increments.ts": "needs thin LVM or ZFS, and plans as a directory's replica does",
   "storage/block/pool.ts": THICK,
   "storage/dir/atomic-files.ts": "test/cli/client/download.test.ts counts what it sends",
-  "storage/dir/downloads.ts": FILE,
+  "storage/dir/downloads.ts": "test/storage/sparse/between-nodes.real.test.ts counts what it sends and allocates",
   "storage/dir/image-locks.ts": "moves no data",
   "storage/images/curl.ts": FILE,
   "storage/import/pack-vmdk.ts": FILE,

@@ -176,16 +176,19 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
     await access(target, () => target.copyFrom(source));
   },
 
-  /** Only for files on other nodes. There is no internet. */
-  async curl(args) {
+  /** Only curl's pipeline into a file, and only for files on other nodes. There is no internet. */
+  async bash([, , , script = "", output = "", ...args]) {
+    if (!script.includes("curl")) throw new Exit(127, "bash: command not found");
     const readOption = (name: string): string => args[args.indexOf(name) + 1]!;
     if (!args.includes("--unix-socket")) throw new Exit(6, "curl: (6) Could not resolve host");
     await takeCopyTime();
     if (!isListening(readOption("--unix-socket"))) throw new Exit(7, "curl: (7) Failed to connect");
     const source = requireListener(readOption("--unix-socket")).service as Inode;
-    (await open(readOption("--output"))).copyFrom(source);
+    (await open(output)).copyFrom(source);
     return `HTTP/1.1 200 OK\r\netag: "file"\r\ncontent-length: ${source.size}\r\n\r\n`;
   },
+
+  curl: () => Promise.reject(new Exit(6, "curl: (6) Could not resolve host")),
 
   sha256sum: async (args) =>
     `${createHash("sha256")
