@@ -8,7 +8,7 @@ import type { Pool } from "../../model/pool/pool.ts";
 import { BLOCK_BYTES, listChanges, PARALLEL_READS } from "../copy/changes.ts";
 import { NbdClient } from "../copy/nbd-client.ts";
 import { ALLOCATION_CONTEXT } from "../copy/nbd-protocol.ts";
-import { alignRanges, intersectRanges, splitRanges } from "../copy/ranges.ts";
+import { alignRanges, countRangeBytes, intersectRanges, splitRanges, subtractRanges } from "../copy/ranges.ts";
 import { type ByteRange, checkSize, type Increments, requireFreeSpace } from "../pool.ts";
 import { type Catalog, listDependents, toDependentName } from "./catalog.ts";
 import type { Devices } from "./devices.ts";
@@ -20,6 +20,17 @@ export function createIncrements(pool: Pool, devices: Devices, thin: ThinDevices
   const toLabel = (number: number): string => `increment/${number % 2}`;
   const find = (catalog: Catalog, name: string, number: number): string | undefined => listDependents(catalog, name, toLabel(number))[0];
   const requireSpace = async (): Promise<void> => requireFreeSpace(pool, await devices.store.check(), 0);
+  /** At least the parts of the source's holes in which a new clone has data. */
+  const listStaleRanges = async (device: string, sizeBytes: number, holes: ByteRange[]): Promise<ByteRange[]> => {
+    if (holes.length === 0) return holes;
+    const held = await thin.listChanges(null, device);
+    if (held !== null) return intersectRanges(holes, alignRanges(held, BLOCK_BYTES, sizeBytes));
+    if (thin.scanHoles === undefined) return holes;
+    // Either the holes or the clone's data must be read, so take the smaller.
+    const allocatedBytes = (await devices.store.list()).get(device)?.allocatedBytes ?? Infinity;
+    if (countRangeBytes(holes) <= allocatedBytes) return holes;
+    return intersectRanges(holes, alignRanges([...subtractRanges(holes, await thin.scanHoles(device))], BLOCK_BYTES, sizeBytes));
+  };
   return {
     async stage(name, number, source, { signal }) {
       const { address } = source;
@@ -37,8 +48,7 @@ export function createIncrements(pool: Pool, devices: Devices, thin: ThinDevices
         if (sizeBytes > base.sizeBytes) await devices.store.grow(clone.device, sizeBytes);
         return await devices.map(catalog, clone);
       });
-      const held = holes.length === 0 ? null : await thin.listChanges(null, clone.device).catch(ignore(ANY_OPERATIONAL, null));
-      const stale = held === null ? holes : intersectRanges(holes, alignRanges(held, BLOCK_BYTES, sizeBytes));
+      const stale = await listStaleRanges(clone.device, sizeBytes, holes).catch(ignore(ANY_OPERATIONAL, holes));
       await copyDifferences(client, path, [...data, ...stale], requireSpace).catch(async (cause: Error) => {
         await requireSpace();
         throw "errno" in cause

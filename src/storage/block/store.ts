@@ -70,6 +70,8 @@ export interface ThinDevices {
   clone(source: string, device: string): Promise<void>;
   /** At least the ranges in which a clone differs from an earlier clone of the same source, or from zeros. Null if they are unknown. */
   listChanges(since: string | null, device: string): Promise<ByteRange[] | null>;
+  /** At most the ranges in which a clone read as zeros when it was created. Reads all of its data. For a store that cannot just list that. */
+  scanHoles?(device: string): Promise<ByteRange[]>;
 }
 
 export interface ForeignDevices {

@@ -2,13 +2,34 @@
 import { unavailable } from "../../base/errors.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
+import { subtractRanges } from "../copy/ranges.ts";
 import type { ByteRange } from "../pool.ts";
 
 /** Object 1 is a zvol's data. */
 const RECORD = /^(FREE|WRITE\w*) object = 1 .*?\boffset = (\d+) (?:length|logical_size) = (-1|\d+)/;
 
+interface StreamRanges {
+  written: ByteRange[];
+  holes: ByteRange[];
+}
+
 /** `holes` is in ascending order, and also has most of the holes that have not changed. */
-export async function compareSnapshots(from: string, to: string, timeoutMs: number): Promise<{ written: ByteRange[]; holes: ByteRange[] }> {
+export function compareSnapshots(from: string, to: string, timeoutMs: number): Promise<StreamRanges> {
+  return readStream(["-i", from, to], timeoutMs);
+}
+
+/** Reads all of the snapshot's data. Only what the stream frees counts as a hole, so a record that is overlooked costs time, and not data. */
+export async function scanSnapshotHoles(snapshot: string, timeoutMs: number): Promise<ByteRange[]> {
+  const { written, holes } = await readStream([snapshot], timeoutMs);
+  return [
+    ...subtractRanges(
+      holes,
+      written.toSorted((a, b) => a.offset - b.offset),
+    ),
+  ];
+}
+
+async function readStream(sendArgs: readonly string[], timeoutMs: number): Promise<StreamRanges> {
   const written: ByteRange[] = [];
   const holes: ByteRange[] = [];
   let rest = "";
@@ -26,7 +47,7 @@ export async function compareSnapshots(from: string, to: string, timeoutMs: numb
       else ranges.push({ offset, length });
     }
   };
-  const script = 'zfs send --raw -i "$0" "$1" | zstream dump -v';
-  await runProgram("bash", ["-o", "pipefail", "-c", script, from, to], { privileges: PRIVILEGES.zfsChanges, timeoutMs, onData });
+  const script = 'zfs send --raw "$@" | zstream dump -v';
+  await runProgram("bash", ["-o", "pipefail", "-c", script, "bash", ...sendArgs], { privileges: PRIVILEGES.zfsChanges, timeoutMs, onData });
   return { written, holes: holes.toSorted((a, b) => a.offset - b.offset) };
 }

@@ -22,7 +22,7 @@ import { type StorageOwner, toOwner } from "../ownership.ts";
 import type { ByteRange, ResolvedOpenOptions, StoragePool } from "../pool.ts";
 import { chooseBlockSize } from "./block-size.ts";
 import { subtractRanges } from "../copy/ranges.ts";
-import { compareSnapshots } from "./changes.ts";
+import { compareSnapshots, scanSnapshotHoles } from "./changes.ts";
 import { openForeignZvols } from "./foreign.ts";
 import { hideZvolsFromLvm, listRows, loadModule, prepareHost, zfs, zpool, ZVOL_ID } from "./host.ts";
 import { findImportable, IMPORT_OPTIONS, toComment } from "./importable.ts";
@@ -145,6 +145,13 @@ class ZfsDataset implements BlockStore, ThinDevices {
     const { written, holes } = await compareSnapshots(from.name, to.name, this.#copyMs);
     this.#holes.set(device, holes);
     return [...written, ...subtractRanges(holes, this.#holes.get(since) ?? [])].toSorted((a, b) => a.offset - b.offset);
+  }
+
+  async scanHoles(device: string): Promise<ByteRange[]> {
+    const origin = (await this.#listSnapshots()).find(
+      ({ name, clone }) => clone === this.#toDataset(device) && name.endsWith(`@${device}`),
+    );
+    return origin === undefined ? [] : await scanSnapshotHoles(origin.name, this.#copyMs);
   }
 
   async remove(device: string): Promise<void> {

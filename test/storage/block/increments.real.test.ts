@@ -1,23 +1,23 @@
 /** A replica in a thin pool follows a disk that has holes. */
 import { randomUUID } from "node:crypto";
 import { readFile } from "node:fs/promises";
-import t from "tap";
+import t, { type Test } from "tap";
 import { MIB } from "../../../src/base/units.ts";
 import { formatDiskAddress } from "../../../src/model/volume/disk.ts";
 import { serveNbd } from "../../../src/storage/copy/nbd-server.ts";
 import { LOOP_BIN, loopSkipReason, LoopStorage } from "../../support/loop/storage.ts";
-import { openLoopPool } from "../../support/loop/store.ts";
+import { openLoopPool, openScanningPool } from "../../support/loop/store.ts";
 import { createTempDir } from "../backup/support.ts";
 
 const limits = { fileMs: 30_000, statusMs: 30_000, toolMs: 30_000, copyMs: 60_000 };
 const SIZE_BYTES = 32 * MIB;
 process.env["PATH"] = `${LOOP_BIN}:${process.env["PATH"]}`;
 
-await t.test("a sync reads only where either side has data", { skip: loopSkipReason(), timeout: 120_000 }, async (t) => {
+async function checkSyncs(t: Test, openPool: typeof openLoopPool): Promise<void> {
   const storage = LoopStorage.create();
   t.teardown(() => storage.remove());
   const row = { id: randomUUID(), name: "thin", kind: "lvm-thin", shared: false, createdAtMs: 0, revision: 1 };
-  const pool = await openLoopPool(storage, "a", row, { nodeId: "a", mayInitialise: true, limits });
+  const pool = await openPool(storage, "a", row, { nodeId: "a", mayInitialise: true, limits });
   await pool.create("replica.raw", { format: "raw", sizeBytes: SIZE_BYTES }, { confirm: null });
 
   let filled: number[] = [];
@@ -49,4 +49,8 @@ await t.test("a sync reads only where either side has data", { skip: loopSkipRea
   };
   t.same(await sync(1, [3, 20]), [3, 20]);
   t.same(await sync(2, [3, 31]), [3, 20, 31]);
-});
+}
+
+const options = { skip: loopSkipReason(), timeout: 120_000 };
+await t.test("a sync reads only where either side has data", options, (t) => checkSyncs(t, openLoopPool));
+await t.test("also in a store that must scan for the holes", options, (t) => checkSyncs(t, openScanningPool));

@@ -20,6 +20,7 @@ import type {
   StoreHealth,
   ThinDevices,
 } from "../../../src/storage/block/store.ts";
+import { subtractRanges } from "../../../src/storage/copy/ranges.ts";
 import type { StorageOwner } from "../../../src/storage/ownership.ts";
 import type { ResolvedOpenOptions, StoragePool } from "../../../src/storage/pool.ts";
 import { type LoopStorage, SHARED } from "./storage.ts";
@@ -31,6 +32,18 @@ const CHUNK_BYTES = 2 ** 16;
 export async function openLoopPool(storage: LoopStorage, host: string, pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
   const toHost = (nodeId: string): string => options.nodeName?.(nodeId) ?? nodeId;
   return openBlockPool(pool, options, () => (pool.shared ? new SharedStore(storage, host, toHost) : new ThinStore(storage, host, host)));
+}
+
+/** A thin pool that finds a device's holes only by a scan, as ZFS does. */
+export async function openScanningPool(storage: LoopStorage, host: string, pool: Pool, options: ResolvedOpenOptions): Promise<StoragePool> {
+  const store = new ThinStore(storage, host, host);
+  const { listChanges } = store.thin;
+  store.thin.listChanges = async (since, device) => (since === null ? null : await listChanges(since, device));
+  store.thin.scanHoles = async (device) => {
+    const length = (await store.list()).get(device)!.sizeBytes;
+    return [...subtractRanges([{ offset: 0, length }], (await listChanges(null, device))!)];
+  };
+  return openBlockPool(pool, options, () => store);
 }
 
 abstract class FileStore implements BlockStore {
