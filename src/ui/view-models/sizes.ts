@@ -4,7 +4,7 @@ import { countMemory } from "../../model/vm/memory.ts";
 import { isNodeDown } from "./node-state.ts";
 import type { Node, VmRow } from "../client/store.ts";
 
-/** Custom properties of base.css, in MiB: `--m` a VM's memory, `--of` its node's, `--max` the largest node's, `--free` what is left on the node. */
+/** Custom properties of styles/capacity-map.css, in MiB: `--m` a VM's memory, `--of` its node's, `--max` the largest node's, `--free` what is left on the node. */
 export function sizeStyle(values: Record<`--${string}`, number | string>): CSSProperties {
   return values as CSSProperties;
 }
