@@ -159,9 +159,11 @@ t.test("root adds the first colleague in one dialog, and later another one witho
   await page.locator("tbody", { hasText: /ada\s*admin.*bob\s*viewer/s }).waitFor();
   fresh.server.nowMs = () => Date.now() + 20 * 60_000;
   await page.click("main button:text-is('Add user')");
-  await logIn(page, "ada", PASSWORD);
   await page.fill("#form-name", "cleo");
   await page.selectOption("#form-vdc", "web");
+  await page.keyboard.press("Enter");
+  await page.fill("#login-user", "ada");
+  await page.fill("#login-password", PASSWORD);
   await page.keyboard.press("Enter");
   await page.waitForSelector("dialog .code:has-text('Username: cleo')");
   await page.waitForSelector("td:text-is('operator in web')");

@@ -7,7 +7,7 @@ import type { Task } from "../../src/model/task/task.ts";
 import { reconcileAll } from "../support/cluster/controllers.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { storeBackup } from "../support/fakes/stored-backups.ts";
-import { dismissTasks, findA11yProblems, navigate, serveSite, submitForm } from "../support/web/browser.ts";
+import { dismissTasks, findA11yProblems, navigate, saveScreenshots, serveSite, submitForm } from "../support/web/browser.ts";
 import { type Case, openForm } from "../support/web/form-case.ts";
 import { createShell } from "../support/web/shell.ts";
 
@@ -38,14 +38,6 @@ const open = (at: string, button: string, more: Partial<Case> = {}) => openForm(
 const readAlert = (title: string): Promise<string> => panel.getByRole("alert").filter({ hasText: title }).innerText();
 const getNewestTask = (): Task => [...state.tasks.values()].toSorted((a, b) => b.number - a.number)[0]!;
 
-async function screenshot(name: string): Promise<void> {
-  const directory = process.env["ROOST_SCREENSHOTS"];
-  for (const width of directory === undefined ? [] : [390, 1280]) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: `${directory}/${name}-${width}.png` });
-  }
-}
-
 t.afterEach(async () => {
   jobErrors.clear();
   await page.unrouteAll();
@@ -58,11 +50,11 @@ t.test("a failed restore shows its reason and hint until it is dismissed, on any
   await open(RECOVERY, "Restore*");
   await submitForm(page);
   await panel.getByText("Restoring db").waitFor();
-  await screenshot("progress");
+  await saveScreenshots(page, "progress");
   await cluster.settle();
   t.match(await readAlert("Failed to restore db"), /the chunks directory is not writable[^]*Check the store's mount/);
   t.same(await findA11yProblems(page), []);
-  await screenshot("failure");
+  await saveScreenshots(page, "failure");
   await navigate(page, "/nodes");
   await page.reload();
   t.match(await readAlert("Failed to restore db"), "not writable");
@@ -105,7 +97,7 @@ t.test("a bulk action is one task, which names the VMs that have failed", async 
   await panel.getByText("Running snapshot on 2 VMs").waitFor();
   await cluster.settle();
   t.match(await readAlert("Failed to run snapshot on 2 VMs"), /1 of 2 VMs.*web2.*not writable/s);
-  await screenshot("bulk");
+  await saveScreenshots(page, "bulk");
 });
 
 t.test("a task that someone else cancels", async (t) => {
@@ -151,7 +143,7 @@ t.test("a failure is repeated in a dialog that covers the panel", async (t) => {
   t.match(await page.locator("dialog[open] [role=alert]").allInnerTexts(), [/^Failed to back up db/]);
   t.same(await page.locator("#form-name").boundingBox(), before, "the fields do not move");
   t.same(await findA11yProblems(page), []);
-  await screenshot("dialog");
+  await saveScreenshots(page, "dialog");
   await page.keyboard.press("Escape");
   t.match(await readAlert("Failed to back up db"), "not writable");
 });
@@ -183,7 +175,7 @@ t.test("a backup of a schedule that is run by hand", async (t) => {
   await reconcileAll(createScheduleController(store, { clock: systemClock, newId: server.newId }), store.term);
   await cluster.settle();
   t.match(await readAlert("Run of nightly"), /web1: [^]*not writable/);
-  await screenshot("run");
+  await saveScreenshots(page, "run");
 });
 
 t.test("a run that the cluster no longer keeps does not stay in progress", async (t) => {

@@ -5,6 +5,7 @@ import { fetchWithSession } from "./session-key.ts";
 import { noteStartedRun, noteStartedTasks } from "./started-tasks.ts";
 import { asksForOnePage, completeList } from "../../base/pagination.ts";
 import { noteLostProtection } from "./lost-protection.ts";
+import { askForLogin } from "./recent-login.ts";
 import { noteSuggestions, SUGGESTIONS_HEADER } from "./suggestions.ts";
 
 const BASE = "/v1";
@@ -19,14 +20,17 @@ export class ApiError extends Error {
   readonly fields: readonly { field: string; message: string }[];
   /** The code that accepts the data loss that the message names. Empty for other errors. */
   readonly acceptLoss: string;
+  /** The session is too old for this request. */
+  readonly needsLogin: boolean;
 
-  constructor(status: number, message: string, { reason = "", hint = "", violations = [], acceptLoss = "" }: Problem) {
+  constructor(status: number, message: string, { reason = "", code, hint = "", violations = [], acceptLoss = "" }: Problem) {
     super(message);
     this.status = status;
     this.hint = hint;
     this.reason = reason;
     this.fields = violations;
     this.acceptLoss = acceptLoss;
+    this.needsLogin = code === "recent-login-required";
   }
 
   /** The node did not respond, or is temporarily unable to serve the request. */
@@ -44,6 +48,7 @@ export function toApiError(error: unknown): ApiError {
 
 interface Problem {
   reason?: string;
+  code?: string;
   detail?: string;
   hint?: string;
   acceptLoss?: string;
@@ -93,7 +98,7 @@ function readPage<T>(path: string, query: Record<string, string>, signal: AbortS
 }
 
 /**
- * The task panel follows every task that the response names, unless the request is a read or a dry run.
+ * A change asks for a login if it needs one, and the task panel follows every task that it starts. A read or a dry run does neither.
  * @throws ApiError with status 0 if the node does not respond
  */
 export async function send<T>(method: string, path: string, body?: object, signal: AbortSignal | null = null, acceptLoss = ""): Promise<T> {
@@ -102,14 +107,26 @@ export async function send<T>(method: string, path: string, body?: object, signa
     ...(body !== undefined && { "content-type": "application/json" }),
     ...(acceptLoss !== "" && { "roost-accept-loss": acceptLoss }),
   };
-  const answer = await request(path, { method, signal, headers, body: body === undefined ? null : JSON.stringify(body) });
+  const isChange = method !== "GET" && !isDryRun(path, body);
+  const call = (): Promise<Response> => request(path, { method, signal, headers, body: body === undefined ? null : JSON.stringify(body) });
+  const answer = await (isChange ? withRecentLogin(call) : call());
   const response = (await answer.json().catch(throwUnreachable)) as T;
   noteSuggestions(response);
-  if (method === "GET" || isDryRun(path, body)) return response;
+  if (!isChange) return response;
   noteStartedTasks(response);
   noteStartedRun(path, response);
   noteLostProtection(response);
   return response;
+}
+
+/** If the session is too old for the call, asks the user to log in, and repeats it. */
+export async function withRecentLogin<T>(call: () => Promise<T>): Promise<T> {
+  try {
+    return await call();
+  } catch (error) {
+    if (error instanceof ApiError && error.needsLogin && (await askForLogin())) return await call();
+    throw error;
+  }
 }
 
 function isDryRun(path: string, { dryRun, validateOnly }: { dryRun?: boolean; validateOnly?: boolean } = {}): boolean {

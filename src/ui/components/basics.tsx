@@ -9,6 +9,7 @@ import { canUseVm, hasQuorum, hasRole, canViewCluster, nodes, vmsByName, shownEr
 import { type HintPart, labelFieldPath, splitHint } from "../format/hints.ts";
 import { formatAge } from "../format/text.ts";
 import { datacenter } from "../client/datacenter.ts";
+import { askForLogin } from "../client/recent-login.ts";
 import { suggestions } from "../client/suggestions.ts";
 
 /** run: healthy. go: in progress. wait: pending or degraded. off: stopped or unused. bad: failed. */
@@ -113,9 +114,18 @@ export function ErrorMessage({ what, error }: { what: string; error: ApiError | 
   return (
     <p class="note bad" role="alert">
       <b class="st bad">{what}</b>{" "}
-      <span>
-        <Prose text={violations.join("; ") || error.message} /> <Prose text={error.hint} />
-      </span>
+      {error.needsLogin ? (
+        <span>
+          For security, this needs a recent login.{" "}
+          <button type="button" onClick={() => void askForLogin()}>
+            Log in again
+          </button>
+        </span>
+      ) : (
+        <span>
+          <Prose text={violations.join("; ") || error.message} /> <Prose text={error.hint} />
+        </span>
+      )}
     </p>
   );
 }

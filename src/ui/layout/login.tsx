@@ -1,4 +1,4 @@
-/** The login page, and its form, which dialogs also use when they need a recent login. */
+/** The login page, and its form, which ./login-prompt.tsx also uses. */
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useLayoutEffect } from "preact/hooks";
@@ -29,14 +29,16 @@ export function Login(): JSX.Element {
 }
 
 interface LoginFormProps {
-  initialUser?: string;
+  /** The login renews a session, beside a page that must stay as it is. An empty `user` lets anyone log in. */
+  again?: { user: string };
   onSuccess: () => void;
   /** More buttons. */
   children?: ComponentChildren;
 }
 
-export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormProps): JSX.Element {
-  const user = useSignal(initialUser);
+export function LoginForm({ again, onSuccess, children }: LoginFormProps): JSX.Element {
+  const prefix = again === undefined ? "" : "login-";
+  const user = useSignal(again?.user ?? "");
   const password = useSignal("");
   const code = useSignal("");
   const needsCode = useSignal(false);
@@ -51,7 +53,7 @@ export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormPr
     };
     runInBackground("loading login methods", load());
   }, []);
-  useLayoutEffect(() => document.getElementById("code")?.focus(), [needsCode.value]);
+  useLayoutEffect(() => document.getElementById(`${prefix}code`)?.focus(), [needsCode.value]);
   const logIn = async (): Promise<void> => {
     isBusy.value = true;
     error.value = null;
@@ -76,11 +78,11 @@ export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormPr
       }}
     >
       <ErrorMessage what="Login failed." error={error.value} />
-      <TextField id="user" label="Username" autocomplete="username" required value={user} />
-      <TextField id="password" label="Password" isSecret autocomplete="current-password" required value={password} />
+      <TextField id={`${prefix}user`} label="Username" readOnly={Boolean(again?.user)} autocomplete="username" required value={user} />
+      <TextField id={`${prefix}password`} label="Password" isSecret autocomplete="current-password" required value={password} />
       {needsCode.value && (
         <>
-          <TextField id="code" label="Authentication code" autocomplete="one-time-code" value={code} />
+          <TextField id={`${prefix}code`} label="Authentication code" autocomplete="one-time-code" value={code} />
           <p class="small">Enter the code from your authenticator app, or one of your recovery codes.</p>
         </>
       )}
@@ -88,7 +90,7 @@ export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormPr
         <button class="main">{isBusy.value ? "Logging in…" : "Log in"}</button>
         {children}
         {provider.value !== "" && datacenter === "" && (
-          <a href="/login/provider" target="_self">
+          <a href="/login/provider" target={again === undefined ? "_self" : "_blank"}>
             Log in with {new URL(provider.value).host}
           </a>
         )}

@@ -208,6 +208,18 @@ export async function newTab(browser: Browser, origin: string, { width, dark }: 
   return { page, complaints };
 }
 
+/** With ROOST_SCREENSHOTS=DIR, saves the window at the sizes of a small laptop and of a phone. */
+export async function saveScreenshots(page: Page, name: string): Promise<void> {
+  const directory = process.env["ROOST_SCREENSHOTS"];
+  if (directory === undefined) return;
+  const size = page.viewportSize()!;
+  for (const width of [1366, 390]) {
+    await page.setViewportSize({ width, height: 650 });
+    await page.screenshot({ path: `${directory}/${name}-${width}.png` });
+  }
+  await page.setViewportSize(size);
+}
+
 /** Checks what holds for every dialog. With ROOST_SCREENSHOTS=DIR, it also saves it as it is, and wide and light. */
 export async function inspectDialog(t: Pick<typeof tap, "ok" | "notMatch">, page: Page, name: string): Promise<void> {
   const dialog = page.locator("dialog[open]");

@@ -274,12 +274,7 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
             )}
           </div>
         )}
-        {hasFormError && (
-          <ErrorMessage
-            what={refusal.acceptLoss === "" ? "This change is not possible." : "This change risks data loss."}
-            error={refusal}
-          />
-        )}
+        {hasFormError && <ErrorMessage what={describeRefusal(refusal)} error={refusal} />}
         {offeredLoss !== "" && (
           <FormInput
             id="form-accept-loss"
@@ -302,6 +297,11 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
       <EquivalentCommand texts={equivalentCommands(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
   );
+}
+
+function describeRefusal({ needsLogin, acceptLoss }: ApiError): string {
+  if (needsLogin) return "Your login is too old.";
+  return acceptLoss === "" ? "This change is not possible." : "This change risks data loss.";
 }
 
 /** Unfolds to show an error, and stays open once the error is fixed. */

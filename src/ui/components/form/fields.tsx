@@ -37,6 +37,7 @@ interface TextFieldProps extends Omit<FieldProps, "children"> {
   /** Defaults to `off`. */
   autocomplete?: string;
   required?: boolean;
+  readOnly?: boolean;
 }
 
 /** A single-line input bound to a signal. */

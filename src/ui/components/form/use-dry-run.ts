@@ -1,11 +1,13 @@
 /** The live dry run of a form. */
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { settled } from "../../../base/failures.ts";
+import { loginCount } from "../../client/recent-login.ts";
 
 const DEBOUNCE_MS = 250;
 
 /**
- * Calls `run` whenever `inputs` have changed, and shows the result unless it is outdated by then. `run` is null while there is nothing to try.
+ * Calls `run` whenever `inputs` have changed or the user has logged in again, and shows the result unless it is outdated by then.
+ * `run` is null while there is nothing to try.
  * @returns a wrapper for the form's real request. A dry run that overlapped with it would be refused because of what it has just changed.
  */
 export function useDryRun<T>(run: ((outdated: AbortSignal) => Promise<T>) | null, show: (result: T) => void, inputs: readonly unknown[]) {
@@ -24,7 +26,7 @@ export function useDryRun<T>(run: ((outdated: AbortSignal) => Promise<T>) | null
     };
     setTimeout(() => void attempt(), delayMs);
     return () => outdated.abort();
-  }, inputs);
+  }, [...inputs, loginCount.value]);
   return <R>(request: Promise<R>): Promise<R> => {
     latest.current?.abort();
     submission.current = settled(request);

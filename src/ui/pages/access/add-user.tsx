@@ -6,12 +6,11 @@ import { runInBackground } from "../../../base/failures.ts";
 import type { ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { GetCallerResponse__Output, Grants } from "../../../gen/roost/v1/user.ts";
 import { isRoot } from "../../../model/access/user.ts";
-import { ApiError, read, send } from "../../client/api.ts";
-import { caller, cluster, useQuery, vmsByName } from "../../client/store.ts";
+import { ApiError, send } from "../../client/api.ts";
+import { cluster, useQuery, vmsByName } from "../../client/store.ts";
 import { Code, ErrorMessage, Prose, Skeleton } from "../../components/basics.tsx";
 import { Field, TextField } from "../../components/form/fields.tsx";
 import { ROLE_LABELS } from "../../format/roles.ts";
-import { LoginForm } from "../../layout/login.tsx";
 import { buildInvitation, generatePassword } from "../../view-models/invitation.ts";
 import { holdOpen } from "../../components/form/hold-open.ts";
 
@@ -36,9 +35,8 @@ export function AddUserDialog({ onClose }: { onClose: () => void }): JSX.Element
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => dialog.current?.showModal(), []);
   const created = useSignal<Created | null>(null);
-  const loggedInAgain = useSignal(false);
   const isBusy = useSignal(false);
-  // The session's age and the list of voters may have changed since the page loaded.
+  // The users and the voters may have changed since the page loaded.
   const { value: current, error } = useQuery<GetCallerResponse__Output>("/caller", []).value;
   const closeButton = (
     <button type="button" onClick={() => dialog.current?.close()}>
@@ -48,8 +46,6 @@ export function AddUserDialog({ onClose }: { onClose: () => void }): JSX.Element
   const renderStep = (): JSX.Element => {
     if (current === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not check your session." error={error} />;
     if (created.value !== null) return <Invitation {...created.value} caller={current} closeButton={closeButton} />;
-    if (current.needsRecentLogin && !loggedInAgain.value)
-      return <Reauthenticate caller={current} onSuccess={() => (loggedInAgain.value = true)} closeButton={closeButton} />;
     return <UserForm caller={current} isBusy={isBusy} onCreated={(result) => (created.value = result)} closeButton={closeButton} />;
   };
   return (
@@ -65,28 +61,6 @@ export function AddUserDialog({ onClose }: { onClose: () => void }): JSX.Element
 interface StepProps {
   caller: GetCallerResponse__Output;
   closeButton: JSX.Element;
-}
-
-function Reauthenticate({ caller: { name, hasUsers }, onSuccess, closeButton }: StepProps & { onSuccess: () => void }): JSX.Element {
-  const reload = async (): Promise<void> => {
-    caller.value = await read<GetCallerResponse__Output>("/caller");
-    onSuccess();
-  };
-  return (
-    <>
-      <p>
-        For security, you can only add a user within 15 minutes of logging in. {hasUsers ? "Log in again, or get" : "Get"} a new login link
-        with <code>roost ui</code>.
-      </p>
-      {hasUsers ? (
-        <LoginForm initialUser={isRoot(name) ? "" : name} onSuccess={() => void reload()}>
-          {closeButton}
-        </LoginForm>
-      ) : (
-        <div class="acts">{closeButton}</div>
-      )}
-    </>
-  );
 }
 
 interface UserFormProps extends StepProps {
