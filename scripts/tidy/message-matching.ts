@@ -49,7 +49,6 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "src/storage/rbd/status.ts": FOREIGN,
   "src/ui/components/finding.tsx": DISPLAY,
   "src/ui/console/connection.ts": DISPLAY,
-  "src/ui/pages/vm/import.tsx": DISPLAY,
 };
 
 export function messageMatchingFindings(files: Files): string[] {

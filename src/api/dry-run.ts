@@ -78,6 +78,7 @@ const STEPS: Readonly<Record<string, string>> = {
   "guests.get": "send the request to the guest agent",
   "upgrades.receive": "upload the binary",
   "volumes.upload": "upload the file",
+  "volumes.dropUpload": "delete the upload",
 } satisfies Partial<Record<EffectPath, string>>;
 
 /**

@@ -137,6 +137,8 @@ interface LocalVolumes {
     zeroBytes: number;
     isForeign: boolean;
   }) => Promise<number>;
+  /** Deletes what has arrived of an upload. */
+  dropUpload: (pool: string, name: string) => Promise<void>;
   /** Serves a volume to another node, if that has a reason to read it. */
   export: VolumeTransfers["export"];
   /** Runs another node's authorized request for an iSCSI pool that this node serves. */

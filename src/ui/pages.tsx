@@ -50,7 +50,7 @@ export async function loadLazyPages(): Promise<void> {
   lazyPages.value = (await import("./pages/lazy.ts").catch(logFailure(console, "failed to load pages"))) ?? "failed";
 }
 
-function lazyView(name: Exclude<keyof typeof LazyPages, "MaturityNotes" | "TaskPanel">): Page["view"] {
+function lazyView(name: Exclude<keyof typeof LazyPages, "MaturityNotes" | "TaskPanel" | "LoginPrompt">): Page["view"] {
   return (props) => {
     if (lazyPages.value === null) return <Skeleton />;
     if (lazyPages.value === "failed") return <h1>This page failed to load. Reload to try again.</h1>;
@@ -64,9 +64,14 @@ export function Maturity({ page }: { page: Page | undefined }): JSX.Element | nu
   return lazy === null || lazy === "failed" ? null : <lazy.MaturityNotes docs={page?.docs ?? ""} />;
 }
 
-export function LazyTaskPanel(): JSX.Element | null {
+export function LazyOverlays(): JSX.Element | null {
   const lazy = lazyPages.value;
-  return lazy === null || lazy === "failed" ? null : <lazy.TaskPanel />;
+  return lazy === null || lazy === "failed" ? null : (
+    <>
+      <lazy.TaskPanel />
+      <lazy.LoginPrompt />
+    </>
+  );
 }
 
 const isAdmin = (): boolean => hasRole("admin", null);

@@ -109,6 +109,7 @@ const UPLOAD_PATHS = {
   "/image-uploads/{upload}": {
     parameters: [{ name: "upload", in: "path", required: true, schema: { type: "string" } }],
     head: tusOperation("GetUpload", "Returns an Upload-Offset header with the number of bytes received so far.", 200, []),
+    delete: tusOperation("CancelUpload", "Deletes the data that has been received.", 204, []),
     patch: {
       ...tusOperation(
         "ContinueUpload",

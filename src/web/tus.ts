@@ -1,7 +1,7 @@
 /**
- * Image uploads over tus 1.0 with the `creation` extension (https://tus.io/protocols/resumable-upload). The upload URL encodes everything
- * that the client sent initially, so the server is stateless and an upload can resume on any node or after a restart. The URL grants no
- * access: each request calls `UploadImage` or `ImportImage` as its sender.
+ * Image uploads over tus 1.0 with the `creation` and `termination` extensions (https://tus.io/protocols/resumable-upload). The upload URL
+ * encodes everything that the client sent initially, so the server is stateless and an upload can resume on any node or after a restart.
+ * The URL grants no access: each request calls `UploadImage` or `ImportImage` as its sender.
  */
 import type { ApiDispatcher } from "../api/server.ts";
 import { validateChecksum } from "../api/volume/source.ts";
@@ -39,16 +39,26 @@ export async function handleUpload(calls: ApiDispatcher, exchange: Exchange): Pr
   response.setHeader("tus-resumable", TUS_VERSION);
   response.setHeader("tus-version", TUS_VERSION);
   response.setHeader("cache-control", "no-store");
-  if (verb === "OPTIONS") return void response.writeHead(204, { "tus-extension": "creation" }).end();
+  if (verb === "OPTIONS") return void response.writeHead(204, { "tus-extension": "creation,termination" }).end();
   if (request.headers["tus-resumable"] !== TUS_VERSION)
     throw new HttpError(412, invalid("Tus-Resumable", `expected ${TUS_VERSION}`, "upload the image with a tus client"));
   if (url.pathname === UPLOADS_PATH || url.pathname === `${UPLOADS_PATH}/`) {
     if (verb !== "POST") throw new MethodNotAllowedError(verb, url.pathname, "POST, OPTIONS");
     return void response.writeHead(201, { location: url.origin + uploadUrl(await createUpload(calls, exchange)) }).end();
   }
-  if (verb !== "HEAD" && verb !== "PATCH") throw new MethodNotAllowedError(verb, url.pathname, "HEAD, PATCH, OPTIONS");
+  if (!["HEAD", "PATCH", "DELETE"].includes(verb)) throw new MethodNotAllowedError(verb, url.pathname, "HEAD, PATCH, DELETE, OPTIONS");
   const upload = parseUploadUrl(url.pathname);
   const isDone = upload.image !== "" && (await isImported(calls, exchange, upload));
+  if (verb === "DELETE") {
+    if (isDone)
+      throw conflict(
+        "upload-imported",
+        `the upload has already become image ${upload.image}`,
+        `delete it with \`roost image delete ${upload.image}\``,
+      );
+    await appendChunk(calls, exchange, upload, { cancel: true });
+    return void response.writeHead(204).end();
+  }
   const before = isDone ? upload.bytes : (await appendChunk(calls, exchange, upload)).receivedBytes;
   const received = verb === "PATCH" ? await receive(calls, exchange, upload, before) : before;
   if (upload.image === "") {

@@ -63,6 +63,13 @@ async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unk
   );
 }
 
+/** A change without a task is in the panel too, and a new resource has a link there. */
+async function checkResult(t: Test, name: string, hasTasks: boolean): Promise<void> {
+  await page.locator(".task-panel .entry, .float[role=status]").first().waitFor();
+  if (!hasTasks && name.startsWith("createResource"))
+    t.equal(await page.locator(".task-panel a[href^='/resources/']").count(), 1, "the panel links to the new resource");
+}
+
 async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   const { wrong, fill = {}, would } = one;
   await one.before?.();
@@ -103,6 +110,7 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   // A fence leaves the failovers to the cluster, and the Failovers page follows them.
   if (started.length > 0 && name !== "fenceNode")
     await page.waitForSelector(started.map((id) => `.task-panel a[href="/tasks/${id}"]`).join(", "));
+  await checkResult(t, name, started.length > 0 && name !== "fenceNode");
   if (one.isLeft !== true) await cluster.settle();
   if (one.shows !== undefined) await page.locator("main", { hasText: one.shows }).waitFor();
   await one.after?.();

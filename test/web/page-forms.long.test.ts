@@ -10,8 +10,9 @@ import { cluster, groups, page, testForms, web } from "./form-runner.ts";
 t.test("every form has a test case", (t) => {
   const folder = join(import.meta.dirname, "../../src/ui/forms");
   const texts = readdirSync(folder).flatMap((file) =>
-    // keys.real.test.ts has the forms for keys, which only accept the right one. directory.real.test.ts has those that need a directory.
-    ["form.ts", "consents.ts", "vm-update.ts", "pairs.ts", "values.ts", "keys.ts", "directory.ts"].includes(file)
+    // keys.real.test.ts has the forms for keys, which only accept the right one. directory.real.test.ts has those that need a directory,
+    // and transfers.real.test.ts those that copy a file.
+    ["form.ts", "consents.ts", "vm-update.ts", "pairs.ts", "values.ts", "keys.ts", "directory.ts", "guest-files.ts"].includes(file)
       ? []
       : readFileSync(join(folder, file), "utf8"),
   );

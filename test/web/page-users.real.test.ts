@@ -134,7 +134,7 @@ t.test("root adds the first colleague in one dialog, and later another one witho
   for (const [id, text] of Object.entries({
     "own-name": "ada",
     "own-password": PASSWORD,
-    "own-repeated": PASSWORD,
+    "own-password-repeated": PASSWORD,
     "form-name": "No Name",
   }))
     await page.fill(`#${id}`, text);

@@ -26,7 +26,7 @@ function create(about: Record<string, string>, bytes = IMAGE.length, headers = {
 const begin = async (...asked: Parameters<typeof create>): Promise<string> => new URL((await create(...asked)).headers.location!).pathname;
 
 t.test("an upload in one request resumes after a disconnect, and its last byte creates the image", async (t) => {
-  t.match(await call("OPTIONS", UPLOADS), { status: 204, headers: { "tus-version": "1.0.0", "tus-extension": "creation" } });
+  t.match(await call("OPTIONS", UPLOADS), { status: 204, headers: { "tus-version": "1.0.0", "tus-extension": "creation,termination" } });
   const path = await begin({ filename: "Debian 13.qcow2", filetype: "" });
   const cut = request({
     host: "127.0.0.1",
@@ -62,6 +62,19 @@ t.test("an upload that broke after its last byte becomes an image when the clien
   t.notOk(hasImage("late"));
   t.match(await call("HEAD", path, tus), { headers: { "upload-offset": "5" } });
   t.ok(hasImage("late"));
+});
+
+t.test("termination deletes what has arrived, unless that is already an image", async (t) => {
+  const path = await begin({ image: "unwanted" });
+  const readOffset = async () => (await call("HEAD", path, tus)).headers["upload-offset"];
+  await call("PATCH", path, at(0), IMAGE.subarray(0, 3));
+  t.match(await call("DELETE", path, { ...tus, cookie: "" }), { status: 401 });
+  t.equal(await readOffset(), "3");
+  t.match(await call("DELETE", path, tus), { status: 204 });
+  t.equal(await readOffset(), "0");
+  await call("PATCH", path, at(0), IMAGE);
+  t.match(await call("DELETE", path, tus), { status: 409 });
+  t.ok((await node.arrived()).equals(IMAGE));
 });
 
 t.test("an invalid request is refused with the protocol's status code, and appends nothing", async (t) => {

@@ -47,6 +47,7 @@ import { normalizeSerial } from "../../base/rpc/peer-certificate.ts";
 import { mapSliced } from "../../base/async/time-slicing.ts";
 import { isDirectoryUser } from "../../model/access/identity-provider.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
+import { resolveSettings } from "../../model/settings.ts";
 
 const DEFAULT_TOKEN_MS = 90 * DAY_MS;
 const MAX_TOKEN_MS = 366 * DAY_MS;
@@ -193,6 +194,7 @@ export const userService: ApiHandlers<"UserService"> = {
       caCertificate: view.cluster?.caCertificate ?? "",
       hasUsers: hasUsers(view),
       needsRecentLogin: session === "old",
+      execRole: resolveSettings(view.cluster)["vm.execRole"],
     };
   },
 

@@ -286,30 +286,32 @@ export const imageService: ApiHandlers<"ImageService"> = {
     return { image: findCreated(context, name), taskId };
   },
 
-  async UploadImage({ upload, image, anyContent, offset, data, zeroBytes, ...requested }, context) {
+  async UploadImage({ upload, image, anyContent, offset, data, zeroBytes, cancel, ...requested }, context) {
     if (parseUploadSource(`upload:${upload}/0`) === null)
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
     if (image !== "") validateImageName("image", image);
     const mayBeZeros = data.length === 0 && offset > 0 && offset + zeroBytes <= MAX_DISK_BYTES;
     if (zeroBytes < 0 || zeroBytes > (mayBeZeros ? MAX_ZERO_RUN_BYTES : 0))
       throw invalid("zeroBytes", "expected at most 1 GiB, without data, after the first chunk and within the size of a disk");
-    const view = offset === 0 ? (await readState(context, "CONSISTENCY_LINEARIZABLE")).view : context.store.view();
-    requireImageNameFree(view, image);
+    if (cancel && data.length + zeroBytes > 0) throw invalid("cancel", "expected no data");
+    const isFirst = offset === 0 && !cancel;
+    const view = isFirst ? (await readState(context, "CONSISTENCY_LINEARIZABLE")).view : context.store.view();
+    if (!cancel) requireImageNameFree(view, image);
     const { pool, nodeId } = chooseImportTarget(view, requested, context.nodeId);
     const node = findNode(view, nodeId);
     const row = findPoolByName(view, pool);
     // The import would refuse it only after the whole upload.
-    if (offset === 0 && row !== undefined) requireImportNode(node, row);
-    if (nodeId === context.nodeId)
-      return {
-        receivedBytes: await context.subsystems.volumes.upload({ pool, name: upload, offset, data, zeroBytes, isForeign: anyContent }),
-        node: node.name,
-        pool,
-      };
+    if (isFirst && row !== undefined) requireImportNode(node, row);
+    if (nodeId === context.nodeId) {
+      const { volumes } = context.subsystems;
+      if (cancel) await volumes.dropUpload(pool, upload);
+      const receivedBytes = cancel ? 0 : await volumes.upload({ pool, name: upload, offset, data, zeroBytes, isForeign: anyContent });
+      return { receivedBytes, node: node.name, pool };
+    }
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw voterRequiredError(view, context.nodeId, "it cannot forward uploads to other nodes");
     const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
-    const request = { upload, image, anyContent, offset, data, zeroBytes, pool, node: nodeId };
+    const request = { upload, image, anyContent, offset, data, zeroBytes, cancel, pool, node: nodeId };
     return await nodeCaller(context.dialer, node)("ImageService", "UploadImage", request, limits);
   },
 

@@ -201,6 +201,7 @@ function openVolumes({ pools, transfers, iscsi, diskReplicas }: AgentPart): Subs
       if (pool.uploads === undefined) throw unsupportedError(pool.pool, "uploading");
       return await pool.uploads.add(piece.name, piece);
     },
+    dropUpload: async (pool, name) => await (await pools.require(pool)).uploads?.drop(name),
     export: (peerId, request) => transfers.export(peerId, request),
     async serveIscsi(...request) {
       await pools.refresh();

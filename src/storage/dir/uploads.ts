@@ -79,7 +79,10 @@ export class DirUploads implements Uploads {
   }
 
   async drop(name: string): Promise<void> {
-    await this.#dir.withPool("deleting an upload", () => unlinkIfExists(this.#path(name)));
+    const path = this.#path(name);
+    // A chunk that is still being written would create the file again.
+    await settled(pendingByPath.get(path));
+    await this.#dir.withPool("deleting an upload", () => unlinkIfExists(path));
   }
 
   /** Deletes uploads that have been idle for a day, and schedules a sweep for the rest. The caller has verified the pool's directory. */

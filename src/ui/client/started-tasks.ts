@@ -7,9 +7,13 @@ export const TASK_FIELDS = ["task", "tasks", "taskId", "taskIds"] as const;
 /** The ids that the follower has not taken yet. */
 export const newTaskIds = signal<readonly string[]>([]);
 
-export function noteStartedTasks(response: unknown): void {
+export function listStartedTasks(response: unknown): string[] {
   const fields = (response ?? {}) as Record<string, string | { id: string } | string[] | null | undefined>;
-  const ids = TASK_FIELDS.flatMap((field) => fields[field] || []).map((task) => (typeof task === "string" ? task : task.id));
+  return TASK_FIELDS.flatMap((field) => fields[field] || []).map((task) => (typeof task === "string" ? task : task.id));
+}
+
+export function noteStartedTasks(response: unknown): void {
+  const ids = listStartedTasks(response);
   if (ids.length > 0) newTaskIds.value = [...newTaskIds.peek(), ...ids];
 }
 

@@ -7,6 +7,7 @@ import type { GetTaskResponse__Output, ListTasksResponse__Output, Task__Output }
 import type { TaskAction } from "../../model/task/task.ts";
 import { ApiError, read, send } from "./api.ts";
 import { datacenter } from "./datacenter.ts";
+import { expireResults } from "./results.ts";
 import { newTaskIds, noteStartedTasks, parseRunId } from "./started-tasks.ts";
 import { caller, coalesce, listen } from "./store.ts";
 
@@ -28,12 +29,12 @@ export interface FollowedTask {
   run?: ScheduleRun__Output;
   /** Why the last read failed. */
   error: ApiError | null;
-  /** The user has hidden it while it was open. It returns unless it succeeds. */
+  /** The user has hidden it while it was open. It returns unless it succeeds without a warning. */
   isHidden: boolean;
   successShownMs: number;
 }
 
-/** By id, oldest first. A task that has not succeeded stays until it is dismissed. */
+/** By id, oldest first. A task that has not succeeded, or has warnings, stays until it is dismissed. */
 export const followedTasks = signal<ReadonlyMap<string, FollowedTask>>(new Map());
 
 /** `failed` covers every end but success: a task that was cancelled, or that can no longer be read, may not have done its work either. */
@@ -42,6 +43,11 @@ export function getOutcome({ task, run, error }: FollowedTask): "open" | "done" 
   if (run !== undefined && run.result !== "running") return run.result === "ok" ? "done" : "failed";
   if (task === null || task.endedAtMs === 0) return "open";
   return task.state === "done" ? "done" : "failed";
+}
+
+/** It has succeeded without a warning, so nothing is lost if the user misses it. */
+export function isClean(entry: FollowedTask): boolean {
+  return getOutcome(entry) === "done" && (entry.task?.warnings.length ?? 0) === 0;
 }
 
 /** An open task is only hidden, so that its failure is still reported. */
@@ -76,6 +82,7 @@ export function followStartedTasks(): () => void {
     const open = [...followedTasks.peek().values()].filter((entry) => getOutcome(entry) === "open");
     refresh(Array.from({ length: Math.min(POLL_SIZE, open.length) }, () => open[polled++ % open.length]!.id));
     expireSuccesses();
+    expireResults(POLL_MS, SUCCESS_MS);
   }, POLL_MS);
   newTaskIds.value = [...((tryParseJson(sessionStorage.getItem(storageKey) ?? "") ?? []) as string[]), ...newTaskIds.peek()];
   const stops = [
@@ -89,7 +96,7 @@ export function followStartedTasks(): () => void {
     }),
     listen(({ subjectId }) => refresh(followedTasks.peek().has(subjectId) ? [subjectId] : [])),
     effect(() => {
-      const unsettled = [...followedTasks.value.values()].filter((entry) => getOutcome(entry) !== "done");
+      const unsettled = [...followedTasks.value.values()].filter((entry) => !isClean(entry));
       sessionStorage.setItem(storageKey, JSON.stringify(unsettled.map(({ id }) => id)));
     }),
     () => clearInterval(timer),
@@ -113,7 +120,7 @@ function update(id: string, change: Partial<FollowedTask>): void {
 function expireSuccesses(): void {
   edit((all) => {
     for (const entry of all.values()) {
-      if (getOutcome(entry) !== "done") continue;
+      if (!isClean(entry)) continue;
       if (entry.isHidden || entry.successShownMs >= SUCCESS_MS) all.delete(entry.id);
       else all.set(entry.id, { ...entry, successShownMs: entry.successShownMs + POLL_MS });
     }

@@ -11,11 +11,17 @@ export interface Refusal {
 
 export const lateRefusals = signal<readonly Refusal[]>([]);
 
-/** Returns a function to call with each refusal. It does nothing while the component is mounted, and can show the error itself. */
-export function useLateRefusals(): (refusal: Refusal) => void {
+/** Returns a function that tells whether the component has been removed. */
+export function useIsGone(): () => boolean {
   const isGone = useRef(false);
   useLayoutEffect(() => () => void (isGone.current = true), []);
+  return () => isGone.current;
+}
+
+/** Returns a function to call with each refusal. It does nothing while the component is mounted, and can show the error itself. */
+export function useLateRefusals(): (refusal: Refusal) => void {
+  const isGone = useIsGone();
   return (refusal) => {
-    if (isGone.current) lateRefusals.value = [...lateRefusals.peek(), refusal];
+    if (isGone()) lateRefusals.value = [...lateRefusals.peek(), refusal];
   };
 }

@@ -72,8 +72,8 @@ export function setPassword({ id, name, hasPassword }: User__Output): Form {
     about: `Use at least 10 characters. ${isOwn ? "You" : "They"} will be logged out everywhere.`,
     verb: needsOld ? "Change password" : "Set password",
     fields: {
-      ...(needsOld ? { oldPassword: { label: "Current password", isSecret: true, isNeeded: true, faults: /old/ } } : {}),
-      password: { label: "New password", isSecret: true, isNeeded: true },
+      ...(needsOld ? { oldPassword: { label: "Current password", isSecret: true, isNeeded: true, isWide: true, faults: /old/ } } : {}),
+      password: { label: "New password", isSecret: true, isRepeated: true, isNeeded: true },
     },
     call: (body) => ({ method: "PUT", path: `/users/${id}/password`, body }),
     command: () => formatCommand(["user", "password", name]),

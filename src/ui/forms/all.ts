@@ -9,6 +9,7 @@ export * from "./ceph.ts";
 export * from "./cluster.ts";
 export * from "./directory.ts";
 export * from "./firewall.ts";
+export * from "./guest-files.ts";
 export * from "./keys.ts";
 export * from "./node.ts";
 export * from "./pool.ts";

@@ -1,4 +1,5 @@
 /** A form is a set of fields and the API call built from their values. ui/components/form/dialog.tsx renders it. */
+import type { Signal } from "@preact/signals";
 import type { DryRunResult } from "../../base/rpc/dry-run-result.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { formatCommand } from "../format/shell-commands.ts";
@@ -24,11 +25,15 @@ export interface FormField {
   flags?: readonly string[];
   /** The value is `true` or `false`. */
   isCheckbox?: true;
+  /** Makes it a file picker, which puts its file here. The value is the file's name. */
+  files?: Signal<readonly File[]>;
   /** Makes it a text area of this height. */
   lines?: number;
   isNeeded?: true | ((values: Record<string, string>) => boolean);
   /** Masked in the input and in the equivalent command. */
   isSecret?: true;
+  /** A new password, which must be typed twice. */
+  isRepeated?: true;
   /** Spans the full width of the form. */
   isWide?: true;
   /** A size in bytes, which needs a unit. */
@@ -45,6 +50,13 @@ export interface Call {
   body?: object;
 }
 
+export interface OneTimeResult {
+  about: string;
+  text: string;
+  /** Offers the text as a download of this name. */
+  fileName?: string;
+}
+
 export interface Form<Key extends string = string> {
   title: string;
   /** Explains the action, below the title. */
@@ -56,8 +68,8 @@ export interface Form<Key extends string = string> {
   resolve?(values: Record<Key, string>): Record<Key, string>;
   /** @throws RoostError `invalid` */
   call?(values: Record<Key, string>): Call;
-  /** Instead of `call`, for a form whose button sends several requests and reports their results. */
-  submit?(values: Record<Key, string>): void;
+  /** Instead of `call`, for a form whose button sends several requests. It can close the dialog early, and go on in the task panel. */
+  submit?(values: Record<Key, string>, close: () => void): Promise<object> | void;
   /** The dry run of `submit`. */
   preview?(values: Record<Key, string>, signal: AbortSignal): Promise<DryRunResult>;
   /** The equivalent CLI command. */
@@ -86,7 +98,9 @@ export interface Form<Key extends string = string> {
   /** Prefilled values, which count as edits. */
   typed?: Record<string, string>;
   /** What the response says only once, such as a secret or the output of a command. */
-  oneTimeResult?(response: never): { about: string; text: string } | null;
+  oneTimeResult?(response: never): OneTimeResult | null;
+  /** What the task panel says on success, if no task reports it. Defaults to the title, and that it was accepted. */
+  done?(values: Record<Key, string>): string;
   /** The page to open on success. */
   redirectTo?(values: Record<Key, string>): string;
 }
@@ -112,7 +126,7 @@ export function finalForm(...parts: Parameters<typeof confirmForm>): Form {
 
 /** @param what `image debian` */
 export function deleteForm(what: string, about: string, path: string, words: readonly string[]): Form {
-  return finalForm(`Delete ${what}`, about, { method: "DELETE", path }, words);
+  return { ...finalForm(`Delete ${what}`, about, { method: "DELETE", path }, words), done: () => `Deleted ${what}.` };
 }
 
 /** For `faults`. The API reports either spelling of a field: `insteadOf` or `instead_of`. */

@@ -58,9 +58,11 @@ export function createResource(kindName: string, typed: Texts = {}): Form {
         ? null
         : { command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) },
     oneTimeResult(response: Record<string, ResourceMessage>) {
-      const secret = kind.shownOnce?.(response[apiNames(kind).field]!);
-      return secret ? { about: secret.warning, text: secret.value } : null;
+      const resource = response[apiNames(kind).field]!;
+      const secret = kind.shownOnce?.(resource);
+      return secret ? { about: secret.warning, text: secret.value, ...(secret.isFile && { fileName: `${resource.name}.conf` }) } : null;
     },
+    done: ({ name }) => `Created ${kindNoun(kind)} ${name}.`,
   };
 }
 
@@ -85,6 +87,7 @@ export function editResource(kindName: string, resource: ResourceMessage, typed:
       body: { ...parse(changed(texts), texts), ifRevision: resource.revision },
     }),
     command: (texts) => resourceCommand([...kindCommand(kind).split(" "), "set", resource.name], changed(texts), texts),
+    done: () => `Updated ${kindNoun(kind)} ${resource.name}.`,
   };
 }
 

@@ -152,7 +152,10 @@ export function setGuestPassword(vm: Vm): Form {
     title: `Set a guest password in ${vm.name}`,
     about: "Requires the QEMU guest agent. The cluster does not store the password.",
     verb: "Set password",
-    fields: { user: accountField(vm), password: { label: "New password", isSecret: true, isNeeded: true } },
+    fields: {
+      user: { ...accountField(vm), isWide: true },
+      password: { label: "New password", isSecret: true, isRepeated: true, isNeeded: true },
+    },
     call: (body) => post(`/vms/${vm.id}/password`, body),
     command: ({ user }) => formatCommand(["vm", "password", vm.name], { login: user }),
     plan: null,
@@ -167,11 +170,18 @@ export function execGuest(vm: Vm): Form {
     verb: "Run command",
     fields: {
       command: { label: "Command", placeholder: "df -h", isNeeded: true, isWide: true },
+      stdin: { label: "Standard input (optional)", lines: 3, isSecret: true, isWide: true, help: "Not recorded in the audit log" },
       timeLimit: { label: "Time limit", options: { "1m": "1 minute", "5m": "5 minutes", "1h": "1 hour" } },
     },
-    call: ({ command, timeLimit }) =>
-      post(`/vms/${vm.id}/exec`, { command: [command], shell: true, timeLimitMs: parseDurationOption("timeLimit", timeLimit) }),
-    command: ({ command, timeLimit }) => formatCommand(["vm", "exec", vm.name, command], { shell: true, timeLimit }),
+    call: ({ command, stdin, timeLimit }) =>
+      post(`/vms/${vm.id}/exec`, {
+        command: [command],
+        shell: true,
+        ...(stdin !== "" && { stdin: new TextEncoder().encode(stdin).toBase64() }),
+        timeLimitMs: parseDurationOption("timeLimit", timeLimit),
+      }),
+    command: ({ command, stdin, timeLimit }) =>
+      formatCommand(["vm", "exec", vm.name, command], { shell: true, timeLimit }) + (stdin === "" ? "" : " < FILE"),
     plan: null,
     oneTimeResult: describeExecResult,
   });
@@ -181,7 +191,7 @@ export function execGuest(vm: Vm): Form {
 type ExecResult = Omit<ExecGuestResponse__Output, "stdout" | "stderr"> & Record<"stdout" | "stderr", string>;
 
 function describeExecResult({ exitCode, stdout, stderr, timedOut, truncated }: ExecResult): { about: string; text: string } {
-  const decode = (base64: string): string => new TextDecoder().decode(Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)));
+  const decode = (base64: string): string => new TextDecoder().decode(Uint8Array.fromBase64(base64));
   const ending = timedOut ? "The command was killed at its time limit." : `The command ended with exit code ${exitCode}.`;
   const text = [stdout, stderr].map((one) => decode(one).trimEnd()).filter((one) => one !== "");
   return { about: truncated ? `${ending} Its output was cut off.` : ending, text: text.join("\n") || "(no output)" };

@@ -5,10 +5,9 @@ import { formatCount } from "../../base/text/words.ts";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { AccountMenu } from "./account-menu.tsx";
-import { LoginPrompt } from "./login-prompt.tsx";
 import { PauseBanner } from "./pause-banner.tsx";
 import { KeyboardShortcuts } from "./shortcuts.tsx";
-import { entryPages, LazyTaskPanel, loadLazyPages, matchPage, Maturity, type Page, sidebarGroups, canDraw, canOpen } from "../pages.tsx";
+import { entryPages, LazyOverlays, loadLazyPages, matchPage, Maturity, type Page, sidebarGroups, canDraw, canOpen } from "../pages.tsx";
 import { openForm } from "../components/form/button.tsx";
 import { AllDatacentersLink, clock, DocsLink, Since, Prose, useScrollToCurrent, ErrorMessage, Skeleton } from "../components/basics.tsx";
 import { path } from "../router.ts";
@@ -76,8 +75,7 @@ export function AppLayout(): JSX.Element {
         )}
         <Maturity page={found?.page} />
       </main>
-      <LazyTaskPanel />
-      <LoginPrompt />
+      <LazyOverlays />
       <Search />
       <KeyboardShortcuts />
     </div>

@@ -39,7 +39,11 @@ function LoginDialog(): JSX.Element {
     </button>
   );
   return (
-    <dialog ref={dialog} aria-labelledby="login-title" onClose={({ currentTarget }) => endLoginPrompt(currentTarget.returnValue === LOGGED_IN)}>
+    <dialog
+      ref={dialog}
+      aria-labelledby="login-title"
+      onClose={({ currentTarget }) => endLoginPrompt(currentTarget.returnValue === LOGGED_IN)}
+    >
       <div class="stack">
         <div>
           <h2 id="login-title">Log in again</h2>

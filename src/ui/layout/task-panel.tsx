@@ -1,21 +1,26 @@
-/** The panel at the bottom of every page, with the progress and the result of each task that the user has started. */
+/** The panel at the bottom of every page, with the progress and the result of each change that the user has made. */
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { parseImageName } from "../../model/image/catalog.ts";
 import { isLive } from "../client/event-stream.ts";
+import { dismissResult, type Result, results } from "../client/results.ts";
 import { parseRunId } from "../client/started-tasks.ts";
 import { vms } from "../client/store.ts";
-import { dismissTasks, type FollowedTask, followedTasks, followStartedTasks, getOutcome } from "../client/task-follower.ts";
+import { dismissTasks, type FollowedTask, followedTasks, followStartedTasks, getOutcome, isClean } from "../client/task-follower.ts";
+import { transfers } from "../client/transfers.ts";
 import { ErrorMessage, Prose } from "../components/basics.tsx";
 import { lateRefusals } from "../components/late-refusals.ts";
+import { ObjectLink } from "../components/object-link.tsx";
 import { renderResult } from "../components/schedule-runs.tsx";
 import { describeTask, TaskLine } from "../components/tasks.tsx";
-import { objectPath, path } from "../router.ts";
+import { TransferLine } from "../components/transfer-line.tsx";
+import { objectPath } from "../router.ts";
 import { useAlertsInDialog } from "./dialog-alerts.ts";
 import { formatProtectionLoss } from "../../base/rpc/protection-losses.ts";
 import { lostProtection } from "../client/lost-protection.ts";
 
 /** The others are only counted. More failures appear as these are dismissed. */
-const MAX_LINES = { failed: 20, open: 3, done: 3 };
+const MAX_LINES = { failed: 20, warned: 20, open: 3, done: 3 };
 /** Of a failed bulk action, the panel names this many VMs. */
 const MAX_WARNINGS = 3;
 
@@ -29,31 +34,40 @@ export function TaskPanel(): JSX.Element {
     return () => observer.disconnect();
   }, []);
   useAlertsInDialog(panel);
-  const shown = [...followedTasks.value.values()].filter((entry) => !entry.isHidden || getOutcome(entry) === "failed").toReversed();
-  const { failed = [], open = [], done = [] } = Object.groupBy(shown, getOutcome);
+  const shown = [...followedTasks.value.values()].filter(isShown).toReversed();
+  const { failed = [], warned = [], open = [], done = [] } = Object.groupBy(shown, getGroup);
+  const changes = Object.groupBy(results.value.toReversed(), ({ warnings }) => (warnings.length === 0 ? "done" : "warned"));
+  const doneRows = [...(changes.done ?? []).map(renderChange), ...done.map(renderEntry)];
+  const warnedRows = [...(changes.warned ?? []).map(renderChange), ...warned.map(renderEntry)];
   const refusals = lateRefusals.value;
   const queued = open.filter(isQueued).length;
   const counts = Object.entries({
     failed: failed.length + refusals.length,
-    "in progress": open.length - queued,
+    "in progress": open.length - queued + transfers.value.length,
     queued,
-    done: done.length,
-    "with a warning": lostProtection.value.length,
+    done: doneRows.length,
+    "with a warning": warnedRows.length + lostProtection.value.length,
   });
   const losses = lostProtection.value;
-  const total = shown.length + refusals.length + losses.length;
+  const total = shown.length + refusals.length + losses.length + results.value.length;
   const dismissAll = (): void => {
     dismissTasks(shown);
     lateRefusals.value = [];
     lostProtection.value = [];
+    results.value = [];
   };
   return (
-    <aside ref={panel} class={total === 0 ? "task-panel empty" : "task-panel"} aria-label="Your tasks">
+    <aside ref={panel} class={total + transfers.value.length === 0 ? "task-panel empty" : "task-panel"} aria-label="Your tasks">
       {total > 1 && (
         <Row button="Dismiss all" onClick={dismissAll}>
           <b>Your tasks: {counts.flatMap(([word, count]) => (count === 0 ? [] : `${count} ${word}`)).join(", ")}</b>
         </Row>
       )}
+      {transfers.value.map((transfer) => (
+        <Row key={transfer} button="Cancel" about={transfer.title} onClick={() => transfer.cancel()}>
+          <TransferLine transfer={transfer} />
+        </Row>
+      ))}
       {refusals.map((refusal, i) => (
         <Row key={i} button="Dismiss" about={refusal.what} onClick={() => (lateRefusals.value = refusals.toSpliced(i, 1))}>
           <ErrorMessage {...refusal} />
@@ -67,6 +81,7 @@ export function TaskPanel(): JSX.Element {
         </Row>
       ))}
       {failed.slice(0, MAX_LINES.failed).map(renderEntry)}
+      <div aria-live="polite">{warnedRows.slice(0, MAX_LINES.warned)}</div>
       {open.length > 0 && (!isLive.value || open.some(({ error }) => error !== null)) && (
         <p class="st wait" role="status">
           Cannot get the latest status. Tasks keep running, and their results appear when the connection is back.
@@ -74,9 +89,17 @@ export function TaskPanel(): JSX.Element {
       )}
       {open.slice(0, MAX_LINES.open).map(renderEntry)}
       {/* Screen readers announce only what enters a live region that already exists. */}
-      <div aria-live="polite">{done.slice(0, MAX_LINES.done).map(renderEntry)}</div>
+      <div aria-live="polite">{doneRows.slice(0, MAX_LINES.done)}</div>
     </aside>
   );
+}
+
+function getGroup(entry: FollowedTask): keyof typeof MAX_LINES {
+  return getOutcome(entry) === "done" && !isClean(entry) ? "warned" : getOutcome(entry);
+}
+
+function isShown(entry: FollowedTask): boolean {
+  return !entry.isHidden || ["failed", "warned"].includes(getGroup(entry));
 }
 
 function isQueued({ task }: FollowedTask): boolean {
@@ -144,18 +167,40 @@ function Progress({ id, task }: FollowedTask): JSX.Element {
 }
 
 function Success({ id, task }: FollowedTask): JSX.Element {
-  const vm = vms.value.get(task!.objectId);
-  const href = objectPath({ kind: "vm", name: vm?.name ?? "" });
+  const { action, objectKind, objectId, objectName, warnings } = task!;
+  const name = vms.value.get(objectId)?.name ?? objectName;
   return (
-    <div class="acts">
+    <WithWarnings warnings={warnings}>
       <a class="st run" href={`/tasks/${id}`}>
         {describeTask(task!)}
       </a>
-      {vm !== undefined && href !== path.value && (
-        <a class="in-text" href={href}>
-          Open VM {vm.name}
-        </a>
-      )}
+      {!action.startsWith("delete") && <ObjectLink kind={parseImageName(objectName) === null ? objectKind : "image"} name={name} />}
+    </WithWarnings>
+  );
+}
+
+function renderChange(result: Result): JSX.Element {
+  return (
+    <Row key={result} button="Dismiss" about="the result" onClick={() => dismissResult(result)}>
+      <WithWarnings warnings={result.warnings}>
+        <span class="st run">{result.text}</span>
+        {result.objects.map((object) => (
+          <ObjectLink key={object.kind} {...object} />
+        ))}
+      </WithWarnings>
+    </Row>
+  );
+}
+
+function WithWarnings({ warnings, children }: { warnings: readonly string[]; children: ComponentChildren }): JSX.Element {
+  return (
+    <div class={warnings.length === 0 ? undefined : "note"}>
+      <div class="acts">{children}</div>
+      {warnings.map((text) => (
+        <p key={text}>
+          <b class="st wait">Warning:</b> <Prose text={text} />
+        </p>
+      ))}
     </div>
   );
 }

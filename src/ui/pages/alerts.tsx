@@ -6,7 +6,8 @@ import type { Alert__Output, ListAlertsResponse__Output, Receiver__Output } from
 import { FormButton } from "../components/form/button.tsx";
 import { Action } from "../components/basics.tsx";
 import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components/finding.tsx";
-import { useSubmit } from "../components/form/fields.tsx";
+import { send } from "../client/api.ts";
+import { useSubmit } from "../components/form/use-submit.tsx";
 import { Timestamp } from "../components/table.tsx";
 import { useQuery } from "../client/store.ts";
 import { formatNames } from "../format/text.ts";
@@ -42,8 +43,10 @@ export function Alerts(): JSX.Element {
 }
 
 function Notifications({ alert }: { alert: Alert__Output }): JSX.Element {
-  const { submit, refused } = useSubmit();
+  const { run, refused } = useSubmit();
   const { id, startedAtMs, notified, silencedUntilMs } = alert;
+  const endSilence = (): Promise<boolean> =>
+    run({ failed: "The alert is still silenced.", done: "Ended the alert's silence." }, () => send("POST", `/alerts/${id}/silence`, {}));
   return (
     <>
       <span class="soft">
@@ -56,7 +59,7 @@ function Notifications({ alert }: { alert: Alert__Output }): JSX.Element {
         )}
       </span>{" "}
       {silencedUntilMs > 0 ? (
-        <Action role="admin" onClick={() => void submit("The alert is still silenced.", "POST", `/alerts/${id}/silence`, {})}>
+        <Action role="admin" onClick={() => void endSilence()}>
           End silence
         </Action>
       ) : (
@@ -70,20 +73,23 @@ function Notifications({ alert }: { alert: Alert__Output }): JSX.Element {
 }
 
 function Receivers(): JSX.Element {
-  const { submit, refused } = useSubmit();
+  const { run, refused } = useSubmit();
   const status = useSignal("");
   const test = async (name: string): Promise<void> => {
     status.value = `Sending a test notification to ${name}.`;
-    const isAccepted = await submit(`The test notification to ${name} failed.`, "POST", `/receivers/${name}/test`, {});
-    status.value = isAccepted ? `${name} accepted the test notification.` : "";
+    const outcomes = { failed: `The test notification to ${name} failed.`, done: `${name} accepted the test notification.` };
+    await run(outcomes, () => send("POST", `/receivers/${name}/test`, {}));
+    status.value = "";
   };
+  const enable = (name: string): Promise<boolean> =>
+    run({ failed: `${name} is still disabled.`, done: `Enabled ${name}.` }, () => send("POST", `/receivers/${name}/disable`, {}));
   const actions = ({ name, disabledUntilMs }: Receiver__Output): JSX.Element => (
     <>
       <Action role="admin" onClick={() => void test(name)}>
         Send test
       </Action>
       {disabledUntilMs > Date.now() ? (
-        <Action role="admin" onClick={() => void submit(`${name} is still disabled.`, "POST", `/receivers/${name}/disable`, {})}>
+        <Action role="admin" onClick={() => void enable(name)}>
           Enable
         </Action>
       ) : (

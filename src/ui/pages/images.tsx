@@ -1,7 +1,6 @@
 /** The image list and the import form. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { runInBackground } from "../../base/failures.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import { CLOUD_TRAITS, type CloudDriverName } from "../../model/cloud/cloud.ts";
@@ -11,13 +10,15 @@ import type { ListCloudsResponse__Output, ListPoolsResponse__Output } from "../.
 import { send } from "../client/api.ts";
 import { Action, EquivalentCommand, Prose, StatusBadge } from "../components/basics.tsx";
 import { FileField } from "../components/form/file-field.tsx";
-import { Field, TextField, useSubmit } from "../components/form/fields.tsx";
+import { Field, TextField } from "../components/form/fields.tsx";
+import { useSubmit } from "../components/form/use-submit.tsx";
 import { DeleteButton, FormButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
 import { formatCurl, formatCommand } from "../format/shell-commands.ts";
 import { hasRole, hasRoleAnywhere, useQuery } from "../client/store.ts";
 import { formatNames } from "../format/text.ts";
-import { upload, type UploadProgress } from "../client/upload.ts";
+import { Transfer } from "../client/transfers.ts";
+import { upload } from "../client/upload.ts";
 import { isInstaller } from "../view-models/new-vm.ts";
 
 const STATES = { making: ["go", "importing"], ready: ["run", "ready"], deleting: ["go", "deleting"] } as const;
@@ -123,34 +124,31 @@ function Import(): JSX.Element {
   const source = useSignal("");
   const checksum = useSignal("");
   const file = useSignal<File | null>(null);
-  const sent = useSignal<UploadProgress | null>(null);
   const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const pool = useSignal("");
   /** How the last import is verified. */
   const verification = useSignal("");
   const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
-  const { run, refused } = useSubmit();
-  const sendFile = (one: File): Promise<unknown> => {
-    const about = { image: body.name, checksum: body.checksum, pool: body.pool };
-    return upload(one, about, (progress) => (sent.value = progress)).finally(() => (sent.value = null));
+  const { run, isBusy, refused, findFieldError, bindForm } = useSubmit();
+  const importImage = async (): Promise<object> => {
+    const chosen = file.value;
+    if (chosen !== null) {
+      const about = { image: body.name, checksum: body.checksum, pool: body.pool };
+      const headers = await new Transfer(`Uploading ${chosen.name}`, chosen.size).run((transfer) => upload(chosen, about, transfer));
+      return { task: headers.get("roost-task"), image: { name: body.name } };
+    }
+    const response = await send<ImportImageResponse__Output>("POST", "/images", body);
+    verification.value = response.verification;
+    return response;
   };
   const submit = async (): Promise<void> => {
     verification.value = "";
-    const isAccepted = await run(`Could not import ${body.name}.`, async () => {
-      if (file.value !== null) await sendFile(file.value);
-      else verification.value = (await send<ImportImageResponse__Output>("POST", "/images", body)).verification;
-    });
-    if (!isAccepted) return;
+    if (!(await run({ failed: `Could not import ${body.name}.`, done: `The import of ${body.name} has started.` }, importImage))) return;
     name.value = source.value = checksum.value = "";
     file.value = null;
   };
-  const hasSource = file.value !== null || source.value.trim() !== "";
-  const blocked =
-    sent.value !== null
-      ? "the upload is in progress"
-      : name.value.trim() === "" || !hasSource
-        ? "enter a name, then choose a file or enter a URL"
-        : null;
+  const isFilled = body.name !== "" && (file.value !== null || body.source !== "");
+  const blocked = isBusy ? "the import is in progress" : isFilled ? null : "enter a name, then choose a file or enter a URL";
   return (
     <section class="stack">
       <div>
@@ -160,57 +158,57 @@ function Import(): JSX.Element {
           import one from a URL. If the pool is local, the image is stored on two nodes.
         </p>
       </div>
-      <form
-        class="stack"
-        onSubmit={(event) => {
-          event.preventDefault();
-          if (blocked === null) runInBackground("submitting a form", submit());
-        }}
-      >
-        <FileField
-          what="an image file"
-          file={file.value}
-          sent={sent.value}
-          onFile={(one) => {
-            if (name.value === "" || name.value === suggestName(file.value?.name ?? "")) name.value = suggestName(one.name);
-            file.value = one;
-            source.value = "";
-          }}
-        />
-        <div class="even gapped">
-          <TextField id="name" label="Name" placeholder="debian" value={name} />
-          <Field id="source" label="URL or catalog name">
-            <input
-              id="source"
-              list="known-images"
-              autocomplete="off"
-              placeholder="debian-13, or https://…/debian.qcow2"
-              value={source.value}
-              disabled={sent.value !== null}
-              onInput={(event) => {
-                source.value = event.currentTarget.value;
-                file.value = null;
-                if (name.value === "" && KNOWN_IMAGES.has(source.value)) name.value = source.value;
-              }}
-            />
-            <datalist id="known-images">
-              {[...KNOWN_IMAGES.keys()].map((known) => (
-                <option key={known} value={known} />
-              ))}
-            </datalist>
-          </Field>
-          <TextField id="checksum" label="Checksum (optional)" placeholder="SHA-256 or SHA-512" value={checksum} />
-          {pools.length > 1 && (
-            <Field id="pool" label="Storage pool">
-              <select id="pool" value={pool.value} onChange={(event) => (pool.value = event.currentTarget.value)}>
-                <option value="">Automatic</option>
-                {pools.map((one) => (
-                  <option key={one.id}>{one.name}</option>
+      <form class="stack" {...bindForm(blocked, submit)}>
+        <fieldset class="stack" disabled={isBusy}>
+          <FileField
+            what="an image file"
+            files={file.value === null ? [] : [file.value]}
+            onFiles={([one]) => {
+              if (name.value === "" || name.value === suggestName(file.value?.name ?? "")) name.value = suggestName(one.name);
+              file.value = one;
+              source.value = "";
+            }}
+          />
+          <div class="even gapped">
+            <TextField id="name" label="Name" placeholder="debian" value={name} error={findFieldError(/^(name|image)/)} />
+            <Field id="source" label="URL or catalog name" error={findFieldError(/^(source|path)/)}>
+              <input
+                id="source"
+                list="known-images"
+                autocomplete="off"
+                placeholder="debian-13, or https://…/debian.qcow2"
+                value={source.value}
+                onInput={(event) => {
+                  source.value = event.currentTarget.value;
+                  file.value = null;
+                  if (name.value === "" && KNOWN_IMAGES.has(source.value)) name.value = source.value;
+                }}
+              />
+              <datalist id="known-images">
+                {[...KNOWN_IMAGES.keys()].map((known) => (
+                  <option key={known} value={known} />
                 ))}
-              </select>
+              </datalist>
             </Field>
-          )}
-        </div>
+            <TextField
+              id="checksum"
+              label="Checksum (optional)"
+              placeholder="SHA-256 or SHA-512"
+              value={checksum}
+              error={findFieldError(/^checksum/)}
+            />
+            {pools.length > 1 && (
+              <Field id="pool" label="Storage pool" error={findFieldError(/^pool/)}>
+                <select id="pool" value={pool.value} onChange={(event) => (pool.value = event.currentTarget.value)}>
+                  <option value="">Automatic</option>
+                  {pools.map((one) => (
+                    <option key={one.id}>{one.name}</option>
+                  ))}
+                </select>
+              </Field>
+            )}
+          </div>
+        </fieldset>
         {refused}
         <div class="acts">
           <Action kind="main" role="admin" blocked={blocked} onClick={() => void submit()}>

@@ -39,4 +39,5 @@ export { ServiceList } from "./service/list.tsx";
 export { ServicePage } from "./service/detail.tsx";
 export { MaturityNotes } from "../components/maturity.tsx";
 export { NodeList } from "./node/list.tsx";
+export { LoginPrompt } from "../layout/login-prompt.tsx";
 export { TaskPanel } from "../layout/task-panel.tsx";

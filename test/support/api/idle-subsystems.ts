@@ -49,7 +49,14 @@ export function createIdleSubsystems(): Subsystems {
     },
     consoles: { async *serial() {}, screen: notHere },
     guests: null,
-    volumes: { async *read() {}, upload: () => Promise.resolve(0), export: notHere, serveIscsi: notHere, syncReplica: notHere },
+    volumes: {
+      async *read() {},
+      upload: () => Promise.resolve(0),
+      dropUpload: notHere,
+      export: notHere,
+      serveIscsi: notHere,
+      syncReplica: notHere,
+    },
     imports: { describe: notHere, inspect: notHere, permit: notHere },
     backupStores: {
       check: ({ id, markerId }) => Promise.resolve(markerId || `marker-${id}`),

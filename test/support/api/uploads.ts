@@ -1,5 +1,6 @@
 /** A test cluster that takes uploads into a real folder. */
 import { readFile } from "node:fs/promises";
+import { findPoolByName } from "../../../src/model/pool/pool.ts";
 import { parseUploadSource } from "../../../src/model/volume/volume.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import type { Uploads } from "../../../src/storage/pool.ts";
@@ -38,6 +39,8 @@ export async function acceptUploads({ store, nodeIds: [nodeId = ""], server }: T
     taken.after();
     return received;
   };
+  server.subsystems.volumes.dropUpload = (_pool, name) => uploads.drop(name);
+  if (findPoolByName(store.view(), "default") !== undefined) return taken;
   const pools = [{ poolId: "default", available: true, problem: "", totalBytes: 2 ** 34, freeBytes: 2 ** 33 }];
   const info = nodeInfo({ pools });
   const pool = { id: "default", name: "default", kind: "dir", path: folder, shared: true };

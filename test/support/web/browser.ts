@@ -133,6 +133,7 @@ export async function fillForm(page: Page, values: Record<string, string>): Prom
     else if (type === "checkbox") await field.setChecked(value === "true");
     else if (type === "select-one") await field.selectOption(value);
     else await field.fill(value);
+    for (const repeated of type === "password" ? await page.locator(`#form-${key}-repeated`).all() : []) await repeated.fill(value);
   }
 }
 

@@ -129,6 +129,8 @@ export interface UploadImageRequest__Output {
   anyContent: boolean;
   /** Instead of `data`: this many zeros, at most 1 GiB. The first chunk must be data. */
   zeroBytes: number;
+  /** Instead of a chunk: delete what has been received. */
+  cancel: boolean;
 }
 export type UploadImageRequest = Sent<UploadImageRequest__Output>;
 

@@ -111,6 +111,8 @@ export interface GetCallerResponse__Output {
   nodeId: string;
   /** The CA's certificate, PEM. */
   caCertificate: string;
+  /** The setting vm.execRole, also for callers who cannot list the settings. */
+  execRole: string;
   /** False if the cluster has no users yet, so that every certificate has admin access. */
   hasUsers: boolean;
   /** The caller's session is too old for changes that grant access, such as setting another user's password. */

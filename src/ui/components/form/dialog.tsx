@@ -3,22 +3,21 @@ import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useContext, useLayoutEffect, useRef } from "preact/hooks";
 import { RoostError } from "../../../base/errors.ts";
-import { runInBackground } from "../../../base/failures.ts";
 import type { DryRunResult } from "../../../base/rpc/dry-run-result.ts";
 import { ApiError, send, toApiError } from "../../client/api.ts";
-import type { Form, FormField } from "../../forms/form.ts";
+import { saveFile } from "../../client/save-file.ts";
+import { CancelledError } from "../../client/transfers.ts";
+import type { Form, FormField, OneTimeResult } from "../../forms/form.ts";
 import { getInitialValues, listShownFields, mapFields, rejectLostInput, resolveValues, type Values } from "../../forms/values.ts";
-import { navigate } from "../../router.ts";
 import { formatCurl, toFlag, withInput } from "../../format/shell-commands.ts";
 import { splitHint } from "../../format/hints.ts";
 import { formatNames } from "../../format/text.ts";
 import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand, FlagLabels, Prose, renderHintPart } from "../basics.tsx";
 import { FormInput } from "./input.tsx";
 import { formatEstimate } from "../../../model/pricing/format.ts";
-import { useLateRefusals } from "../late-refusals.ts";
-import { holdOpen } from "./hold-open.ts";
+import { holdOpen, RELEASE } from "./hold-open.ts";
 import { useDryRun } from "./use-dry-run.ts";
-import { reportValidity } from "./validity.ts";
+import { useSubmit } from "./use-submit.tsx";
 import { formatProtectionLoss } from "../../../base/rpc/protection-losses.ts";
 import { suggestions } from "../../client/suggestions.ts";
 
@@ -31,14 +30,15 @@ function listFlagLabels({ fields }: Form): Values {
 }
 
 /** Returns the response or the error. Every request and dry run of a form passes here, so none is sent with less than was typed. */
-async function attempt(form: Form, typed: Values, { dryRun, acceptLoss, pinned }: AttemptOptions): Promise<unknown> {
+async function attempt(form: Form, typed: Values, { dryRun, acceptLoss, pinned, close }: AttemptOptions): Promise<unknown> {
   try {
     rejectLostInput(form, typed);
     const values = resolveValues(form, typed);
-    if (form.call === undefined) return await (dryRun === undefined ? form.submit?.(values) : form.preview?.(values, dryRun));
+    if (form.call === undefined) return await (dryRun === undefined ? form.submit?.(values, close) : form.preview?.(values, dryRun));
     const { method, path, body } = form.call(values);
     return await send(method, dryRun ? `/dry-run${path}` : path, pinned === undefined ? body : { ...body, ...pinned }, null, acceptLoss);
   } catch (error) {
+    if (error instanceof CancelledError) throw error;
     return toApiError(error);
   }
 }
@@ -48,13 +48,14 @@ interface AttemptOptions {
   dryRun?: AbortSignal;
   acceptLoss: string;
   pinned?: object | undefined;
+  close: () => void;
 }
 
 export function FormDialog({ form, closed }: { form: Form; closed: () => void }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
-  const shown = useSignal<{ about: string; text: string } | null>(null);
+  const shown = useSignal<OneTimeResult | null>(null);
   const isSent = useSignal(false);
-  const isHeld = (): boolean => isSent.value && form.oneTimeResult !== undefined;
+  const isHeld = (): boolean => shown.value !== null || (isSent.value && form.oneTimeResult !== undefined);
   useLayoutEffect(() => {
     dialog.current?.showModal();
     // Typing replaces the first value, as it would after tabbing into the field.
@@ -62,10 +63,9 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   }, []);
   // Closing it natively returns the focus to the button that opened it.
   const close = (): void => dialog.current?.close();
-  const done = (answer: unknown, values: Values): void => {
+  const done = (answer: unknown): void => {
     shown.value = form.oneTimeResult?.(answer as never) ?? null;
     if (shown.value === null) close();
-    if (form.redirectTo !== undefined) navigate(form.redirectTo(values));
   };
   return (
     <dialog ref={dialog} aria-labelledby="form-title" {...holdOpen(isHeld, closed)}>
@@ -81,17 +81,31 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
             <FormBody form={form} isSent={isSent} done={done} close={close} />
           </FlagLabels.Provider>
         ) : (
-          <>
-            <Code text={shown.value.text} />
-            <div class="acts">
-              <button type="button" onClick={close}>
-                Close
-              </button>
-            </div>
-          </>
+          <OneTimeText {...shown.value} close={() => dialog.current?.close(RELEASE)} />
         )}
       </div>
     </dialog>
+  );
+}
+
+function OneTimeText({ text, fileName, close }: OneTimeResult & { close: () => void }): JSX.Element {
+  const button = useRef<HTMLButtonElement>(null);
+  // The button that had the focus is gone. Close does not get it, because the key that submitted the form may still be held down.
+  useLayoutEffect(() => button.current?.closest("dialog")?.querySelector<HTMLElement>(".code")?.focus(), []);
+  return (
+    <>
+      <Code text={text} />
+      <div class="acts">
+        {fileName !== undefined && (
+          <button type="button" onClick={() => saveFile(fileName, new Blob([text]))}>
+            Download {fileName}
+          </button>
+        )}
+        <button ref={button} type="button" onClick={close}>
+          Close
+        </button>
+      </div>
+    </>
   );
 }
 
@@ -152,13 +166,13 @@ interface FormBodyProps {
   form: Form;
   /** The request is in flight. */
   isSent: Signal<boolean>;
-  done: (answer: unknown, values: Values) => void;
+  done: (answer: unknown) => void;
   close: () => void;
 }
 
 function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
   const initial = getInitialValues(form);
-  const element = useRef<HTMLFormElement>(null);
+  const { run, bindForm, redirect } = useSubmit();
   const typed = useSignal({ ...initial, ...form.typed });
   const confirmation = useSignal("");
   /** The code of the data loss that the user has accepted. The server ignores it once the request would lose anything else. */
@@ -172,7 +186,7 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
   const isUnchanged = form.edits === true && fields.every(([key]) => values[key] === initial[key]?.trim());
   const hasPlan = form.plan !== null && missing.length === 0 && !isUnchanged;
   const withoutDryRuns = useDryRun(
-    hasPlan ? (dryRun) => attempt(form, typed.value, { dryRun, acceptLoss: acceptLoss.value }) : null,
+    hasPlan ? (dryRun) => attempt(form, typed.value, { dryRun, acceptLoss: acceptLoss.value, close }) : null,
     (answer) =>
       (outcome.value = { of: typed.value, is: answer instanceof ApiError ? answer : describeDryRun(form, answer as DryRunResult) }),
     [typed.value],
@@ -194,16 +208,20 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
     [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms} to confirm`],
   ];
   const blocked = obstacles.find(([is]) => is)?.[1] ?? null;
-  const reportIfGone = useLateRefusals();
-  const submit = async (): Promise<void> => {
-    if (!reportValidity(element.current)) return;
+  const sendForm = async (): Promise<unknown> => {
     isSent.value = true;
-    const answer = await withoutDryRuns(attempt(form, typed.value, { acceptLoss: acceptLoss.value, pinned: report?.pinned }));
+    const answer = await withoutDryRuns(attempt(form, typed.value, { acceptLoss: acceptLoss.value, pinned: report?.pinned, close }));
     isSent.value = false;
-    if (!(answer instanceof ApiError)) return done(answer, values);
-    outcome.value = { of: typed.value, is: answer };
-    reportIfGone({ what: `“${form.title}” failed.`, error: answer });
+    if (answer instanceof ApiError) {
+      outcome.value = { of: typed.value, is: answer };
+      throw answer;
+    }
+    done(answer);
+    if (form.redirectTo !== undefined) redirect(form.redirectTo(values));
+    return answer;
   };
+  const accepted = form.call === undefined ? null : `“${form.title}” was accepted.`;
+  const submit = (): Promise<boolean> => run({ failed: `“${form.title}” failed.`, done: form.done?.(values) ?? accepted }, sendForm);
   // The previous dry run stays until the next one arrives, to avoid flicker.
   const shown = hasPlan || isFresh ? (outcome.value?.is ?? null) : null;
   const refusal = shown instanceof ApiError ? shown : null;
@@ -238,14 +256,7 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
       ? `Fill in ${formatNames(missing)} to preview the result.`
       : "Fix the errors above to preview the result.";
   return (
-    <form
-      ref={element}
-      class="stack"
-      onSubmit={(event) => {
-        event.preventDefault();
-        if (blocked === null) runInBackground("submitting a form", submit());
-      }}
-    >
+    <form class="stack" {...bindForm(blocked, submit)}>
       <div class="even gapped" hidden={fields.length === 0 && form.confirms === undefined}>
         {basic.map(renderField)}
         {form.confirms !== undefined && (

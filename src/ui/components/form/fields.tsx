@@ -1,9 +1,7 @@
-/** Basic form fields, and a hook that submits a change and renders its error. */
-import { type Signal, useSignal } from "@preact/signals";
+/** Basic form fields. */
+import type { Signal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
-import { ApiError, send } from "../../client/api.ts";
-import { ErrorMessage, Prose } from "../basics.tsx";
-import { type Refusal, useLateRefusals } from "../late-refusals.ts";
+import { Prose } from "../basics.tsx";
 
 export function FieldError({ text, id }: { text: string | undefined; id?: string }): JSX.Element | null {
   return text === undefined ? null : (
@@ -54,35 +52,4 @@ export function TextField({ id, label, error, value, autocomplete = "off", isSec
       />
     </Field>
   );
-}
-
-export interface Submitter {
-  /** Returns whether the request succeeded. If not, `refused` shows `failed` and the error. */
-  submit: (failed: string, method: string, path: string, body?: object) => Promise<boolean>;
-  /** Like `submit`, for an action that takes several requests. */
-  run: (failed: string, act: () => Promise<unknown>) => Promise<boolean>;
-  /** The error of the last submit. */
-  refused: JSX.Element | null;
-}
-
-export function useSubmit(): Submitter {
-  const last = useSignal<Refusal | null>(null);
-  const reportIfGone = useLateRefusals();
-  const trying: Submitter["run"] = async (failed, act) => {
-    last.value = null;
-    try {
-      await act();
-      return true;
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      last.value = { what: failed, error };
-      reportIfGone(last.value);
-      return false;
-    }
-  };
-  return {
-    run: trying,
-    submit: (failed, method, path, body) => trying(failed, () => send(method, path, body)),
-    refused: last.value === null ? null : <ErrorMessage {...last.value} />,
-  };
 }

@@ -1,27 +1,25 @@
-/** A file picker and drop zone that shows upload progress. */
+/** A file picker and drop zone. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { formatMib } from "../../../base/units.ts";
-import type { UploadProgress } from "../../client/upload.ts";
-import { formatAge } from "../../format/text.ts";
+import { formatBytes } from "../../../base/units.ts";
 
 interface FileFieldProps {
+  id?: string;
   /** Completes "Drop … here": `an image file`. */
   what: string;
-  file: File | null;
-  /** `others` is empty unless `multiple` is set. */
-  onFile: (file: File, others: File[]) => void;
+  files: readonly File[];
+  /** It gets only one, unless `multiple` is set. */
+  onFiles: (files: [File, ...File[]]) => void;
   multiple?: true;
-  /** null unless an upload is in progress. */
-  sent: UploadProgress | null;
 }
 
-export function FileField({ what, file, onFile, sent, multiple }: FileFieldProps): JSX.Element {
+export function FileField({ id = "file", what, files, onFiles, multiple }: FileFieldProps): JSX.Element {
   const isOver = useSignal(false);
-  const take = (files: FileList | null): void => {
-    const [first, ...others] = files ?? [];
-    if (first !== undefined && sent === null) onFile(first, multiple ? others : []);
+  const take = (list: FileList | null): void => {
+    const [first, ...others] = list ?? [];
+    if (first !== undefined) onFiles(multiple ? [first, ...others] : [first]);
   };
+  const describe = ({ name, size }: File): string => `${name} (${size === 0 && multiple ? "empty, left out" : formatBytes(size)})`;
   return (
     <div
       class={isOver.value ? "drop over" : "drop"}
@@ -33,40 +31,26 @@ export function FileField({ what, file, onFile, sent, multiple }: FileFieldProps
       onDrop={(event) => {
         event.preventDefault();
         isOver.value = false;
-        const files = event.dataTransfer?.files ?? null;
-        const input = event.currentTarget.querySelector("input");
+        const input = event.currentTarget.querySelector<HTMLInputElement>("input:enabled");
+        if (input === null) return;
         // Makes the native input show the dropped file's name.
-        if (input !== null && sent === null) input.files = files;
-        take(files);
+        input.files = event.dataTransfer?.files ?? null;
+        take(input.files);
       }}
     >
-      <label for="file">{file === null ? `Drop ${what} here, or choose one` : `${file.name}, ${formatFileSize(file.size)}`}</label>
+      <label for={id}>
+        {files.length === 0 ? `Drop ${what} here, or choose ${multiple ? "them" : "one"}` : files.map(describe).join(", ")}
+      </label>
       <input
-        id="file"
+        id={id}
         type="file"
         multiple={multiple}
-        disabled={sent !== null}
         ref={(input) => {
           // A file input cannot be controlled, only cleared.
-          if (input !== null && file === null) input.value = "";
+          if (input !== null && files.length === 0) input.value = "";
         }}
         onChange={(event) => take(event.currentTarget.files)}
       />
-      {file !== null && sent !== null && (
-        <>
-          <progress value={sent.bytes} max={file.size} aria-label={`Uploading ${file.name}`} />
-          <span class="soft">{formatProgress(file.size, sent)}</span>
-        </>
-      )}
     </div>
   );
-}
-
-function formatProgress(total: number, { bytes, speed }: UploadProgress): string {
-  const share = `${formatFileSize(bytes)} of ${formatFileSize(total)}`;
-  return speed === null ? share : `${share}, ${formatFileSize(speed.bytesPerSecond)}/s, ${formatAge(speed.leftMs)} left`;
-}
-
-function formatFileSize(bytes: number): string {
-  return formatMib(bytes / 2 ** 20);
 }

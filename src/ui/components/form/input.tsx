@@ -4,7 +4,9 @@ import type { FormField } from "../../forms/form.ts";
 import { Prose } from "../basics.tsx";
 import { CronInput } from "./cron-input.tsx";
 import { FieldError } from "./fields.tsx";
+import { FileField } from "./file-field.tsx";
 import { NamesInput, PairsInput, RulesInput } from "./list-inputs.tsx";
+import { RepeatedInput } from "./repeated-input.tsx";
 
 interface FormInputProps {
   id: string;
@@ -16,7 +18,7 @@ interface FormInputProps {
 }
 
 export function FormInput({ id, field, value, error, timeZone = "UTC", onChange }: FormInputProps): JSX.Element {
-  const { label, help, list, isCheckbox, isWide } = field;
+  const { label, help, list, files, isCheckbox, isWide } = field;
   const describedBy = error === undefined ? help && `${id}-help` : `${id}-fault`;
   const notes = (
     <>
@@ -38,6 +40,18 @@ export function FormInput({ id, field, value, error, timeZone = "UTC", onChange 
       </fieldset>
     );
   }
+  if (files !== undefined) {
+    const choose = ([file]: [File, ...File[]]): void => {
+      files.value = [file];
+      onChange(file.name);
+    };
+    return (
+      <div class="field wide">
+        <FileField id={id} what="a file" files={files.value} onFiles={choose} />
+        {notes}
+      </div>
+    );
+  }
   const common = { id, "aria-invalid": error !== undefined, "aria-describedby": describedBy };
   if (isCheckbox)
     return (
@@ -51,11 +65,14 @@ export function FormInput({ id, field, value, error, timeZone = "UTC", onChange 
     );
   const control = <Control field={field} attributes={{ ...common, value }} onChange={onChange} />;
   return (
-    <div class={isWide ? "field wide" : "field"}>
-      <label for={id}>{label}</label>
-      {field.isCron ? <CronInput {...{ label, value, timeZone, onChange }}>{control}</CronInput> : control}
-      {notes}
-    </div>
+    <>
+      <div class={isWide ? "field wide" : "field"}>
+        <label for={id}>{label}</label>
+        {field.isCron ? <CronInput {...{ label, value, timeZone, onChange }}>{control}</CronInput> : control}
+        {notes}
+      </div>
+      {field.isRepeated && <RepeatedInput id={id} expected={value} />}
+    </>
   );
 }
 

@@ -1,16 +1,18 @@
 /** The three buttons and the menu at the top of a VM's page. */
 import type { JSX } from "preact";
+import type { GetCallerResponse__Output } from "../../../gen/roost/v1/user.ts";
 import { CLOUD_TRAITS } from "../../../model/cloud/cloud.ts";
-import { canUseVm, getVdcName, hasRole, type Vm } from "../../client/store.ts";
+import { canUseVm, getVdcName, hasRole, useQuery, type Vm } from "../../client/store.ts";
 import { describeState, disabledReason, runVmAction, VM_BUTTONS, type VmActionSpec } from "../../view-models/vm-state.ts";
 import { Action } from "../basics.tsx";
 import { FormButton, type FormSelector } from "../form/button.tsx";
-import type { Submitter } from "../form/fields.tsx";
+import type { Submitter } from "../form/use-submit.tsx";
 import { Menu } from "../menu.tsx";
 import { inDatacenter } from "../../client/datacenter.ts";
 
 export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.Element | null {
   const vdc = getVdcName(vm);
+  const execRole = useQuery<GetCallerResponse__Output>("/caller", ["cluster"]).value.value?.execRole;
   if (!canUseVm(vm)) return null;
   const direct = (action: VmActionSpec, kind?: "main"): JSX.Element => (
     <Action
@@ -18,7 +20,11 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
       vdc={vdc}
       uses={[VM_BUTTONS.protect, VM_BUTTONS.unprotect].some((one) => one === action) ? undefined : [vm]}
       blocked={disabledReason(vm, action)}
-      onClick={() => void run(`Could not ${action.name.toLowerCase()}.`, () => runVmAction(vm, action))}
+      onClick={() =>
+        void run({ failed: `Could not ${action.name.toLowerCase()}.`, done: `“${action.name}” was accepted for ${vm.name}.` }, () =>
+          runVmAction(vm, action),
+        )
+      }
     >
       {action.name}
     </Action>
@@ -35,6 +41,7 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
   );
   const separator = hasRole("operator", vdc) && <hr />;
   const unlessIn = (...states: string[]): string | null => (states.includes(vm.state) ? null : describeState(vm));
+  const execBlocked = explainExecRole(execRole, vdc) ?? unlessIn("running", "migrating");
   const hasBackupDisk = (state: string): boolean => vm.backupDisks.some((disk) => disk.state === state);
   const isOnHost = vm.instance === null;
   const isOn = vm.desired === "on" && vm.state !== "failed";
@@ -78,7 +85,9 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
         {dialog("Edit details", null, (forms) => forms.changeVm(vm))}
         {isOnHost && (
           <>
-            {dialog("Run command", unlessIn("running", "migrating"), (forms) => forms.execGuest(vm))}
+            {dialog("Run command", execBlocked, (forms) => forms.execGuest(vm))}
+            {dialog("Copy file to guest", execBlocked, (forms) => forms.uploadGuestFile(vm))}
+            {dialog("Copy file from guest", execBlocked, (forms) => forms.downloadGuestFile(vm))}
             {dialog("Set guest password", unlessIn("running"), (forms) => forms.setGuestPassword(vm))}
             {dialog("Update SSH keys", unlessIn("running"), (forms) => forms.changeGuestKey(vm))}
             {vm.definition?.firmware === "uefi-secure" &&
@@ -105,6 +114,12 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
       </Menu>
     </div>
   );
+}
+
+/** Why the setting `vm.execRole` keeps the user from running commands and copying files, or null. */
+function explainExecRole(role: string | undefined, vdc: string): string | null {
+  if (role === "none") return "it is turned off for this cluster";
+  return role === "admin" && !hasRole("admin", vdc) ? "it requires the admin role" : null;
 }
 
 /** The window is named after the VM, so a second click reuses it. */

@@ -216,7 +216,7 @@ function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
           <>
             <div class="even gapped">
               {input("user", { label: "User", placeholder: "The image's default user" })}
-              {input("password", { label: "Password", placeholder: "None", isSecret: true })}
+              {input("password", { label: "Password", placeholder: "None", isSecret: true, isRepeated: true })}
             </div>
             {input("userData", {
               label: "User data",

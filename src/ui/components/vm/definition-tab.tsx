@@ -8,7 +8,7 @@ import { ApiError, send } from "../../client/api.ts";
 import { type Vm, getVdcName, hasRole, useQuery } from "../../client/store.ts";
 import { Action, Code, Skeleton, ErrorMessage, Prose, StatusBadge } from "../basics.tsx";
 import { formatEstimate } from "../../../model/pricing/format.ts";
-import { useLateRefusals } from "../late-refusals.ts";
+import { useSubmit } from "../form/use-submit.tsx";
 import { useDryRun } from "../form/use-dry-run.ts";
 
 export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
@@ -88,23 +88,27 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
     previewedText.value = text.value;
   };
   const withoutDryRuns = useDryRun(text.value === before ? null : () => change(true), showPreview, [text.value]);
-  const reportIfGone = useLateRefusals();
+  const { run, isBusy, bindForm } = useSubmit();
+  const save = async (): Promise<unknown> => {
+    const saved = await withoutDryRuns(change(false));
+    if (saved.refusal === null) return saved.plan;
+    answer.value = saved;
+    throw saved.refusal;
+  };
   const apply = async (): Promise<void> => {
-    const done = await withoutDryRuns(change(false));
-    if (done.refusal === null) return close();
-    answer.value = done;
-    reportIfGone({ what: `Could not save the definition of ${vm.name}.`, error: done.refusal });
+    if (await run({ failed: `Could not save the definition of ${vm.name}.`, done: `Saved the definition of ${vm.name}.` }, save)) close();
   };
   const { refusal } = answer.value;
   const obstacles: [is: boolean, why: string][] = [
+    [isBusy, "the request is in progress"],
     [text.value === before, "nothing has changed yet"],
     // Only the dry run says that an edit removes a disk.
     [text.value !== previewedText.value, "the dry run has not finished yet"],
-    [refusal !== null, "the definition has errors"],
+    [refusal !== null && !refusal.isTransient, "the definition has errors"],
   ];
   const blocked = obstacles.find(([is]) => is)?.[1] ?? null;
   return (
-    <div class="stack">
+    <form class="stack" {...bindForm(blocked, apply)}>
       <textarea
         class="code"
         aria-label={`Definition of ${vm.name}`}
@@ -125,7 +129,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
           Cancel
         </button>
       </div>
-    </div>
+    </form>
   );
 }
 

@@ -7,7 +7,7 @@ import { ApiError, send } from "../../client/api.ts";
 import { caller, useLoader } from "../../client/store.ts";
 import { ErrorMessage, Skeleton } from "../../components/basics.tsx";
 import { FormButton, openForm } from "../../components/form/button.tsx";
-import { useSubmit } from "../../components/form/fields.tsx";
+import { useSubmit } from "../../components/form/use-submit.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { formatRoles } from "../../format/roles.ts";
 import { formatTime } from "../../format/text.ts";
@@ -100,9 +100,9 @@ function Tokens({ user }: { user: User__Output }): JSX.Element {
 }
 
 function Sessions(): JSX.Element {
-  const { submit, refused } = useSubmit();
+  const { run, refused } = useSubmit();
   const logOut = async (): Promise<void> => {
-    if (await submit("Could not log you out.", "POST", "/logout", {})) location.reload();
+    if (await run({ failed: "Could not log you out.", done: null }, () => send("POST", "/logout", {}))) location.reload();
   };
   return (
     <section class="stack">

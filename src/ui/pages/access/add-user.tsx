@@ -2,17 +2,18 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { runInBackground } from "../../../base/failures.ts";
 import type { ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { GetCallerResponse__Output, Grants } from "../../../gen/roost/v1/user.ts";
 import { isRoot } from "../../../model/access/user.ts";
-import { ApiError, send } from "../../client/api.ts";
+import { send } from "../../client/api.ts";
 import { cluster, useQuery, vmsByName } from "../../client/store.ts";
 import { Code, ErrorMessage, Prose, Skeleton } from "../../components/basics.tsx";
 import { Field, TextField } from "../../components/form/fields.tsx";
 import { ROLE_LABELS } from "../../format/roles.ts";
 import { buildInvitation, generatePassword } from "../../view-models/invitation.ts";
-import { holdOpen } from "../../components/form/hold-open.ts";
+import { holdOpen, RELEASE } from "../../components/form/hold-open.ts";
+import { RepeatedInput } from "../../components/form/repeated-input.tsx";
+import { useSubmit } from "../../components/form/use-submit.tsx";
 
 const DEFAULT_ROLE = "operator";
 
@@ -39,7 +40,7 @@ export function AddUserDialog({ onClose }: { onClose: () => void }): JSX.Element
   // The users and the voters may have changed since the page loaded.
   const { value: current, error } = useQuery<GetCallerResponse__Output>("/caller", []).value;
   const closeButton = (
-    <button type="button" onClick={() => dialog.current?.close()}>
+    <button type="button" onClick={() => dialog.current?.close(created.value === null ? "" : RELEASE)}>
       {created.value === null ? "Cancel" : "Done"}
     </button>
   );
@@ -49,7 +50,7 @@ export function AddUserDialog({ onClose }: { onClose: () => void }): JSX.Element
     return <UserForm caller={current} isBusy={isBusy} onCreated={(result) => (created.value = result)} closeButton={closeButton} />;
   };
   return (
-    <dialog ref={dialog} aria-labelledby="add-user-title" {...holdOpen(() => isBusy.value, onClose)}>
+    <dialog ref={dialog} aria-labelledby="add-user-title" {...holdOpen(() => isBusy.value || created.value !== null, onClose)}>
       <div class="stack">
         <h2 id="add-user-title">Add user</h2>
         {renderStep()}
@@ -72,13 +73,11 @@ interface UserFormProps extends StepProps {
 function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProps): JSX.Element {
   const ownName = useSignal(isRoot(self.name) ? "" : self.name);
   const ownPassword = useSignal("");
-  const repeatedPassword = useSignal("");
   const isOwnCreated = useSignal(false);
   const name = useSignal("");
   const role = useSignal(DEFAULT_ROLE);
   const vdc = useSignal("");
-  /** `prefix` is that of the ids of the fields that were sent. */
-  const failure = useSignal<{ prefix: string; error: ApiError } | null>(null);
+  const { run, error, bindForm } = useSubmit();
   const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs ?? [];
   const needsOwnAccount = !self.hasUsers && !isOwnCreated.value;
   useLayoutEffect(() => document.getElementById(needsOwnAccount ? "own-name" : "form-name")?.focus(), []);
@@ -88,51 +87,30 @@ function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProp
     // The user role is never for the entire cluster, and no other is for a VM.
     if (chosen === "user" ? vdc.value === "" : vdc.value.startsWith(VM_PREFIX)) vdc.value = vdcs[0]?.name ?? "";
   };
-  const create = async (prefix: string, body: object): Promise<boolean> => {
-    try {
-      await send("POST", "/users", body);
-      return true;
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      failure.value = { prefix, error };
-      return false;
-    }
-  };
-  const submit = async (): Promise<void> => {
-    failure.value = null;
+  const createUsers = async (): Promise<void> => {
     if (needsOwnAccount) {
-      if (ownPassword.value !== repeatedPassword.value) {
-        const violations = [{ field: "repeated", message: "the passwords do not match" }];
-        failure.value = { prefix: "own", error: new ApiError(400, "", { violations }) };
-        return;
-      }
-      isOwnCreated.value = await create("own", { name: ownName.value.trim(), grants: { role: "admin" }, password: ownPassword.value });
-      if (!isOwnCreated.value) return;
+      await send("POST", "/users", { name: ownName.value.trim(), grants: { role: "admin" }, password: ownPassword.value });
+      isOwnCreated.value = true;
     }
     const user = name.value.trim() === "" ? null : { name: name.value.trim(), password: generatePassword() };
-    const grants = toGrants(role.value, vdc.value);
-    if (user === null || (await create("form", { ...user, grants })))
-      onCreated({ ownName: isOwnCreated.value ? ownName.value.trim() : "", user });
+    if (user !== null) await send("POST", "/users", { ...user, grants: toGrants(role.value, vdc.value) });
+    onCreated({ ownName: isOwnCreated.value ? ownName.value.trim() : "", user });
   };
-  const { prefix, error = null } = failure.value ?? {};
+  const submit = async (): Promise<void> => {
+    isBusy.value = true;
+    await run({ failed: "Could not add the user.", done: `Added user ${name.value.trim() || ownName.value.trim()}.` }, createUsers);
+    isBusy.value = false;
+  };
+  /** That of the ids of the fields that were sent last. */
+  const prefix = needsOwnAccount ? "own" : "form";
   const violations = error?.reason === "EXISTS" ? [{ field: "name", message: error.message }] : (error?.fields ?? []);
   const fieldProps = (id: string): { id: string; error: string | undefined } => ({
     id,
     error: violations.find(({ field }) => `${prefix}-${field}` === id)?.message,
   });
+  const isAtField = violations.some(({ field }) => field === "name" || (needsOwnAccount && field === "password"));
   return (
-    <form
-      class="stack"
-      onSubmit={(event) => {
-        event.preventDefault();
-        if (isBusy.value) return;
-        isBusy.value = true;
-        runInBackground(
-          "submitting a form",
-          submit().finally(() => (isBusy.value = false)),
-        );
-      }}
-    >
+    <form class="stack" {...bindForm(null, submit)}>
       {needsOwnAccount && (
         <>
           <p class="soft">The first user must be an admin, so this also creates your own account.</p>
@@ -148,14 +126,7 @@ function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProp
               required
               value={ownPassword}
             />
-            <TextField
-              {...fieldProps("own-repeated")}
-              label="Confirm password"
-              isSecret
-              autocomplete="new-password"
-              required
-              value={repeatedPassword}
-            />
+            <RepeatedInput id="own-password" expected={ownPassword.value} />
           </div>
         </>
       )}
@@ -195,7 +166,7 @@ function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProp
         </Field>
       </div>
       <p class="small">roost generates a password and shows the login details for you to send to the user.</p>
-      {violations.length === 0 && <ErrorMessage what="Could not add the user." error={error} />}
+      {!isAtField && <ErrorMessage what="Could not add the user." error={error} />}
       <div class="acts">
         <button class="main">Add user</button>
         {closeButton}

@@ -2,12 +2,12 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useLayoutEffect } from "preact/hooks";
-import { runInBackground } from "../../../base/failures.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import type { CreateTotpSecretResponse__Output, EnableTotpResponse__Output, User__Output } from "../../../gen/roost/v1/user.ts";
 import { send } from "../../client/api.ts";
 import { Code, DocsLink, StatusBadge } from "../../components/basics.tsx";
-import { TextField, useSubmit } from "../../components/form/fields.tsx";
+import { TextField } from "../../components/form/fields.tsx";
+import { useSubmit } from "../../components/form/use-submit.tsx";
 
 type Step =
   | { kind: "status" }
@@ -53,7 +53,9 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
           <div class="acts">
             <button
               type="button"
-              onClick={() => void (user.hasTotp ? (step.value = { kind: "disable" }) : run("Could not start the setup.", begin))}
+              onClick={() =>
+                void (user.hasTotp ? (step.value = { kind: "disable" }) : run({ failed: "Could not start the setup.", done: null }, begin))
+              }
             >
               {user.hasTotp ? "Disable two-factor authentication" : "Set up two-factor authentication"}
             </button>
@@ -107,19 +109,12 @@ interface ConfirmFormProps {
 function ConfirmForm({ verb, codeLabel, onSubmit, onCancel }: ConfirmFormProps): JSX.Element {
   const password = useSignal("");
   const code = useSignal("");
-  const { run, refused } = useSubmit();
+  const { run, refused, bindForm } = useSubmit();
+  const outcomes = { failed: `Could not ${verb.toLowerCase()} two-factor authentication.`, done: `${verb}d two-factor authentication.` };
+  const submit = (): Promise<boolean> => run(outcomes, () => onSubmit({ password: password.value, code: code.value }));
   useLayoutEffect(() => document.getElementById("totp-password")?.focus({ preventScroll: true }), []);
   return (
-    <form
-      class="stack"
-      onSubmit={(event) => {
-        event.preventDefault();
-        runInBackground(
-          "submitting a form",
-          run(`Could not ${verb.toLowerCase()} two-factor authentication.`, () => onSubmit({ password: password.value, code: code.value })),
-        );
-      }}
-    >
+    <form class="stack" {...bindForm(null, submit)}>
       <div class="even gapped">
         <TextField id="totp-password" label="Your password" isSecret autocomplete="current-password" required value={password} />
         <TextField id="totp-code" label={codeLabel} autocomplete="one-time-code" required value={code} />

@@ -20,9 +20,10 @@ import { getServiceShape, SERVICE_EVENTS } from "../../view-models/service-state
 export function ServicePage({ name }: { name: string }): JSX.Element {
   const path = `/services/${encodeURIComponent(name)}`;
   const { value, error } = useQuery<GetServiceResponse__Output>(path, SERVICE_EVENTS).value;
-  const service = error?.status === 404 ? null : (value?.service ?? null);
+  const service = value?.service ?? null;
   const autoscales = service?.roles.some(({ autoscale }) => autoscale !== null) === true;
   const load = useQuery<ExplainServiceResponse__Output>(autoscales ? `${path}/explain` : "", ["service", PERIODIC]).value.value;
+  if (error?.status === 404) return <h1>Service {name} does not exist.</h1>;
   if (service === null)
     return (
       <>

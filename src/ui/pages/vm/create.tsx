@@ -1,8 +1,8 @@
 /** The Create VM form, with a live dry run and the equivalent YAML, command and API call. */
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
-import { ignoring, runInBackground } from "../../../base/failures.ts";
+import { useEffect, useLayoutEffect } from "preact/hooks";
+import { ignoring } from "../../../base/failures.ts";
 import type { ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts";
 import type { CreateVmResponse__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
 import { type ApiError, send, toApiError } from "../../client/api.ts";
@@ -10,10 +10,9 @@ import type * as Writer from "../../format/definition.ts";
 import { toDefinition, toRequest, type Draft, fieldErrors, isInstaller, templateDefaults } from "../../view-models/new-vm.ts";
 import { Action, Code, Skeleton, activeTab, ErrorMessage, Prose, Tabs } from "../../components/basics.tsx";
 import { useDryRun } from "../../components/form/use-dry-run.ts";
-import { reportValidity } from "../../components/form/validity.ts";
-import { useLateRefusals } from "../../components/late-refusals.ts";
+import { useSubmit } from "../../components/form/use-submit.tsx";
 import { NewVmFields } from "../../components/vm/create-fields.tsx";
-import { navigate, query } from "../../router.ts";
+import { query } from "../../router.ts";
 import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
 import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
@@ -67,13 +66,9 @@ export function CreateVm(): JSX.Element {
     ha: true,
   });
   const answer = useSignal<CreateResult>({ plan: null, refusal: null });
-  const failed = useSignal<ApiError | null>(null);
   const errors = useComputed(() => fieldErrors(answer.value.refusal));
   const usableImages = images?.filter((image) => canUseImage(image, draft.value.vdc)) ?? [];
-  const update = (part: Partial<Draft>): void => {
-    draft.value = { ...draft.value, ...part };
-    failed.value = null;
-  };
+  const update = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useLayoutEffect(() => {
     const preselected = images?.find(({ name }) => name === query.value.get("image"));
@@ -90,38 +85,36 @@ export function CreateVm(): JSX.Element {
     [draft.value, isKnown],
   );
 
-  const form = useRef<HTMLFormElement>(null);
-  const reportIfGone = useLateRefusals();
-  const submit = async (): Promise<void> => {
-    if (!reportValidity(form.current)) return;
+  const { run, isBusy, error, bindForm, redirect } = useSubmit();
+  const createVms = async (): Promise<CreateVmResponse__Output> => {
     const { plan, refusal } = await withoutDryRuns(create(draft.value, false));
-    if (plan !== null) {
-      localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKeys);
-      // The VM's page may open before its event arrives. If the event came first, its row is newer and wins.
-      vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
-      return navigate(`/vms/${encodeURIComponent(draft.value.name)}`);
+    if (plan === null) {
+      answer.value = { plan, refusal };
+      throw refusal;
     }
-    if (refusal !== null) reportIfGone({ what: `Could not create ${draft.value.name}.`, error: refusal });
-    failed.value = refusal?.fields.length === 0 ? refusal : null;
-    answer.value = { plan: null, refusal };
+    localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKeys);
+    // The VM's page may open before its event arrives. If the event came first, its row is newer and wins.
+    vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
+    redirect(`/vms/${encodeURIComponent(draft.value.name)}`);
+    return plan;
   };
   const { name } = draft.value;
   const planned = name === "" ? null : (answer.value.plan?.vms[0]?.definition ?? null);
-  const blocked =
-    name === "" ? "enter a name" : !isKnown ? "the images are still loading" : errors.value.size > 0 ? "the form has errors" : null;
+  const submit = (): Promise<boolean> => run({ failed: `Could not create ${name}.`, done: `Created ${name}.` }, createVms);
+  const obstacles: [is: boolean, why: string][] = [
+    [isBusy, "the request is in progress"],
+    [name === "", "enter a name"],
+    [!isKnown, "the images are still loading"],
+    [errors.value.size > 0, "the form has errors"],
+  ];
+  const blocked = obstacles.find(([is]) => is)?.[1] ?? null;
+  // Beside the button, which is always in view.
+  const refusal = errors.value.size === 0 ? answer.value.refusal : null;
   return (
     <>
       <h1>Create VM</h1>
       <div class="two">
-        <form
-          ref={form}
-          noValidate
-          class="stack gap"
-          onSubmit={(event) => {
-            event.preventDefault();
-            if (blocked === null) runInBackground("submitting a form", submit());
-          }}
-        >
+        <form noValidate class="stack gap" {...bindForm(blocked, submit)}>
           <NewVmFields
             draft={draft.value}
             onChange={update}
@@ -131,9 +124,9 @@ export function CreateVm(): JSX.Element {
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
             errors={errors.value}
           />
-          <DryRun name={name} result={answer.value} />
+          {refusal === null && <DryRun name={name} result={answer.value} />}
           <div class="acts pinned">
-            <ErrorMessage what={`Could not create ${name}.`} error={failed.value} />
+            <ErrorMessage what={`${refusal === error ? "Could not" : "Cannot"} create ${name}.`} error={refusal} />
             <Action kind="main" vdc={draft.value.vdc} blocked={blocked} onClick={() => void submit()}>
               Create {name || "VM"}
             </Action>
@@ -174,7 +167,7 @@ function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.E
       {name === "" ? (
         <p class="soft">Enter a name to preview where the VM would run.</p>
       ) : result.refusal !== null ? (
-        <p class="st bad">{result.refusal.fields.length > 0 ? "Fix the errors above." : <Prose text={result.refusal.message} />}</p>
+        <p class="st bad">Fix the errors above.</p>
       ) : vm === undefined ? (
         <Skeleton lines={1} />
       ) : vm.node === "" ? (

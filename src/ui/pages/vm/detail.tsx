@@ -14,7 +14,7 @@ import { HardwareTab } from "../../components/vm/hardware-tab.tsx";
 import { NetworkTab } from "../../components/vm/network-tab.tsx";
 import { Performance } from "../../components/vm/performance.tsx";
 import { DefinitionTab } from "../../components/vm/definition-tab.tsx";
-import { useSubmit } from "../../components/form/fields.tsx";
+import { useSubmit } from "../../components/form/use-submit.tsx";
 import { LastOutput } from "../../components/vm/console-preview.tsx";
 import { RelationRows } from "../../components/resource-status.tsx";
 import { TaskLine } from "../../components/tasks.tsx";

@@ -1,26 +1,50 @@
 /** The Import VM form, with a live dry run of what is kept, changed and lost. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
-import { useEffect, useLayoutEffect } from "preact/hooks";
-import { runInBackground } from "../../../base/failures.ts";
+import { useLayoutEffect } from "preact/hooks";
 import type { ImportFile, ImportPlan__Output, ImportVmResponse__Output } from "../../../gen/roost/v1/import.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import { HEAD_BYTES, PLAN_SECTIONS } from "../../../model/import/source.ts";
 import { canUseNetwork } from "../../../model/network/tenancy.ts";
 import { type ApiError, send } from "../../client/api.ts";
 import { nodes, useQuery } from "../../client/store.ts";
-import { upload, type UploadProgress } from "../../client/upload.ts";
-import { Action, EquivalentCommand, ErrorMessage, Prose, Skeleton } from "../../components/basics.tsx";
-import { Field, TextField, useSubmit } from "../../components/form/fields.tsx";
+import { suggestions } from "../../client/suggestions.ts";
+import { Transfer } from "../../client/transfers.ts";
+import { upload } from "../../client/upload.ts";
+import { Action, EquivalentCommand, ErrorMessage, FlagLabels, Prose, renderHintPart, Skeleton } from "../../components/basics.tsx";
+import { Field, type FieldProps, TextField } from "../../components/form/fields.tsx";
 import { FileField } from "../../components/form/file-field.tsx";
 import { useDryRun } from "../../components/form/use-dry-run.ts";
+import { useSubmit } from "../../components/form/use-submit.tsx";
+import { splitHint } from "../../format/hints.ts";
 import { formatCommand } from "../../format/shell-commands.ts";
+import { formatNames } from "../../format/text.ts";
 import { listHostNames } from "../../forms/form.ts";
-import { navigate } from "../../router.ts";
 
 const DESCRIPTION_NAME = /\.(?:ova|ovf|vmx|xml|conf|vma(?:\.\w+)?)$/i;
 
+/** The server's messages name the CLI's flags. */
+const FLAG_LABELS = {
+  name: "Name",
+  network: "Network",
+  pool: "Storage pool",
+  vdc: "Vdc",
+  configuration: "Configuration",
+  node: "Node with the disks",
+  "in-place": "Take over its disks",
+  "new-identity": "Generate new MAC addresses",
+  start: "Start the VM",
+};
+
 export function ImportVm(): JSX.Element {
+  return (
+    <FlagLabels.Provider value={FLAG_LABELS}>
+      <ImportForm />
+    </FlagLabels.Provider>
+  );
+}
+
+function ImportForm(): JSX.Element {
   /** The description or archive is first. */
   const files = useSignal<File[]>([]);
   const url = useSignal("");
@@ -35,8 +59,7 @@ export function ImportVm(): JSX.Element {
   const newIdentity = useSignal(false);
   const takesOver = useSignal(false);
   const node = useSignal("");
-  const sent = useSignal<(UploadProgress & { file: File }) | null>(null);
-  const { run, refused } = useSubmit();
+  const { run, isBusy, refused, findFieldError, bindForm, redirect } = useSubmit();
   const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs ?? [];
   const known = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
@@ -47,7 +70,7 @@ export function ImportVm(): JSX.Element {
 
   const [first] = files.value;
   const source = url.value.trim();
-  const mapping = Object.entries(networks.value).filter(([, to]) => to !== "");
+  const mapping = Object.entries(networks.value).filter(([, to]) => to === "none" || targets.has(to));
   const canTakeOver = files.value.length === 1 && first!.name.endsWith(".conf");
   const inPlace = canTakeOver && takesOver.value;
   const hosts = listHostNames();
@@ -66,23 +89,30 @@ export function ImportVm(): JSX.Element {
   const allVms = selection.value?.all ?? plans.map(({ originalName }) => originalName);
   const chosenVms = selection.value?.chosen ?? allVms;
   const configurations = plans[0]?.configurations ?? [];
-  useEffect(() => {
+  useLayoutEffect(() => {
     selection.value = null;
     configuration.value = "";
+    networks.value = {};
   }, [first, source]);
-  const importVms = async (): Promise<void> => {
-    const onProgress = (file: File, progress: UploadProgress): void => void (sent.value = { ...progress, file });
+  // A mapping stays in view, and can be undone, even if the dry run has failed because of it.
+  const originalNetworks = new Set([...plans.flatMap((plan) => plan.originalNetworks), ...mapping.map(([from]) => from)]);
+  const getFieldError = (field: RegExp): string | undefined =>
+    error?.fields.find((one) => field.test(one.field))?.message ?? findFieldError(field);
+  const importVms = async (): Promise<ImportVmResponse__Output> => {
     const input = await (first === undefined
       ? { files: [{ source }] }
       : inPlace
         ? { files: [{ head: await readHead(first) }] }
-        : uploadFiles(files.value, plans[0]?.definition?.disks[0]?.pool ?? "", onProgress).finally(() => (sent.value = null)));
-    const { taskIds } = await send<ImportVmResponse__Output>("POST", "/vms/import", { ...options, ...input, start: start.value });
-    navigate(taskIds.length === 1 ? `/tasks/${taskIds[0]}` : "/activity?type=task");
+        : uploadFiles(files.value, plans[0]?.definition?.disks[0]?.pool ?? ""));
+    const response = await send<ImportVmResponse__Output>("POST", "/vms/import", { ...options, ...input, start: start.value });
+    redirect(response.taskIds.length === 1 ? `/tasks/${response.taskIds[0]}` : "/activity?type=task");
+    return response;
   };
-  const submit = () => run("Could not import the VM.", () => withoutDryRuns(importVms()));
+  const subject = plans.length > 1 ? `${plans.length} VMs` : plans[0]?.definition?.name || "VM";
+  const submit = (): Promise<boolean> =>
+    run({ failed: `Could not import ${subject}.`, done: `The import of ${subject} has started.` }, () => withoutDryRuns(importVms()));
   const [blocked = null] = [
-    sent.value !== null && "the upload is in progress",
+    isBusy && "the import is in progress",
     first === undefined && source === "" && "choose a file or enter a URL",
     selection.value?.chosen.length === 0 && "select at least one VM",
     isPending && "the dry run is in progress",
@@ -98,91 +128,104 @@ export function ImportVm(): JSX.Element {
         </p>
       </div>
       <div class="two">
-        <form
-          class="stack"
-          onSubmit={(event) => {
-            event.preventDefault();
-            if (blocked === null) runInBackground("submitting a form", submit());
-          }}
-        >
-          <FileField
-            multiple
-            what="the VM's files"
-            file={sent.value?.file ?? first ?? null}
-            sent={sent.value}
-            onFile={(one, others) => {
-              files.value = [one, ...others].toSorted(
-                (a, b) => Number(DESCRIPTION_NAME.test(b.name)) - Number(DESCRIPTION_NAME.test(a.name)),
-              );
-              url.value = "";
-            }}
-          />
-          {first === undefined && <TextField id="url" label="Or a URL" placeholder="https://…/appliance.ova" value={url} />}
-          {canTakeOver && <Checkbox label="Take over its disks on thin LVM or ZFS, without a copy" value={takesOver} />}
-          {inPlace && (
-            <Select
-              id="node"
-              label="Node with the disks"
-              choices={hosts.map(toChoice)}
-              value={options.node}
-              onChange={(to) => (node.value = to)}
+        <form class="stack" {...bindForm(blocked, submit)}>
+          <fieldset class="stack" disabled={isBusy}>
+            <FileField
+              multiple
+              what="the VM's files"
+              files={files.value}
+              onFiles={(chosen) => {
+                files.value = chosen.toSorted((a, b) => Number(DESCRIPTION_NAME.test(b.name)) - Number(DESCRIPTION_NAME.test(a.name)));
+                url.value = "";
+              }}
             />
-          )}
-          {allVms.length > 1 &&
-            allVms.map((vm) => (
-              <label key={vm} class="check">
-                <input
-                  type="checkbox"
-                  checked={chosenVms.includes(vm)}
-                  onChange={({ currentTarget: { checked } }) =>
-                    (selection.value = { all: allVms, chosen: allVms.filter((one) => (one === vm ? checked : chosenVms.includes(one))) })
-                  }
-                />{" "}
-                Include {vm}
-              </label>
+            <Field id="url" label="Or a URL">
+              <input
+                id="url"
+                autocomplete="off"
+                placeholder="https://…/appliance.ova"
+                value={url.value}
+                onInput={(event) => {
+                  url.value = event.currentTarget.value;
+                  files.value = [];
+                }}
+              />
+            </Field>
+            {canTakeOver && <Checkbox label="Take over its disks on thin LVM or ZFS, without a copy" value={takesOver} />}
+            {inPlace && (
+              <Select
+                id="node"
+                label="Node with the disks"
+                choices={hosts.map(toChoice)}
+                value={options.node}
+                onChange={(to) => (node.value = to)}
+              />
+            )}
+            {allVms.length > 1 &&
+              allVms.map((vm) => (
+                <label key={vm} class="check">
+                  <input
+                    type="checkbox"
+                    checked={chosenVms.includes(vm)}
+                    onChange={({ currentTarget: { checked } }) =>
+                      (selection.value = { all: allVms, chosen: allVms.filter((one) => (one === vm ? checked : chosenVms.includes(one))) })
+                    }
+                  />{" "}
+                  Include {vm}
+                </label>
+              ))}
+            {(configurations.length > 0 || configuration.value !== "") && (
+              <Select
+                id="configuration"
+                label="Configuration"
+                choices={[["", "Default"], ...configurations.map(toChoice)]}
+                value={configuration.value}
+                onChange={(to) => (configuration.value = to)}
+              />
+            )}
+            <TextField
+              id="name"
+              label="Name (optional)"
+              placeholder={plans.length === 1 ? (plans[0]?.definition?.name ?? "") : ""}
+              value={name}
+              error={getFieldError(/^name/)}
+            />
+            {[...originalNetworks].map((from, i) => (
+              <Select
+                key={from}
+                id={`network-${i}`}
+                label={`Network for "${from}"`}
+                choices={[["", "Match by name"], ...[...targets].map(toChoice), ["none", "No NIC"]]}
+                value={new Map(mapping).get(from) ?? ""}
+                onChange={(to) => (networks.value = { ...networks.value, [from]: to })}
+              />
             ))}
-          {(configurations.length > 0 || configuration.value !== "") && (
-            <Select
-              id="configuration"
-              label="Configuration"
-              choices={[["", "Default"], ...configurations.map(toChoice)]}
-              value={configuration.value}
-              onChange={(to) => (configuration.value = to)}
-            />
-          )}
-          <TextField
-            id="name"
-            label="Name (optional)"
-            placeholder={plans.length === 1 ? (plans[0]?.definition?.name ?? "") : ""}
-            value={name}
-          />
-          {[...new Set(plans.flatMap(({ originalNetworks }) => originalNetworks))].map((from, i) => (
-            <Select
-              key={from}
-              id={`network-${i}`}
-              label={`Network for "${from}"`}
-              choices={[["", "Match by name"], ...[...targets].map(toChoice), ["none", "No NIC"]]}
-              value={new Map(mapping).get(from) ?? ""}
-              onChange={(to) => (networks.value = { ...networks.value, [from]: to })}
-            />
-          ))}
-          {(
-            [
-              ["pool", "Storage pool", pools, pool],
-              ["vdc", "Vdc", vdcs, vdc],
-            ] as const
-          ).map(([id, label, rows, chosen]) => {
-            const choices: Choice[] = [["", "Default"], ...rows.map((row) => toChoice(row.name))];
-            return (
-              rows.length > 1 && <Select key={id} {...{ id, label, choices }} value={chosen.value} onChange={(to) => (chosen.value = to)} />
-            );
-          })}
-          <Checkbox label="Generate new MAC addresses and a new SMBIOS UUID" value={newIdentity} />
-          <Checkbox label="Start the VM after the import" value={start} />
-          {refused}
+            {(
+              [
+                ["pool", "Storage pool", pools, pool],
+                ["vdc", "Vdc", vdcs, vdc],
+              ] as const
+            ).map(([id, label, rows, chosen]) => {
+              const choices: Choice[] = [["", "Default"], ...rows.map((row) => toChoice(row.name))];
+              return (
+                rows.length > 1 && (
+                  <Select
+                    key={id}
+                    {...{ id, label, choices }}
+                    error={getFieldError(new RegExp(`^${id}`))}
+                    value={chosen.value}
+                    onChange={(to) => (chosen.value = to)}
+                  />
+                )
+              );
+            })}
+            <Checkbox label="Generate new MAC addresses and a new SMBIOS UUID" value={newIdentity} />
+            <Checkbox label="Start the VM after the import" value={start} />
+          </fieldset>
+          {error === null ? refused : <ErrorMessage what="The dry run failed." error={error} />}
           <div class="acts">
             <Action kind="main" role="admin" blocked={blocked} onClick={() => void submit()}>
-              Import {plans.length > 1 ? `${plans.length} VMs` : plans[0]?.definition?.name || "VM"}
+              Import {subject}
             </Action>
             <input type="submit" hidden />
           </div>
@@ -202,9 +245,8 @@ export function ImportVm(): JSX.Element {
             ]}
           />
         </form>
-        <section class="stack" aria-label="Dry run" aria-live="polite">
-          <ErrorMessage what="The dry run failed." error={error} />
-          {isPending && plans.length === 0 && <Skeleton />}
+        <section class="stack" aria-label="Dry run" aria-live="polite" aria-busy={isPending || undefined}>
+          {isPending && (plans.length === 0 ? <Skeleton /> : <p class="st go">Updating the dry run. This one is outdated.</p>)}
           {plans.map((plan) => (
             <Plan key={plan.originalName} plan={plan} />
           ))}
@@ -223,9 +265,15 @@ type Choice = readonly [value: string, label: string];
 
 const toChoice = (name: string): Choice => [name, name];
 
-function Select(props: { id: string; label: string; choices: Choice[]; value: string; onChange: (value: string) => void }): JSX.Element {
+interface SelectProps extends Omit<FieldProps, "children"> {
+  choices: Choice[];
+  value: string;
+  onChange: (value: string) => void;
+}
+
+function Select(props: SelectProps): JSX.Element {
   return (
-    <Field id={props.id} label={props.label}>
+    <Field id={props.id} label={props.label} error={props.error}>
       <select id={props.id} value={props.value} onChange={(event) => props.onChange(event.currentTarget.value)}>
         {props.choices.map(([value, label]) => (
           <option key={value} value={value}>
@@ -256,8 +304,7 @@ function Plan({ plan }: { plan: ImportPlan__Output }): JSX.Element {
           <ul class="list">
             {plan[key].map(({ subject, detail }, i) => (
               <li key={i}>
-                <span class="soft">{subject}</span>{" "}
-                <span>{detail.split("`").map((part, k) => (k % 2 === 0 ? part : <code key={k}>{part}</code>))}</span>
+                <span class="soft">{subject}</span> <span>{splitHint(detail, FLAG_LABELS, suggestions).map(renderHintPart)}</span>
               </li>
             ))}
           </ul>
@@ -284,16 +331,21 @@ function usePlans(input: File | string, options: object) {
 
 /** In Base64. */
 async function readHead(file: File): Promise<string> {
-  return btoa(Array.from(new Uint8Array(await file.slice(0, HEAD_BYTES).arrayBuffer()), (byte) => String.fromCodePoint(byte)).join(""));
+  return new Uint8Array(await file.slice(0, HEAD_BYTES).arrayBuffer()).toBase64();
 }
 
 /** All files go to the node that takes the first. */
-async function uploadFiles(all: readonly File[], pool: string, onProgress: (file: File, progress: UploadProgress) => void) {
-  const result = { files: [] as ImportFile[], pool, node: "" };
-  for (const file of all.filter(({ size }) => size > 0)) {
-    const headers = await upload(file, { purpose: "vm-import", pool, node: result.node }, (progress) => onProgress(file, progress));
-    result.files.push({ name: file.name, source: headers.get("roost-source") ?? "" });
-    result.node = headers.get("roost-node") ?? "";
-  }
-  return result;
+function uploadFiles(chosen: readonly File[], pool: string): Promise<{ files: ImportFile[]; pool: string; node: string }> {
+  const all = chosen.filter(({ size }) => size > 0);
+  const sumSizes = (files: readonly File[]): number => files.reduce((sum, { size }) => sum + size, 0);
+  const title = `Uploading ${formatNames(all.map(({ name }) => name))}`;
+  return new Transfer(title, sumSizes(all)).run(async (transfer) => {
+    const result = { files: [] as ImportFile[], pool, node: "" };
+    for (const [i, file] of all.entries()) {
+      const headers = await upload(file, { purpose: "vm-import", pool, node: result.node }, transfer, sumSizes(all.slice(0, i)));
+      result.files.push({ name: file.name, source: headers.get("roost-source") ?? "" });
+      result.node = headers.get("roost-node") ?? "";
+    }
+    return result;
+  });
 }
