@@ -152,7 +152,7 @@ interface ServerState {
   /** The CA certificate in PEM, for clients that want to trust this listener. */
   ca: string;
   limits: ConnectionLimits;
-  /** Number of anonymous requests, by connection. */
+  /** Number of anonymous requests in a row, by connection. */
   asked: WeakMap<object, number>;
   /** Anonymous calls in progress, by network. */
   running: Map<string, number>;
@@ -175,7 +175,9 @@ async function serve(calls: ApiDispatcher, request: IncomingMessage, response: S
   const isKnown = user !== null;
   const share = shared.shares.get(user);
   const isAdmitted = isKnown && admit(request, share, shared) && share.hold(response, 2 * CALLER_QUOTA.call);
-  if (!isAdmitted && exceedsAnonymousLimit(request, shared.asked)) return;
+  // A browser asks for each page's files without the session's key.
+  if (isAdmitted) shared.asked.delete(getConnection(request));
+  else if (exceedsAnonymousLimit(request, shared.asked)) return;
   // HTTP/2 has a pseudo-header in place of `host`.
   const origin = `https://${String(request.headers[":authority"] ?? request.headers.host)}`;
   try {

@@ -63,6 +63,24 @@ t.test("an unauthenticated connection is closed after a few hundred requests", a
   t.equal(answered, UNAUTHENTICATED.calls);
 });
 
+t.test("a logged-in browser can load any number of pages over one connection", async (t) => {
+  const { port, ca, login } = await startTestWeb(t, await testCluster());
+  const credentials = withSessionKey({ cookie: await login() });
+  const client = http2.connect(`https://127.0.0.1:${port}`, { ca }).on("error", () => {});
+  t.teardown(() => client.destroy());
+  const get = (path: string, headers = {}): Promise<unknown> =>
+    new Promise((resolve) => {
+      const stream = client.request({ ":path": path, ...headers }).on("error", () => {});
+      stream.resume().on("response", (response) => resolve(response[":status"]));
+      stream.on("close", resolve);
+    });
+  const statuses = new Set<unknown>();
+  // A browser sends no session key with the requests for a page's files.
+  for (let i = 0; i < 2 * UNAUTHENTICATED.calls && !client.destroyed; i++)
+    statuses.add(await (i % 20 === 0 ? get("/v1/caller", credentials) : get("/ca.pem")));
+  t.same([...statuses], [200]);
+});
+
 t.test("long answers are compressed", async (t) => {
   const { call, open, login } = await startTestWeb(t, await testCluster());
   const cookie = await login();
