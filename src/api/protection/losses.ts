@@ -23,6 +23,8 @@ import { borrowScratchState } from "../../state/scratch.ts";
 
 /** No VM's protection depends on these. */
 const UNRELATED_TABLES: ReadonlySet<string> = new Set<TableName>(["users", "bench"]);
+/** A bulk action's own commands only keep its task. Each of its VMs has a command of its own. */
+const UNRELATED_COMMANDS: ReadonlySet<string> = new Set<Command["type"]>(["bench.put", "bulk.begin", "bulk.add"]);
 
 /**
  * Commands on one VM come in thousands, and simulating each takes time in proportion to the whole cluster. Beyond this many VMs, only the VM's own
@@ -42,7 +44,8 @@ export function isVmSeenBy(identity: Identity): (vm: Vm) => boolean {
  */
 export function prepareLossReport(context: CallContext, command: Command, requester: Requester): () => Promise<void> {
   const { protectionLosses, identity } = context;
-  if (protectionLosses === undefined || context.isDryRun || identity.kind !== "user" || command.type === "bench.put") return async () => {};
+  if (protectionLosses === undefined || context.isDryRun || identity.kind !== "user" || UNRELATED_COMMANDS.has(command.type))
+    return async () => {};
   const steps = planComparison(asState(unfiltered(context.store.view())), command, { ...requester, origin: context.nodeId }, identity);
   return async () => {
     try {

@@ -190,8 +190,10 @@ function compareFirewalls(change: Change): Comparison {
   const { before, after } = change;
   const index = (view: View): Map<Vm, Firewall[]> => mapSelectors(listConcernedVms(view, change), [...view.firewalls.values()]);
   if (before.firewalls.size === 0) return () => [];
-  const firewallsBefore = index(before);
-  const firewallsAfter = index(after);
+  const areSame =
+    before.firewalls.size === after.firewalls.size && [...after.firewalls].every(([id, row]) => before.firewalls.get(id) === row);
+  let firewallsBefore: Map<Vm, Firewall[]> | undefined;
+  let firewallsAfter: Map<Vm, Firewall[]> | undefined;
   const known = new Map<Firewall[], Map<Firewall[], string[]>>();
   const describe = (was: Firewall[], is: Firewall[]): string[] => {
     if (was.length === is.length && was.every((firewall) => is.includes(firewall))) return [];
@@ -203,6 +205,9 @@ function compareFirewalls(change: Change): Comparison {
     });
   };
   return (was, is) => {
+    if (areSame && was.definition === is.definition) return [];
+    firewallsBefore ??= index(before);
+    firewallsAfter ??= index(after);
     const from = firewallsBefore.get(was)!;
     return known.getOrInsert(from, new Map()).getOrInsertComputed(firewallsAfter.get(is)!, (to) => describe(from, to));
   };

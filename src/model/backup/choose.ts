@@ -8,7 +8,7 @@ import type { View } from "../view.ts";
 import { compareBackups, isCopy, isDateInDoubt, isIntact, isSameBackup, type VmBackup } from "./backup.ts";
 import { findLastNamed, getNamedAtMs } from "./names.ts";
 import type { SkipReason } from "./skipped.ts";
-import { type BackupStoreRow, isStoreReadable, listStoreNodes } from "./store.ts";
+import { type BackupStoreRow, isStoreReadable, hasStoreNode } from "./store.ts";
 import { isCanary } from "../self-test/canaries.ts";
 
 export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "trash" | "vmIdByName" | "vmBackups" | "backupStores">;
@@ -146,7 +146,7 @@ function checkReadable(view: ChoiceView, backup: VmBackup, { storeId = backup.st
   if (backup.damaged !== undefined) return "damaged";
   if (!isIntact(backup) || readErrors?.has(backup.id) === true) return "missing";
   const store = view.backupStores.get(storeId);
-  if (store === undefined || listStoreNodes(view, store).length === 0) return "store-unreachable";
+  if (store === undefined || !hasStoreNode(view, store)) return "store-unreachable";
   return readErrors?.has(storeId) === true ? "store-failing" : null;
 }
 

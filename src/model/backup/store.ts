@@ -1,6 +1,6 @@
 /** A backup store as the cluster knows it. src/storage/backup reads and writes its contents. Pure. */
 import { isResponsive, type Node } from "../node/node.ts";
-import { listNodes } from "../node/choose.ts";
+import { listNodes, meetsCriteria, type NodeCriteria } from "../node/choose.ts";
 import { listBackupsServedBy } from "./dependencies.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
@@ -177,12 +177,23 @@ export function forecastFull({ freeHistory = [] }: BackupStoreRow): number | nul
 
 /** The nodes that can work on the store, best first. Voters come first because they have its secrets anyway. */
 export function listStoreNodes({ nodes }: Pick<View, "nodes">, store: BackupStoreSpec): Node[] {
-  return listNodes(nodes.values(), {
+  return listNodes(nodes.values(), toNodeCriteria(store));
+}
+
+/** Whether `listStoreNodes` would find any. */
+export function hasStoreNode({ nodes }: Pick<View, "nodes">, store: BackupStoreSpec): boolean {
+  const criteria = toNodeCriteria(store);
+  for (const node of nodes.values()) if (meetsCriteria(node, criteria)) return true;
+  return false;
+}
+
+function toNodeCriteria(store: BackupStoreSpec): NodeCriteria {
+  return {
     state: "responsive",
     role: "host",
     where: (node) => checkStoreOnNode(store, node) === null,
     rank: (node) => [!hasSeenStore(store, node), node.role !== "voter"],
-  });
+  };
 }
 
 /** The nodes that can run a task of the store which reads these backups from other stores. */

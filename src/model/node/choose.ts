@@ -34,13 +34,17 @@ export interface NodeCriteria {
 }
 
 /** The nodes that meet the criteria, best first. */
-export function listNodes(nodes: Iterable<Node>, { state, role, poolIds = [], where, rank }: NodeCriteria): Node[] {
+export function listNodes(nodes: Iterable<Node>, criteria: NodeCriteria): Node[] {
   return [...nodes]
-    .filter((node) => STATES[state](node) && (role === undefined || ROLES[role](node)))
-    .filter((node) => poolIds.every((id) => hasPool(node, id)) && where?.(node) !== false)
-    .map((node) => ({ node, penalties: [...(rank?.(node) ?? []), node.peerId].map(Number) }))
+    .filter((node) => meetsCriteria(node, criteria))
+    .map((node) => ({ node, penalties: [...(criteria.rank?.(node) ?? []), node.peerId].map(Number) }))
     .toSorted((a, b) => comparePenalties(a.penalties, b.penalties))
     .map(({ node }) => node);
+}
+
+export function meetsCriteria(node: Node, { state, role, poolIds = [], where }: NodeCriteria): boolean {
+  const hasRole = role === undefined || ROLES[role](node);
+  return STATES[state](node) && hasRole && poolIds.every((id) => hasPool(node, id)) && where?.(node) !== false;
 }
 
 export function chooseNode(nodes: Iterable<Node>, criteria: NodeCriteria): Node | undefined {

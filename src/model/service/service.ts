@@ -2,6 +2,7 @@
  * A service is a group of VMs that is deployed, scaled and updated as one (docs/design/services.md). It has no state machine: the leader
  * compares the members that each role should have with those that it has. Pure.
  */
+import { defineIndex } from "../../base/row-index.ts";
 import { type Infer, list, number, object, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { Text } from "../messages/message.ts";
 import type { View } from "../view.ts";
@@ -124,12 +125,12 @@ export function findRole({ roles }: ServiceSpec, name: string): Role | undefined
   return roles.find((one) => one.name === name);
 }
 
-/** Returns the members of a service or of one of its roles, oldest first, including those that are leaving or being deleted. O(VMs). */
+const indexMembers = defineIndex(({ member }: Vm) => (member === undefined ? [] : [member.serviceId]));
+
+/** Returns the members of a service or of one of its roles, oldest first, including those that are leaving or being deleted. */
 export function listMembers(view: Pick<View, "vms">, { id }: Pick<Service, "id">, roleName?: string): MemberVm[] {
-  const members: MemberVm[] = [];
-  for (const vm of view.vms.values())
-    if (vm.member?.serviceId === id && (roleName === undefined || vm.member.role === roleName)) members.push(vm as MemberVm);
-  return members.sort((a, b) => a.number - b.number);
+  const members = indexMembers(view.vms)(id) as MemberVm[];
+  return members.filter(({ member }) => (roleName ?? member.role) === member.role).sort((a, b) => a.number - b.number);
 }
 
 /** False once it is leaving or being deleted. */
