@@ -60,8 +60,8 @@ async function measure(name: string, work: () => Promise<number | void>, rounds 
   const runs: Omit<Timing, "name">[] = [];
   let error: string | undefined;
   while (runs.length < rounds && error === undefined) {
-    const { id: vmId, definition } = state.vms.get(state.vmIdByName.get("paused")!)!;
-    await store.propose({ type: "vm.protect", vmId, protected: definition.protected !== true }, { actor: "bench" });
+    const vmId = state.vmIdByName.get("paused")!;
+    for (const isOn of [true, false]) await store.propose({ type: "vm.protect", vmId, protected: isOn }, { actor: "bench" });
     const startCpu = process.threadCpuUsage();
     const startClientMs = readClientMs();
     let wallMs = 0;

@@ -49,9 +49,11 @@ export function recordRequests(): () => [name: string, request: object][] {
     const decode = codec.requestDeserialize;
     codec.requestDeserialize = (bytes) => {
       const type = getMethodTypes(toPath(method)).request;
+      // A long request comes as a reader, which only one decoder can use (message-complexity.ts).
+      const { buf = bytes } = bytes as { buf?: Buffer };
       // Without the defaults, because a PATCH sets every field that it has.
       if (!requests.has(method.name))
-        requests.set(method.name, type.toObject(type.decode(bytes), { longs: Number, enums: String, bytes: String }));
+        requests.set(method.name, type.toObject(type.decode(buf), { longs: Number, enums: String, bytes: String }));
       return decode(bytes);
     };
   }
