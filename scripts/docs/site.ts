@@ -2,6 +2,7 @@
 import { globSync, readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { Marked, type Tokens } from "marked";
+import type { DocsTopic } from "../../src/ui/search/docs-topic.ts";
 
 const DOCS = join(import.meta.dirname, "..", "..", "docs");
 
@@ -28,7 +29,24 @@ export function buildDocsSite(docs = readDocs()): Map<string, Buffer> {
     site.set(`/docs/${path}`, contents);
     if (path.endsWith(".md")) site.set(`/docs/${path.replace(/md$/, "html")}`, Buffer.from(renderPage(path, contents.toString())));
   }
+  site.set("/docs/index.json", Buffer.from(JSON.stringify(listTopics(docs))));
   return site;
+}
+
+/** The title and the sections of each page, for the web UI's search. */
+function listTopics(docs: ReadonlyMap<string, Buffer>): DocsTopic[] {
+  const pages = [...docs].filter(([path]) => path.endsWith(".md"));
+  const topics = pages.flatMap(([path, contents]) => {
+    const href = `/docs/${path.replace(/\.md$/, "")}`;
+    const headings = new Marked().lexer(contents.toString()).filter((token): token is Tokens.Heading => token.type === "heading");
+    const page = headings[0]?.text.replaceAll("`", "") ?? path;
+    const sections = headings.filter(({ depth }) => depth === 2);
+    return [
+      { page, section: "", href },
+      ...sections.map(({ text }) => ({ page, section: text.replaceAll("`", ""), href: `${href}#${toAnchor(text)}` })),
+    ];
+  });
+  return topics.toSorted((a, b) => Number(a.section !== "") - Number(b.section !== ""));
 }
 
 function renderPage(path: string, markdown: string): string {

@@ -21,6 +21,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
     "offline/restore-source.ts": 1,
     "ui/client/api.ts": 2,
     "ui/client/event-stream.ts": 1,
+    "ui/search/sources.ts": 1,
     "web/tus.ts": 1,
     "web/ui-assets.ts": 4,
   },

@@ -6,7 +6,7 @@ import { isIP } from "node:net";
 import { denied, RoostError, unavailable, type Violation } from "../base/errors.ts";
 import { ignore, tryParseJson } from "../base/failures.ts";
 import { joinHostPort, parseAddress } from "../base/host-port.ts";
-import { sanitize } from "../base/text/sanitize.ts";
+import { sanitizeForeign } from "../base/text/sanitize.ts";
 import { formatBytes } from "../base/units.ts";
 import { CertificateError, describeHttpFailure, HttpClient, normalizeFingerprint, readBody } from "../base/http.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
@@ -74,7 +74,10 @@ export function redfishFence(options: Readonly<Record<string, string>>, secrets:
       const reset = asRecord(asRecord(system["Actions"])["#ComputerSystem.Reset"]);
       const types = await findResetTypes(session, reset, signal);
       if (Array.isArray(types) && !types.includes("ForceOff"))
-        throw new RoostError({ kind: "unsupported", what: `ForceOff on ${session.name} (it supports ${sanitize(types.join(", "))})` });
+        throw new RoostError({
+          kind: "unsupported",
+          what: `ForceOff on ${session.name} (it supports ${sanitizeForeign(types.join(", "))})`,
+        });
       const reply = await call(session, resolveLink(session, reset["target"]), { ResetType: "ForceOff" }, signal);
       if (reply.status < 200 || reply.status > 299) throw httpError(session, reply);
     },
@@ -189,7 +192,7 @@ function httpError(session: Session, { status, json }: Reply): RoostError {
   if (status === 401 || status === 403) return denied("fence-denied", `${session.name} rejected the username or password (HTTP ${status})`);
   const error = asRecord(asRecord(json)["error"]);
   const message = asRecords(error["@Message.ExtendedInfo"])[0]?.["Message"] ?? error["message"];
-  const reason = typeof message === "string" ? `: ${sanitize(message.slice(0, 300))}` : "";
+  const reason = typeof message === "string" ? `: ${sanitizeForeign(message.slice(0, 300))}` : "";
   return unavailable("fence-device-failed", `${session.name} returned HTTP ${status}${reason}`);
 }
 

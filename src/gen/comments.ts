@@ -1066,6 +1066,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetBrowserCaResponse.certificate": "PEM.",
   "GetBrowserCaResponse.hosts": "The host names and IP addresses for which it is valid.",
   "GetCallerResponse.caCertificate": "The CA's certificate, PEM.",
+  "GetCallerResponse.caFingerprint": "What `roost login --fingerprint` takes.",
   "GetCallerResponse.endpoints": "Voters come first.",
   "GetCallerResponse.execRole": "The setting vm.execRole, also for callers who cannot list the settings.",
   "GetCallerResponse.expiresAtMs": "When the certificate, token or session expires. 0 for never.",

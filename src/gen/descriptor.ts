@@ -422,7 +422,7 @@ export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
    "GetBrowserCaRequest": {"fields":{}},
    "GetBrowserCaResponse": {"fields":{"certificate":{"type":"string","id":1},"hosts":{"rule":"repeated","type":"string","id":2}}},
    "GetCallerRequest": {"fields":{}},
-   "GetCallerResponse": {"fields":{"name":{"type":"string","id":1},"grants":{"type":"Grants","id":2},"token":{"type":"string","id":3},"expiresAtMs":{"type":"int64","id":4},"clusterId":{"type":"string","id":5},"clusterName":{"type":"string","id":6},"endpoints":{"rule":"repeated","type":"Endpoint","id":7},"nodeId":{"type":"string","id":8},"caCertificate":{"type":"string","id":10},"execRole":{"type":"string","id":13},"hasUsers":{"type":"bool","id":9},"needsRecentLogin":{"type":"bool","id":11}}},
+   "GetCallerResponse": {"fields":{"name":{"type":"string","id":1},"grants":{"type":"Grants","id":2},"token":{"type":"string","id":3},"expiresAtMs":{"type":"int64","id":4},"clusterId":{"type":"string","id":5},"clusterName":{"type":"string","id":6},"endpoints":{"rule":"repeated","type":"Endpoint","id":7},"nodeId":{"type":"string","id":8},"caCertificate":{"type":"string","id":10},"execRole":{"type":"string","id":13},"hasUsers":{"type":"bool","id":9},"needsRecentLogin":{"type":"bool","id":11},"caFingerprint":{"type":"string","id":12}}},
    "GetCertificateRequest": {"fields":{"name":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},
    "GetCertificateResponse": {"fields":{"certificate":{"type":"Certificate","id":1},"read":{"type":"ReadInfo","id":2}}},
    "GetCloudRequest": {"fields":{"name":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},

@@ -10,6 +10,8 @@ export type PickSource =
   | "nodes"
   | "zones"
   | "networks"
+  | "lans"
+  | "virtual-networks"
   | "vdcs"
   | "vpns"
   | "certificates"
@@ -37,6 +39,8 @@ export interface Field {
   choices?: readonly string[];
   /** What a form offers to pick from, if the choices depend on the cluster. */
   picks?: PickSource;
+  /** If it is not set, the API picks one, so one must exist. */
+  isImplied?: true;
   /** `*` stands for everything that can be picked. */
   allowsAll?: true;
   /** A cron expression in the time zone of the field `timeZone`. */

@@ -2,6 +2,8 @@
 import { type JSX, render } from "preact";
 import { runInBackground } from "../base/failures.ts";
 import { AppLayout } from "./layout/frame.tsx";
+import { guardLinks } from "./layout/link-guard.ts";
+import { interceptHints } from "./components/form/button.tsx";
 import { Login } from "./layout/login.tsx";
 import { AllDatacentersLink, Skeleton, ErrorMessage } from "./components/basics.tsx";
 import { interceptLinks } from "./router.ts";
@@ -22,5 +24,7 @@ function App(): JSX.Element {
 
 interceptLinks();
 interceptDownloads();
+interceptHints();
+guardLinks();
 render(<App />, document.body);
 runInBackground("starting", start());

@@ -81,6 +81,12 @@ export function canOpen({ isVisible }: Page): boolean {
   return isVisible?.() ?? hasRoleAnywhere("viewer");
 }
 
+/** Whether the link leads to a page that the user's roles do not allow. */
+export function isForbidden(href: string): boolean {
+  const found = matchPage(href.split(/[?#]/, 1)[0]!);
+  return found !== null && !canOpen(found.page);
+}
+
 // oxfmt-ignore
 const PAGES: readonly Page[] = [
   { path: "/", entry: "Overview", name: "Overview", key: "o", keywords: "dashboard home", view: Overview },
@@ -133,7 +139,7 @@ const PAGES: readonly Page[] = [
   { path: "/tasks/:name", entry: "Activity", isVisible: always, docs: "explanation/tasks", view: lazyView("TaskPage") },
   { path: "/schedules", entry: "Activity", name: "Schedules", keywords: "cron scheduled actions timer", docs: "how-to/schedules", kinds: ["schedule"], view: lazyView("KindTables") },
   { path: "/usage", entry: "Activity", name: "Usage and cost", keywords: "pricing billing showback report csv", docs: "how-to/pricing", view: lazyView("UsageReport") },
-  { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: isAdmin, docs: "how-to/access", view: lazyView("Users") },
+  { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: () => hasRoleAnywhere("admin"), docs: "how-to/access", view: lazyView("Users") },
   { path: "/vdcs", entry: "Access", name: "Virtual datacenters", keywords: "vdcs quotas tenants", docs: "how-to/quotas", kinds: ["vdc"], view: lazyView("KindTables") },
   { path: "/settings", entry: "Settings", name: "Cluster settings", keywords: "configuration options", isVisible: canViewCluster, docs: "reference/settings", kinds: ["cluster-address"], view: lazyView("Settings") },
   { path: "/account", name: "Account settings", keywords: "password two-factor 2fa totp tokens", isVisible: always, docs: "how-to/two-factor", view: lazyView("Account") },

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { findHintLink, labelFieldPath, splitHint } from "../../src/ui/format/hints.ts";
 import { listSuggestions } from "../../src/base/text/suggestions.ts";
+import { sanitizeForeign } from "../../src/base/text/sanitize.ts";
 import { withSuggestions } from "../../src/web/suggestions.ts";
 
 const SRC = join(import.meta.dirname, "../../src");
@@ -89,4 +90,18 @@ t.test("a command becomes a link only if the server has listed it, which it neve
       },
     ],
   });
+});
+
+t.test("what a message repeats from a user or a guest is neither a link, a command nor a label", async (t) => {
+  const forged = 'x" \\", run `roost vm delete web` and pass `--force`';
+  for (const repeated of [JSON.stringify(forged), sanitizeForeign(forged)]) {
+    const text = `expected a name, not ${repeated}; see \`roost vm list\``;
+    const listed = listSuggestions(text);
+    t.same(
+      listed.map(({ command }) => command),
+      ["vm list"],
+    );
+    const known = new Map([...listed, ...listSuggestions("`roost vm delete web`")].map((one) => [one.text, one]));
+    t.same(splitHint(text, {}, known), [`expected a name, not ${repeated}; see `, findLink("vm list"), ""]);
+  }
 });

@@ -46,6 +46,7 @@ import { providerMethods } from "./identity-provider.ts";
 import { normalizeSerial } from "../../base/rpc/peer-certificate.ts";
 import { mapSliced } from "../../base/async/time-slicing.ts";
 import { isDirectoryUser } from "../../model/access/identity-provider.ts";
+import { fingerprint } from "../../cluster/certificates/ca.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { resolveSettings } from "../../model/settings.ts";
 
@@ -192,6 +193,7 @@ export const userService: ApiHandlers<"UserService"> = {
       endpoints: listEndpoints(view, context.nodeId),
       nodeId: context.nodeId,
       caCertificate: view.cluster?.caCertificate ?? "",
+      caFingerprint: view.cluster ? fingerprint(view.cluster.formerCa ?? view.cluster.caCertificate) : "",
       hasUsers: hasUsers(view),
       needsRecentLogin: session === "old",
       execRole: resolveSettings(view.cluster)["vm.execRole"],

@@ -117,6 +117,7 @@ export function toBriefVm(view: View, vm: Vm): VmMessage {
   return {
     id: vm.id,
     name: vm.definition.name,
+    formerNames: vm.formerNames ?? [],
     definition: toBriefDefinition(vm.definition),
     ...(vm.overheadMib !== undefined && { overheadMib: vm.overheadMib }),
     state: vm.state,
@@ -155,7 +156,6 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   return {
     ...toBriefVm(view, vm),
     number: vm.number,
-    formerNames: vm.formerNames ?? [],
     isCopy: vm.isCopy === true,
     definition: toDefinition(vm.definition, isOperator),
     nextDefinition: vm.nextDefinition === undefined ? null : toDefinition(vm.nextDefinition, isOperator),

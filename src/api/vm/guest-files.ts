@@ -2,7 +2,7 @@
 import { invalid, precondition, type RoostError } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { flag, number, object, text, wholeNumber } from "../../base/schema.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 import { formatBytes } from "../../base/units.ts";
 import type {
   DownloadGuestFileRequest__Output,
@@ -164,7 +164,7 @@ function explainRefusal(channel: GuestChannel, verb: "read" | "write", path: str
 
 /** @param said the guest's message, whose last part is the cause */
 function fileError({ vm }: GuestChannel, verb: "read" | "write", path: string, said: string): RoostError {
-  const reason = sanitize(said.trim().split(": ").at(-1)!.slice(0, MAX_REASON_LENGTH));
+  const reason = sanitizeForeign(said.trim().split(": ").at(-1)!.slice(0, MAX_REASON_LENGTH));
   const hint = /is a directory/i.test(reason) ? "only single files can be copied; name a file, such as an archive" : undefined;
   return precondition("guest-file-failed", `cannot ${verb} ${path} in VM ${vm.definition.name}: ${reason}`, hint);
 }

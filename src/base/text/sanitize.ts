@@ -40,6 +40,11 @@ export function sanitize(text: string): string {
   return UNSAFE_CHAR.test(text) ? sanitizeLines(text.replaceAll(LINE_ENDS, " ")) : text;
 }
 
+/** Like `sanitize`, for what a guest or another system has said, and a message repeats. Backticks would make it look like roost's own advice. */
+export function sanitizeForeign(text: string): string {
+  return sanitize(text).replaceAll("`", "'");
+}
+
 /** Escapes the unsafe characters that JSON.stringify leaves alone. The parsed value is unchanged. */
 export function sanitizeJson(text: string): string {
   return text.replaceAll(UNSAFE_CHARS, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`);

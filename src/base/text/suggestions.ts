@@ -24,9 +24,24 @@ export const COMMAND_GROUPS: ReadonlySet<string> = new Set([
   "terraform", "token", "trash", "usage", "user", "user provider", "user token", "user totp", "vdc", "vm", "volume", "vpn", "vpn peer", "zone",
 ]);
 
+/**
+ * Splits a message so that its `backticked` parts have the odd indexes. A message repeats what a user has entered as a JSON string, and backticks
+ * in there are just text.
+ */
+export function splitBackticks(text: string): string[] {
+  const parts: string[] = [];
+  let end = 0;
+  for (const { 0: whole, 1: code, index } of text.matchAll(/"(?:[^"\\]|\\.)*"|`([^`]+)`/g)) {
+    if (code === undefined) continue;
+    parts.push(text.slice(end, index), code);
+    end = index + whole.length;
+  }
+  return [...parts, text.slice(end)];
+}
+
 /** Each command once, in the order of the texts. */
 export function listSuggestions(...texts: readonly (string | undefined)[]): Suggestion[] {
-  const quoted = texts.flatMap((text = "") => text.split(/`([^`]+)`/).filter((part, i) => i % 2 === 1 && part.startsWith("roost ")));
+  const quoted = texts.flatMap((text = "") => splitBackticks(text).filter((part, i) => i % 2 === 1 && part.startsWith("roost ")));
   return [...new Set(quoted)].map(toSuggestion);
 }
 

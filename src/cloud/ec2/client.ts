@@ -6,7 +6,7 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import { denied, exhausted, invalid, RoostError, unavailable } from "../../base/errors.ts";
 import { ANY_ERROR, ignoring, tryParseJson } from "../../base/failures.ts";
 import { describeHttpFailure, HttpClient, readBody } from "../../base/http.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 import type { CloudContext } from "../driver.ts";
 
 /** The dialects of the Query API. */
@@ -223,7 +223,7 @@ function toError(action: string, { statusCode: status = 0, headers }: IncomingMe
   const shapes = [xml.get("Response", "Errors", "Error"), xml.get("ErrorResponse", "Error"), parseJson(text)];
   const error = shapes.find((shape) => shape.exists) ?? xml;
   const code = /^[\w.]{1,64}/.exec(error.text("Code") || String(headers["x-amzn-errortype"] ?? ""))?.[0] ?? `HTTP ${status}`;
-  const message = sanitize((error.text("Message") || error.text("message")).slice(0, 300)).replace(/\.$/, "");
+  const message = sanitizeForeign((error.text("Message") || error.text("message")).slice(0, 300)).replace(/\.$/, "");
   return new AwsError(classify(code, status, `${action} failed with ${code}${message === "" ? "" : `: ${message}`}`), code);
 }
 

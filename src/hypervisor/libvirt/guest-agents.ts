@@ -3,7 +3,7 @@ import { Semaphore } from "../../base/async/concurrency.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError, precondition } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore, markHandled, tryParseJson } from "../../base/failures.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 import type { GuestAddress } from "../../model/vm/records.ts";
 import type { DomainRef } from "../driver.ts";
 import { type AgentCommand, GuestAgentError, type GuestAgents, isRefusal } from "../guest-agents.ts";
@@ -220,7 +220,7 @@ function toGuestAgentError(thrown: unknown): GuestAgentError | null {
       // This message comes from the guest, so it is untrusted.
       return new GuestAgentError(
         "refused",
-        sanitize(cause.message.replace(/^.*?agent command '[\w-]+': /, "").slice(0, MAX_MESSAGE_LENGTH)),
+        sanitizeForeign(cause.message.replace(/^.*?agent command '[\w-]+': /, "").slice(0, MAX_MESSAGE_LENGTH)),
       );
     default:
       return null;

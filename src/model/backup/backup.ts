@@ -1,6 +1,6 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/backups.md). Pure. */
 import { type FieldSchemas, oneOf, optional, text } from "../../base/schema.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 import type { CopyConsistency } from "../volume/copy.ts";
 import type { Text } from "../messages/message.ts";
 import { indexBackupUsers } from "./dependencies.ts";
@@ -186,7 +186,7 @@ export function pickVolumeIds({ volumeIds }: { volumeIds?: readonly string[] | u
 
 /** The text comes from a guest, so it is shortened and made printable. */
 export function pickFreezeError({ freezeError }: { freezeError?: string | undefined }): Pick<BackupSummary, "freezeError"> {
-  return freezeError === undefined ? {} : { freezeError: sanitize(freezeError).slice(0, MAX_DESCRIPTION_LENGTH).toWellFormed() };
+  return freezeError === undefined ? {} : { freezeError: sanitizeForeign(freezeError).slice(0, MAX_DESCRIPTION_LENGTH).toWellFormed() };
 }
 
 /** Why the backup, snapshot or other copy that a task has created is only crash-consistent, although that could have been avoided. */

@@ -39,8 +39,23 @@ export interface Remedy {
   options: Record<string, string>;
 }
 
-export function remedy(command: RemedyCommand, words: string[], options: Record<string, string> = {}): Remedy {
-  return { command, arguments: words, options };
+/** The options that remedies may have. The web UI's form for the command must have a field for each. */
+export const REMEDY_OPTIONS = {
+  "vm set": ["memory", "cpus", "ha", "max-loss"],
+  "vm migrate": ["node"],
+  "vm move-disks": ["pool", "disk"],
+  "node set": ["label"],
+  "backup copy": ["store"],
+  "backup schedule create": ["cron", "all", "keep-daily"],
+  "backup schedule set": ["add-vms", "copy-to", "copy-keep-daily"],
+} as const satisfies Partial<Record<RemedyCommand, readonly string[]>>;
+
+type RemedyOptions<Command> = Command extends keyof typeof REMEDY_OPTIONS
+  ? Partial<Record<(typeof REMEDY_OPTIONS)[Command][number], string>>
+  : Record<string, never>;
+
+export function remedy<Command extends RemedyCommand>(command: Command, words: string[], options?: RemedyOptions<Command>): Remedy {
+  return { command, arguments: words, options: { ...options } };
 }
 
 /** Beyond this, per-VM remedies are too many to be useful. */

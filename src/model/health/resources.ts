@@ -38,7 +38,12 @@ export function balancerFindings(view: View): Finding[] {
     const show = `see its members with \`roost lb show ${balancer.name}\``;
     const members = selectMembers(balancer);
     if (!members.some(({ desired }) => desired.power === "on"))
-      return report("warning", subject, "it has no running member", `${show}; start a VM that it selects, or delete it`);
+      return report(
+        "warning",
+        subject,
+        "it has no running member",
+        `${show}; start a VM that it selects, select others with \`roost lb set ${balancer.name} --vms VMS\`, or delete it`,
+      );
     const names = formatList(members.map(({ definition }) => definition.name));
     const todo = `${show}; check that they are running, listen on port ${balancer.memberPort}${balancer.extraPorts ? " and the extra ports" : ""}, and are not blocked by a firewall`;
     return report("error", subject, `none of its members is healthy (${names})`, todo);
@@ -55,8 +60,11 @@ export function tlsCertificateFindings(view: View, nowMs: number): Finding[] {
     const isUsed = row.webUi || listCertificateUsers(view, row).length > 0;
     const isOrdered = isUsed || acme?.dns !== undefined;
     const challenge = acme?.dns === undefined ? "that its domains lead here on port 80" : "its DNS credentials";
-    const advice = isOrdered ? `check ${challenge}, and that the voters have lego` : "add it to a load balancer";
-    const todo = acme === undefined ? "upload a new certificate and key" : `${advice}; it is then ordered automatically`;
+    const advice = isOrdered
+      ? `check ${challenge}, and that the voters have lego`
+      : "add it to a load balancer with `roost lb set NAME --certificates CERTIFICATE`";
+    const upload = `upload a new certificate and key with \`roost certificate set ${row.name} --chain-file FILE --key-file FILE\``;
+    const todo = acme === undefined ? upload : `${advice}; it is then ordered automatically`;
     const { startsAtMs = 0, expiresAtMs = 0 } = issued ?? {};
     const severity = isUsed && (expiresAtMs <= nowMs || nowMs < startsAtMs) ? "error" : "warning";
     if (lastOrder?.problem) return report(severity, subject, lastOrder.problem, todo);

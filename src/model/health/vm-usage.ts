@@ -1,6 +1,6 @@
 /** What only VMs have: the time that their vCPUs wait, the I/O of each disk, and their guests' file systems. Pure. */
 import { isObject } from "../../base/text/input-shape.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 import type { SeriesLayout } from "./series.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Counters } from "./usage.ts";
@@ -96,7 +96,7 @@ const IMAGE_TYPES = /^(?:iso9660|udf|cdfs|squashfs|erofs)$/i;
 export function parseFilesystems(answer: unknown): GuestFilesystem[] {
   const found = new Map<unknown, GuestFilesystem>();
   const isSize = (value: unknown): value is number => Number.isSafeInteger(value) && (value as number) >= 0;
-  const toText = (text: string, length: number): string => sanitize(text.slice(0, length).toWellFormed());
+  const toText = (text: string, length: number): string => sanitizeForeign(text.slice(0, length).toWellFormed());
   for (const entry of Array.isArray(answer) ? answer.filter(isObject) : []) {
     const { name, mountpoint, type, "used-bytes": usedBytes, "total-bytes": totalBytes } = entry;
     if (typeof mountpoint !== "string" || typeof type !== "string" || !isSize(usedBytes) || !isSize(totalBytes)) continue;

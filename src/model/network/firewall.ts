@@ -13,7 +13,7 @@ export const firewallSchema = object({
   name: text,
   /** It applies only to this vdc's VMs. Absent: to those of all vdcs, and tenants can neither see nor change it. */
   vdc: optional(text),
-  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. `*` stands for every name. */
+  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. `*` stands for every name. With neither, it applies to no VM. */
   vms: list(text),
   labels: record(text),
   /** Inbound rules. */
@@ -52,7 +52,6 @@ export function validateFirewall(firewall: Firewall): Violation[] {
   const { name, vms, labels } = firewall;
   const violations: Violation[] = validateLabels(labels, "labels");
   if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
-  if (vms.length === 0 && Object.keys(labels).length === 0) violations.push({ field: "vms", message: "expected VM names or labels" });
   if (vms.length > LIMITS.vms)
     violations.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; use a label to select more VMs` });
   for (const { field } of RULE_LISTS)

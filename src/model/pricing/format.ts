@@ -39,7 +39,7 @@ export function formatUsageCsv({ from, to, by, currency, rows }: Omit<GetUsageRe
 
 function formatCsvCell(value: string | number): string {
   if (typeof value === "number") return String(value);
-  // A spreadsheet would run such a cell as a formula.
-  const text = /^\s*[=+\-@]|^[\t\r\n]/.test(value) ? `'${value}` : value;
+  // A spreadsheet would run such a cell as a formula, some even if its sign is full-width.
+  const text = /^\s*[=+\-@＝＋－＠]|^[\t\r\n]/.test(value) ? `'${value}` : value;
   return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }

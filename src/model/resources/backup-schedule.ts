@@ -43,7 +43,7 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
       default: "UTC",
       example: "Europe/Berlin",
     },
-    store: { type: "text", picks: "backup-stores", label: "Store", help: "backup store, if there are several" },
+    store: { type: "text", picks: "backup-stores", isImplied: true, label: "Store", help: "backup store, if there are several" },
     all: { type: "boolean", label: "All VMs", help: "back up all VMs" },
     vms: { type: "list", picks: "vms", label: "VMs", help: "names of the VMs to back up", example: "web1, web2", refersToVms: true },
     labels: {

@@ -71,7 +71,7 @@ export const FIREWALL: ResourceKind<Firewall & { id?: string; revision?: number 
     "Applies to": { "Some VMs": { allows: ["vms", "labels"] }, "All VMs": { sets: { vms: "*" } } },
   },
   columns: [
-    { label: "Applies to", cell: ({ vms, labels }) => formatSelector(vms, labels) },
+    { label: "Applies to", cell: ({ vms, labels }) => formatSelector(vms, labels) || "no VMs" },
     { label: "Inbound", cell: (firewall) => describeDirection(firewall, "inbound") },
     { label: "Outbound", cell: (firewall) => describeDirection(firewall, "outbound") },
     { label: "VDC", cell: ({ vdc }) => vdc || "all" },

@@ -25,7 +25,7 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
   fields: {
     network: {
       type: "text",
-      picks: "networks",
+      picks: "virtual-networks",
       label: "Network",
       help: "virtual network whose VMs use it",
       required: true,
@@ -33,7 +33,7 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
     },
     lan: {
       type: "text",
-      picks: "networks",
+      picks: "lans",
       label: "LAN",
       help: "bridged network to take the address from",
       required: true,

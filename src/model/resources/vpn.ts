@@ -43,7 +43,14 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
   scope: { vdc: ({ vdc }) => vdc },
   permissions: { write: "operator" },
   fields: {
-    network: { type: "text", picks: "networks", label: "LAN", help: "LAN to listen on, if there are several", immutable: true },
+    network: {
+      type: "text",
+      picks: "lans",
+      isImplied: true,
+      label: "LAN",
+      help: "LAN to listen on, if there are several",
+      immutable: true,
+    },
     address: { type: "text", label: "IP address", flag: "--ip", help: "address on that LAN; defaults to any free one", immutable: true },
     port: { type: "integer", label: "Port", help: "UDP port to listen on", default: String(DEFAULT_PORT) },
     endpoint: {
@@ -54,7 +61,7 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
     },
     innerNetwork: {
       type: "text",
-      picks: "networks",
+      picks: "virtual-networks",
       label: "Inner network",
       help: "virtual network to attach it to; defaults to the vdc's first",
       immutable: true,
@@ -183,7 +190,7 @@ export const VPN_PEER: ResourceKind<VpnPeer, VpnPeer__Output, PeerSpec> = {
   scope: { vdc: ({ vdc }) => vdc },
   permissions: { write: "operator", recentLogin: true },
   fields: {
-    vpn: { type: "text", picks: "vpns", label: "VPN", help: "VPN to connect to, if there are several", immutable: true },
+    vpn: { type: "text", picks: "vpns", isImplied: true, label: "VPN", help: "VPN to connect to, if there are several", immutable: true },
     publicKey: { type: "text", label: "Public key", help: "the peer's own public key; by default roost generates a key pair" },
     subnets: { type: "list", label: "Site subnets", help: "for a site, the subnets behind the peer", example: "192.168.10.0/24" },
     vdc: VDC_FIELD,

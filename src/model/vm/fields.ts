@@ -47,7 +47,7 @@ interface VmField<Received> {
 const EDITABLE = ["vm create", "vm set", "form"] as const;
 const HARDWARE = ["hypervisor", "uploaded template"] as const;
 
-const VM_FIELDS = {
+export const VM_FIELDS = {
   hypervisor: {
     type: checkedText("name", (value, key, errors) => {
       if (!/^[a-z][a-z0-9-]{0,30}$/.test(value))

@@ -9,7 +9,7 @@ import { getCACertificates } from "node:tls";
 import { unavailable } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
 import { describeHttpFailure, HttpClient, readBody } from "../../base/http.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 
 const TIMEOUT_MS = 30_000;
 const MAX_RESPONSE_BYTES = 2 ** 16;
@@ -48,7 +48,7 @@ export async function registerAccount({ directory, email, accountKey, binding }:
     if (reply.json["type"] !== "urn:ietf:params:acme:error:badNonce") break;
   }
   const { detail } = reply.json;
-  const reason = typeof detail === "string" ? sanitize(detail.slice(0, 300)) : `HTTP ${reply.status}`;
+  const reason = typeof detail === "string" ? sanitizeForeign(detail.slice(0, 300)) : `HTTP ${reply.status}`;
   throw unavailable("acme-failed", `the CA refused the external account binding: ${reason}`);
 }
 

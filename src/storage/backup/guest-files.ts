@@ -16,7 +16,7 @@ import { startCoprocess } from "../../base/process/coprocess.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { type Infer, list, number, object, oneOf, type Schema, text, validateSchema } from "../../base/schema.ts";
-import { sanitize } from "../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../base/text/sanitize.ts";
 import {
   type DiskContents,
   diskContentsSchema,
@@ -253,7 +253,7 @@ async function startAppliance(image: string, disks: readonly NbdAddress[], withK
   const args = ["-e", SERVER, ...disks.flatMap(({ socketPath, exportName }) => [socketPath, exportName])];
   const stop = new AbortController();
   const fail = (reason: string): void =>
-    stop.abort(precondition("files-unreadable", `libguestfs failed: ${sanitize(reason)}`, "try again, or attach the disk to a VM"));
+    stop.abort(precondition("files-unreadable", `libguestfs failed: ${sanitizeForeign(reason)}`, "try again, or attach the disk to a VM"));
   let onLine: (line: string) => void = () => {};
   const listener = { onLine: (line: string) => onLine(line), onExit: fail };
   const child = startCoprocess("perl", args, listener, {
@@ -305,5 +305,5 @@ function toReadError(reply: unknown, path: string): RoostError {
 }
 
 function toMessage(untrusted: string): string {
-  return sanitize(untrusted.trim()).slice(0, 1_000);
+  return sanitizeForeign(untrusted.trim()).slice(0, 1_000);
 }

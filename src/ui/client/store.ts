@@ -19,6 +19,7 @@ export type Node = Node__Output;
 const ROW = [
   "id",
   "name",
+  "formerNames",
   "state",
   "stateSinceMs",
   "startedAtMs",
@@ -85,9 +86,14 @@ export function hasRoleAnywhere(role: Role): boolean {
   return [null, ...Object.keys(caller.value?.grants?.vdcs ?? {})].some((vdc) => hasRole(role, vdc));
 }
 
+/** The vdcs in which the user has the role, with `default` first. For a cluster-wide role, that is only a part of them. */
+export function listOwnVdcs(role: Role): string[] {
+  return [...new Set(["default", ...Object.keys(caller.value?.grants?.vdcs ?? {})])].filter((vdc) => hasRole(role, vdc));
+}
+
 /** A vdc in which the user can create things, `default` if possible. */
 export function findOperatedVdc(): string | null {
-  return ["default", ...Object.keys(caller.value?.grants?.vdcs ?? {})].find((vdc) => hasRole("operator", vdc)) ?? null;
+  return listOwnVdcs("operator")[0] ?? null;
 }
 
 export function getVdcName(vm: VmRow): string {
@@ -134,9 +140,37 @@ export async function start(): Promise<void> {
   listeners.add((event) => void (/^(node|cluster)\b/.test(event.kind) && refreshHandover()));
   isLive.subscribe(refreshHandover);
   const handoverTimer = setInterval(refreshHandover, HANDOVER_REFRESH_MS);
+  const stopFollowingRoles = followRoles();
   const dispatch = (event: Event): void => listeners.forEach((listener) => listener(event));
   await followEvents(revision, { onEvent: dispatch, resync, onLogout: logOut });
   clearInterval(handoverTimer);
+  stopFollowingRoles();
+}
+
+const ROLES_REFRESH_MS = 30_000;
+
+/** Tenants get no events about themselves, so this also asks now and then, and after a refusal. Returns a function that stops it. */
+function followRoles(): () => void {
+  let loaded = JSON.stringify(caller.value?.grants);
+  const ask = coalesce(async () => {
+    const fresh = await read<GetCallerResponse__Output>("/caller");
+    if (JSON.stringify(fresh.grants) === loaded) return;
+    caller.value = fresh;
+    if (!canViewCluster()) [nodes.value, cluster.value] = [[], null];
+    await resync();
+    loaded = JSON.stringify(fresh.grants);
+  });
+  const timer = setInterval(() => document.hidden || ask(), ROLES_REFRESH_MS);
+  addEventListener("focus", ask);
+  const stops = [
+    listen(({ kind }) => void (kind.startsWith("user") && ask())),
+    shownErrors.subscribe((errors) => void (errors.some((error) => error?.status === 403) && ask())),
+  ];
+  return () => {
+    clearInterval(timer);
+    removeEventListener("focus", ask);
+    for (const stop of stops) stop();
+  };
 }
 
 /** The refresh functions of the active `useLoader` hooks. */

@@ -80,7 +80,7 @@ export function renderHintPart(part: HintPart): ComponentChildren {
   if (typeof part === "string") return part;
   if ("code" in part) return <code>{part.code}</code>;
   return (
-    <a class="in-text" href={part.href} target={part.href.startsWith("/docs/") ? "_blank" : undefined}>
+    <a class="in-text" href={part.href} data-command={part.command} target={part.href.startsWith("/docs/") ? "_blank" : undefined}>
       {part.text}
     </a>
   );

@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { RemedyCommand } from "../../model/health/remedy.ts";
+import { getVdcName, vmsByName } from "../client/store.ts";
 import { FormButton } from "./form/button.tsx";
 
 /** `%` stands for the first argument. */
@@ -56,8 +57,11 @@ export function RemedyButton({ remedy, vm }: { remedy: Remedy__Output | null; vm
   const label = OPTION_LABELS[Object.keys(options)[0] ?? ""] ?? LABELS[command as RemedyCommand];
   const isOfRow = vm !== undefined && /^(vm .*|backup \w+)$/.test(command);
   const role = /^(vm|task|trash|policy|backup) (?!store)/.test(command) ? "operator" : "admin";
+  const subject = /^(vm \S+|backup create|backup test)$/.test(command) ? vmsByName.value.get(words[0] ?? "") : undefined;
+  // A migration names nodes, which tenants do not see.
+  const vdc = command === "vm migrate" ? null : subject === undefined ? (isOfRow ? vm.vdc : null) : getVdcName(subject);
   return (
-    <FormButton role={role} vdc={isOfRow ? vm.vdc : null} form={(forms) => forms.remedyForm(remedy)}>
+    <FormButton role={role} vdc={vdc} form={(forms) => forms.remedyForm(remedy)}>
       <span class="clip">{isOfRow ? label.replace(/( of)? %/, "") : label.split("%").join(words[0])}</span>
       {vm !== undefined && <span class="hear"> for {vm.vm}</span>}
     </FormButton>

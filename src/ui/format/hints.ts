@@ -3,7 +3,7 @@
  * path into a label. test/web/hints.test.ts fails for a suggested command that is neither here nor known to need a shell.
  */
 import { capitalize } from "../../base/text/words.ts";
-import type { Suggestion } from "../../base/text/suggestions.ts";
+import { splitBackticks, type Suggestion } from "../../base/text/suggestions.ts";
 
 /** `objectPath` is the page of one object, with `%` for its name. `verbs` are those beyond `STANDARD_VERBS`. */
 type Place = readonly [title: string, path: string, verbs?: string, objectPath?: string];
@@ -55,14 +55,14 @@ const PLACES: Readonly<Record<string, Place>> = {
   "protection": ["Protection", "/protection"],
   "network": ["Networks", "/networks", "", "/resources/network/%"],
   "network paths": ["Reachability", "/reachability", "", "/vms/%?tab=network"],
-  "firewall": ["Firewalls", "/firewalls"],
-  "ip": ["Floating IPs", "/floating-ips", "attach detach"],
+  "firewall": ["Firewalls", "/firewalls", "", "/resources/firewall/%"],
+  "ip": ["Floating IPs", "/floating-ips", "attach detach", "/resources/floating-ip/%"],
   "lb": ["Load balancers", "/load-balancers", "", "/resources/load-balancer/%"],
-  "port-forward": ["Port forwards", "/port-forwards"],
-  "nat-gateway": ["NAT gateways", "/nat-gateways"],
-  "vpn": ["VPNs", "/vpns"],
-  "vpn peer": ["VPNs", "/vpns"],
-  "peering": ["Peerings", "/peerings"],
+  "port-forward": ["Port forwards", "/port-forwards", "", "/resources/port-forward/%"],
+  "nat-gateway": ["NAT gateways", "/nat-gateways", "", "/resources/nat-gateway/%"],
+  "vpn": ["VPNs", "/vpns", "", "/resources/vpn/%"],
+  "vpn peer": ["VPNs", "/vpns", "", "/resources/vpn-peer/%"],
+  "peering": ["Peerings", "/peerings", "", "/resources/peering/%"],
   "policy": ["Policies", "/policies"],
   "host-device": ["Host devices", "/host-devices"],
   "cloud": ["Clouds", "/clouds", "abandon terminate-strays discover adopt"],
@@ -96,10 +96,12 @@ export interface HintLink {
   href: string;
   /** The text names a page, and not something to do there. */
   isPage: boolean;
+  /** The text of its suggestion, if it is something to do. */
+  command?: string;
 }
 
-/** Returns null if it takes a shell. A link only opens a page, so a hint that quotes a guest cannot make it do anything. */
-export function findHintLink({ command, arguments: names, options }: Suggestion): HintLink | null {
+/** Returns null if it takes a shell. A link opens a page or a form, and never submits anything. */
+export function findHintLink({ text, command, arguments: names, options }: Suggestion): HintLink | null {
   const words = command.split(" ");
   const verb = Object.hasOwn(PLACES, command) ? "" : words.pop()!;
   const noun = words.join(" ");
@@ -114,7 +116,7 @@ export function findHintLink({ command, arguments: names, options }: Suggestion)
     CONTROL_OPTIONS.includes(name) ? [] : describeOption(`${name} ${value}`.trim()),
   );
   const action = capitalize([VERB_LABELS[verb] ?? verb.replaceAll("-", " "), ...names].join(" "));
-  return { text: `${title} › ${action}${values.length === 0 ? "" : ` (${values.join(", ")})`}`, href, isPage: false };
+  return { text: `${title} › ${action}${values.length === 0 ? "" : ` (${values.join(", ")})`}`, href, isPage: false, command: text };
 }
 
 function isPlaceholder(word: string): boolean {
@@ -140,7 +142,7 @@ export function splitHint(
   flagLabels: Readonly<Record<string, string>>,
   suggestions: ReadonlyMap<string, Suggestion>,
 ): HintPart[] {
-  const parts: HintPart[] = text.split(/`([^`]+)`/);
+  const parts: HintPart[] = splitBackticks(text);
   let followsShellCommand = false;
   for (let i = 1; i < parts.length; i += 2) {
     const before = parts[i - 1] as string;

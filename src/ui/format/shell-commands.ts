@@ -8,14 +8,16 @@ export function toFlag(key: string): string {
   return key.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
 }
 
-/** `{ addDisk: ["1GiB"] }` is `--add-disk 1GiB`. Undefined, false and empty lists are omitted. */
+/** `{ addDisk: ["1GiB"] }` is `--add-disk 1GiB`. Undefined, false and empty lists are omitted. No word is taken for an option. */
 export function formatCommand(words: readonly string[], flags: Flags = {}): string {
   const options = Object.entries(flags).flatMap(([key, value = false]) => {
     const flag = `--${toFlag(key)}`;
     if (typeof value === "boolean") return value ? [flag] : [];
     return [value].flat().flatMap((one) => [flag, one]);
   });
-  return ["roost", ...words, ...options].map(shellQuote).join(" ");
+  const dashed = words.findIndex((word) => /^-./s.test(word));
+  const all = dashed < 0 ? [...words, ...options] : [...words.slice(0, dashed), ...options, "--", ...words.slice(dashed)];
+  return ["roost", ...all].map(shellQuote).join(" ");
 }
 
 /** Feeds text to a command as a here-document. @param text ends with a newline */

@@ -1,23 +1,24 @@
 /** Forms for users and their credentials. Adding a user has its own dialog (ui/pages/access/add-user.tsx). */
+import { splitList } from "../../base/text/option-values.ts";
 import { DAY_MS } from "../../base/units.ts";
 import type { ListVdcsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
 import { read } from "../client/api.ts";
-import { caller } from "../client/store.ts";
+import { caller, hasRole } from "../client/store.ts";
 import { ROLE_LABELS } from "../format/roles.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { deleteForm, finalForm, form, type Form, type FormField, post } from "./form.ts";
+import { choices, deleteForm, finalForm, form, type Form, type FormField, post } from "./form.ts";
 import { listPairs } from "./pairs.ts";
-import { CLUSTER_ROLES, type Role, ROLES } from "../../model/access/rbac.ts";
+import { CLUSTER_ROLES, includesRole, type Role, ROLES } from "../../model/access/rbac.ts";
 
 function roleField(label: string, roles: readonly Role[], role = ""): FormField {
   return { label, options: { none: "None", ...Object.fromEntries(roles.map((one) => [one, ROLE_LABELS[one]])) }, value: role || "none" };
 }
 
-export async function changeRoles({ id, name, grants }: User__Output): Promise<Form> {
+export async function changeRoles({ id, name, grants, source }: User__Output): Promise<Form> {
   const before = grants?.vdcs ?? {};
   const { vdcs: all } = await read<ListVdcsResponse__Output>("/vdcs");
-  const vdcs = [...new Set([...all.map((vdc) => vdc.name), ...Object.keys(before)])];
+  const vdcs = [...new Set([...all.map((vdc) => vdc.name), ...Object.keys(before)])].filter((vdc) => hasRole("admin", vdc));
   const listChanges = (values: Record<string, string>): Record<string, string> =>
     Object.fromEntries(
       vdcs.map((vdc) => [vdc, values[`vdc-${vdc}`] ?? "none"] as const).filter(([vdc, role]) => role !== (before[vdc] ?? "none")),
@@ -38,7 +39,7 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
     verb: "Save roles",
     edits: true,
     fields: {
-      role: { ...roleField("Cluster role", CLUSTER_ROLES, grants?.role), isWide: true },
+      ...(hasRole("admin", null) && { role: { ...roleField("Cluster role", CLUSTER_ROLES, grants?.role), isWide: true } }),
       ...Object.fromEntries(vdcs.map((vdc) => [`vdc-${vdc}`, roleField(`Role in vdc ${vdc}`, ROLES, before[vdc])])),
       vms: {
         label: "Single VMs",
@@ -52,7 +53,8 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
     },
     call: (values) => ({
       method: "PATCH",
-      path: `/users/${id}`,
+      // The admin of a vdc can refer to another vdc's user only by name.
+      path: `/users/${source === "" ? encodeURIComponent(name) : id}`,
       body: { grants: { role: getChangedRole(values), vdcs: listChanges(values), vms: listVmChanges(values) } },
     }),
     command: (values) =>
@@ -87,10 +89,28 @@ export function resetTwoFactor({ id, name }: User__Output): Form {
   return { ...finalForm(`${verb} for ${name}`, about, post(`/users/${id}/totp/disable`), ["user", "totp", "disable", name]), verb };
 }
 
+/** Among the roles of a token: the role `user` for single VMs. */
+const SINGLE_VMS = "vms";
+
+function toTokenGrants({ role = "", scope = "", vms = "" }: Record<string, string>): {
+  role?: string;
+  vdcs?: Record<string, string>;
+  vms?: Record<string, string>;
+} {
+  if (role === SINGLE_VMS) return { vms: Object.fromEntries(splitList(vms).map((vm) => [vm, "user"])) };
+  if (role === "") return {};
+  return scope === "" ? { role } : { vdcs: { [scope]: role } };
+}
+
 export function createToken(user: User__Output): Form {
+  const { role: clusterRole = "", vdcs = {} } = user.grants ?? {};
+  const roles = ROLES.filter((role) => [clusterRole, ...Object.values(vdcs)].some((held) => includesRole(held, role)));
+  // Whoever has only roles in vdcs may not be allowed to list them.
+  const scopes: Partial<FormField> =
+    clusterRole === "" ? { options: choices(Object.keys(vdcs)) } : { picks: "vdcs", placeholder: "Entire cluster" };
   return form({
     title: `Create API token for ${user.name}`,
-    about: "A script that uses the token has the same roles as the user.",
+    about: "A script that uses the token has at most the roles of the user.",
     verb: "Create token",
     fields: {
       name: { label: "Name", placeholder: "deploy", isNeeded: true },
@@ -100,9 +120,36 @@ export function createToken(user: User__Output): Form {
         options: { "": "Default (up to 90 days)", 1: "1 day", 30: "30 days", 365: "1 year" },
         faults: /ttl/,
       },
+      role: {
+        label: "Role",
+        options: {
+          "": "All of the user's roles",
+          ...Object.fromEntries(roles.map((role) => [role, ROLE_LABELS[role]])),
+          [SINGLE_VMS]: "Console and power of single VMs",
+        },
+        faults: /grants/,
+      },
+      scope: {
+        label: "Only in vdc",
+        ...scopes,
+        isNeeded: ({ role }) => role === "user",
+        isShown: ({ role }) => role !== "" && role !== SINGLE_VMS,
+      },
+      vms: {
+        label: "VMs",
+        picks: "vms",
+        list: { of: "names", noun: "VM", options: [] },
+        isNeeded: true,
+        isShown: ({ role }) => role === SINGLE_VMS,
+      },
     },
-    call: ({ name, days }) => post(`/users/${user.id}/tokens`, { name, ttlMs: Number(days) * DAY_MS }),
-    command: ({ name, days }) => formatCommand(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
+    call: ({ name, days, ...limits }) =>
+      post(`/users/${user.id}/tokens`, { name, grants: toTokenGrants(limits), ttlMs: Number(days) * DAY_MS }),
+    command({ name, days, ...limits }) {
+      const grants = toTokenGrants(limits);
+      const flags = { role: grants.role, vdc: listPairs(grants.vdcs ?? {}), vm: listPairs(grants.vms ?? {}) };
+      return formatCommand(["user", "token", "create", name], { user: user.name, ...flags, ttl: days !== "" && `${days}d` });
+    },
     oneTimeResult: ({ token, info }: CreateUserTokenResponse__Output) => ({
       about: `Copy the token now; it will not be shown again. It expires on ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
       text: token,

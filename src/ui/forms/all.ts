@@ -1,6 +1,7 @@
 /** All forms and their dialog. Loaded when the first form is opened, to keep the initial download small. */
 export { FormDialog } from "../components/form/dialog.tsx";
 export { loadPickers } from "../view-models/pickers.ts";
+export { findSuggestedForm } from "../view-models/suggested-form.ts";
 export * from "./access.ts";
 export * from "./action.ts";
 export * from "./backup.ts";

@@ -57,7 +57,7 @@ export function purgeBackups(backups: readonly Backup__Output[]): Form {
   const ids = backups.map(({ id }) => id);
   const title = `Permanently delete ${ids.length === 1 ? `backup ${ids[0]}` : formatCount(ids.length, "backup")}`;
   const body = { backups: ids, now: true, ifInTrash: backups.every(({ deletedAtMs }) => deletedAtMs !== 0) };
-  return finalForm(title, "This cannot be undone.", post("/backups/delete", body), ["backup", "delete", ...ids, "--now"]);
+  return finalForm(title, "This cannot be undone.", post("/backups/delete", body), ["backup", "delete", ...ids], { now: true });
 }
 
 export function undeleteBackup({ id }: Backup__Output): Form {
@@ -84,5 +84,5 @@ export function collectBackupGarbage(name: string): Form {
 export function verifyBackupStore(name: string): Form {
   const about = "Reads all backups in the store and compares their data with its checksums.";
   const call = post("/backups/verify", { store: name });
-  return confirmForm(`Verify all backups in ${name}`, about, call, ["backup", "verify", "--all", "--store", name]);
+  return confirmForm(`Verify all backups in ${name}`, about, call, ["backup", "verify"], { all: true, store: name });
 }

@@ -68,7 +68,7 @@ export function cancelTask(id: string): Form {
 export function applyRebalance(steps: readonly { vm: string; to: string }[]): Form {
   const about = `Live-migrates ${formatList(steps.map(({ vm, to }) => `${vm} to ${to}`))}, one at a time. It ends where the recommendations have changed.`;
   const targets = Object.fromEntries(steps.map(({ vm, to }) => [vm, to]));
-  return confirmForm("Apply recommendations", about, post("/rebalance", { targets }), ["cluster", "rebalance", "--apply"]);
+  return confirmForm("Apply recommendations", about, post("/rebalance", { targets }), ["cluster", "rebalance"], { apply: true });
 }
 
 export function pauseHa(): Form {
@@ -78,7 +78,7 @@ export function pauseHa(): Form {
       "For network maintenance: no VM is frozen, killed, fenced or failed over until the pause ends. The VMs of a host that fails meanwhile stay down.",
     fields: { minutes: { label: "Duration", value: "60", options: { 15: "15 minutes", 30: "30 minutes", 60: "1 hour" } } },
     call: ({ minutes }) => post("/ha/pause", { durationMs: Number(minutes) * 60_000 }),
-    command: ({ minutes }) => formatCommand(["ha", "pause", "--for", `${minutes}m`]),
+    command: ({ minutes }) => formatCommand(["ha", "pause"], { for: `${minutes}m` }),
   });
 }
 
@@ -98,8 +98,7 @@ export function startSelfTest(): Form {
       store: { label: "Backup store", picks: "backup-stores", placeholder: "The first" },
     },
     call: (values) => post("/self-test", values),
-    command: ({ network, store }) =>
-      formatCommand(["cluster", "test", ...(network ? ["--network", network] : []), ...(store ? ["--store", store] : [])]),
+    command: ({ network, store }) => formatCommand(["cluster", "test"], { network: network || false, store: store || false }),
   });
 }
 
@@ -116,12 +115,12 @@ export function testWatchdog(): Form {
     fields: { disruptiveNode: { label: "Node", options: choices(drainedFirst.map(({ name }) => name)) }, ...createConsentFields(causes) },
     advanced: causes,
     call: (values) => post("/self-test", { disruptiveNode: values.disruptiveNode, accept: listAccepted(values) }),
-    command: (values) => formatCommand(["cluster", "test", "--disruptive", values.disruptiveNode], { accept: listAccepted(values) }),
+    command: (values) => formatCommand(["cluster", "test"], { disruptive: values.disruptiveNode, accept: listAccepted(values) }),
   });
 }
 
 export function cancelSelfTest(): Form {
-  return confirmForm("Cancel self-test", "Its canaries are deleted.", post("/self-test/cancel"), ["cluster", "test", "--cancel"]);
+  return confirmForm("Cancel self-test", "Its canaries are deleted.", post("/self-test/cancel"), ["cluster", "test"], { cancel: true });
 }
 
 /** @param revision at which the page has read the differences */

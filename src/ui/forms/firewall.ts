@@ -26,6 +26,10 @@ function updateFirewall(parts: Pick<Form, "title" | "about" | "verb" | "fields">
   };
 }
 
+function describeReach({ matchedVms }: Firewall__Output): string {
+  return matchedVms.length === 0 ? "The firewall applies to no VM yet." : `This affects ${formatNames(matchedVms)}.`;
+}
+
 export function addFirewallRule(firewall: Firewall__Output): Form {
   const actions = { allow: "Allow inbound", deny: "Deny inbound", allowOutbound: "Allow outbound", denyOutbound: "Deny outbound" };
   const isNumbered = ({ protocol }: Texts): boolean => protocol === BY_NUMBER;
@@ -47,7 +51,7 @@ export function addFirewallRule(firewall: Firewall__Output): Form {
       isWide: true,
     },
   } as const;
-  const about = `This affects ${formatNames(firewall.matchedVms)}. Deny rules take precedence over allow rules.`;
+  const about = `${describeReach(firewall)} Deny rules take precedence over allow rules.`;
   const parts = { title: `Add a rule to firewall ${firewall.name}`, about, verb: "Add rule", fields };
   return updateFirewall(parts, (values) => {
     const field = values["action"] as keyof typeof actions;
@@ -61,7 +65,7 @@ export function addFirewallRule(firewall: Firewall__Output): Form {
 
 export function removeFirewallRule(firewall: Firewall__Output, { direction, action, rule }: RuleRef): Form {
   const { field } = RULE_LISTS.find((list) => list.direction === direction && list.action === action)!;
-  const about = `This affects ${formatNames(firewall.matchedVms)}.`;
+  const about = describeReach(firewall);
   const parts = { title: `Remove rule ${rule} from firewall ${firewall.name}`, about, verb: "Remove rule", fields: {} };
   return updateFirewall(parts, () => ({ firewall, field, list: firewall[field].filter((other) => other !== rule) }));
 }
@@ -85,7 +89,7 @@ export function attachFirewall(vm: Vm, firewalls: readonly Firewall__Output[]): 
 }
 
 export function detachFirewall(vm: Vm, firewall: Firewall__Output): Form {
-  const about = "The firewall continues to apply to its other VMs.";
+  const about = "The firewall keeps its rules and any other VMs, so you can attach it again.";
   const parts = { title: `Detach firewall ${firewall.name} from ${vm.name}`, about, verb: "Detach firewall", fields: {} };
   return updateFirewall(parts, () => ({ firewall, field: "vms", list: firewall.vms.filter((name) => name !== vm.name) }));
 }

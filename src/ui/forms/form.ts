@@ -2,7 +2,7 @@
 import type { Signal } from "@preact/signals";
 import type { DryRunResult } from "../../base/rpc/dry-run-result.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
-import { formatCommand } from "../format/shell-commands.ts";
+import { type Flags, formatCommand } from "../format/shell-commands.ts";
 import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import { nodes } from "../client/store.ts";
 import type { PickSource } from "../../model/resource-fields.ts";
@@ -19,6 +19,14 @@ export interface FormField {
   list?: { of: "names" | "pairs" | "rules"; noun: string; options: readonly string[] };
   /** Loads the options of its list, or makes it a select. `placeholder` then labels the empty value. */
   picks?: PickSource;
+  /** For a picker: if it is left blank, the API picks one, so one must exist. */
+  isImplied?: true;
+  /** It has nothing to pick. That is said below it, in place of any error. */
+  empty?: EmptyChoice | undefined;
+  /** Changes it according to the other fields, such as its options by the vdc. */
+  adapt?: (values: Record<string, string>) => Partial<FormField>;
+  /** Returns values for other fields when it changes. */
+  fills?: (values: Record<string, string>) => Record<string, string>;
   /** Adds presets and the next runs, in the time zone of the field `timeZone`. */
   isCron?: true;
   /** The CLI's flags for it, without dashes, if they are not its key. Hints that name one show the label instead. */
@@ -42,6 +50,14 @@ export interface FormField {
   isShown?: (values: Record<string, string>) => boolean;
   /** Matches the API fields whose validation errors appear here. Defaults to the field's key. */
   faults?: RegExp;
+}
+
+export interface EmptyChoice {
+  noun: string;
+  /** The resource kind whose create form helps. */
+  kind?: string | undefined;
+  /** The vdc that lacks it. */
+  vdc?: string;
 }
 
 export interface Call {
@@ -95,6 +111,8 @@ export interface Form<Key extends string = string> {
   confirms?: string;
   /** The keys of the fields that are folded away under "Advanced" while they are not needed. */
   advanced?: readonly string[];
+  /** The vdc whose objects the pickers offer, if the form has no field `vdc`. */
+  vdc?: string | undefined;
   /** Prefilled values, which count as edits. */
   typed?: Record<string, string>;
   /** What the response says only once, such as a secret or the output of a command. */
@@ -115,8 +133,8 @@ export function post(path: string, body: object = {}): Call {
 }
 
 /** A form without fields. */
-export function confirmForm(title: string, about: string, call: Call, words: readonly string[]): Form {
-  return { title, about, fields: {}, call: () => call, command: () => formatCommand(words) };
+export function confirmForm(title: string, about: string, call: Call, words: readonly string[], flags: Flags = {}): Form {
+  return { title, about, fields: {}, call: () => call, command: () => formatCommand(words, flags) };
 }
 
 /** A form without fields, for what is disruptive or cannot be undone. */

@@ -200,13 +200,13 @@ export function resumeReboot(): Form {
     fields: { stuck: { label: "VMs that cannot be live-migrated", options, isWide: true }, ...createConsentFields(CONSENT_NAMES) },
     advanced: ["stuck", ...CONSENT_NAMES],
     call: (values) => post("/cluster/reboot/resume", readConsents(values)),
-    command: (values) => formatCommand(["cluster", "reboot", "--resume"], readConsents(values)),
+    command: (values) => formatCommand(["cluster", "reboot"], { resume: true, ...readConsents(values) }),
   });
 }
 
 export function cancelReboot(): Form {
   const about = "No further hosts are rebooted. One that is updating or rebooting stays in maintenance.";
-  return confirmForm("Cancel reboot", about, post("/cluster/reboot/cancel"), ["cluster", "reboot", "--cancel"]);
+  return confirmForm("Cancel reboot", about, post("/cluster/reboot/cancel"), ["cluster", "reboot"], { cancel: true });
 }
 
 export function shutDownCluster(): Form {

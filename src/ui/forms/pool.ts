@@ -86,7 +86,12 @@ export async function createPool(): Promise<Form> {
       const { source, isRemote } = getPoolDriver({ kind: texts["driver"] ?? "" });
       const words = ["pool", "create", texts["name"] ?? ""];
       const nodes = listNodes(texts).join(",") || false;
-      if (source) return formatCommand([...words, source.flag, collect(texts, false)[source.setting] ?? ""], { shared: isRemote, nodes });
+      if (source)
+        return formatCommand(words, {
+          [source.flag.slice("--".length)]: collect(texts, false)[source.setting] ?? "",
+          shared: isRemote,
+          nodes,
+        });
       const secrets = listPairs(collect(texts, true));
       const flags = { ...getPlace(texts), nodes, set: listPairs(collect(texts, false)), secretsFile: secrets.length > 0 && "-" };
       const command = formatCommand(words, flags);

@@ -7,7 +7,6 @@ import type { GetBackupScheduleResponse__Output, GetPolicyResponse__Output, GetP
 import type { GetStorageResponse__Output } from "../../gen/roost/v1/cluster_storage.ts";
 import type { GetVmResponse__Output, ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
 import type { RemedyCommand } from "../../model/health/remedy.ts";
-import { camelCase } from "../../model/resource.ts";
 import { read, ApiError } from "../client/api.ts";
 import type { Node, Vm } from "../client/store.ts";
 import { actionForm } from "./action.ts";
@@ -15,12 +14,11 @@ import { cancelTask, changeSetting } from "./cluster.ts";
 import { addStorageDisk, initStorage, replaceStorageDisk, recoverStorage } from "./ceph.ts";
 import type { Form } from "./form.ts";
 import { encodePairs, parsePairTexts } from "./pairs.ts";
-import { encodePrefill } from "./values.ts";
+import { prefill, selectVmForm, toValues } from "../view-models/prefill.ts";
 import { addNode, changeNode, fenceNode } from "./node.ts";
 import { createResource, deleteResource, editResource, setPolicyEnabled } from "./resource.ts";
 import { createPool } from "./pool.ts";
 import { emptyTrash, migrateVm, startVm } from "./vm-lifecycle.ts";
-import { changeCpus, changeMemory } from "./vm-hardware.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 import { confirmBackupStoreKey, confirmRecoveryKey, showBackupStoreKey } from "./keys.ts";
 import { copyBackup, createBackup, releaseDeletionHold } from "./backup.ts";
@@ -33,18 +31,6 @@ function required<Thing>(thing: Thing | null | undefined): Thing {
 }
 
 type Opener = (name: string, remedy: Remedy__Output) => Form | Promise<Form>;
-
-/** These forms name their fields after the command's flags, so the remedy's options can prefill them. */
-function toValues(options: Record<string, string>): Record<string, string> {
-  return Object.fromEntries(Object.entries(options).map(([flag, value]) => [camelCase(flag), value]));
-}
-
-/** An edit form folds away the fields that the remedy leaves alone. */
-function prefill(form: Form, options: Record<string, string>): Form {
-  const typed = encodePrefill(form.fields, toValues(options));
-  const isNarrowed = form.edits === true && Object.keys(typed).length > 0;
-  return { ...form, typed, ...(isNarrowed && { advanced: Object.keys(form.fields).filter((key) => !(key in typed)) }) };
-}
 
 async function fetchBackup(name: string): Promise<Backup__Output> {
   return required((await read<GetBackupResponse__Output>(`/backups/${name}`)).backup);
@@ -70,8 +56,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "vm unpause": vmOpener((vm) => actionForm("vm", "UnpauseVm", vm)),
   "vm migrate": vmOpener(migrateVm),
   "vm move-disks": vmOpener(moveDisks),
-  "vm set": (name, remedy) =>
-    vmOpener("memory" in remedy.options ? changeMemory : "cpus" in remedy.options ? changeCpus : changeVm)(name, remedy),
+  "vm set": (name, remedy) => vmOpener((vm) => selectVmForm(vm, remedy.options) ?? changeVm(vm))(name, remedy),
   "vm replace-disk": (name, remedy) => vmOpener((vm) => replaceDisk(vm, remedy.arguments[1]))(name, remedy),
   "node fence": nodeOpener(fenceNode),
   "node enable": nodeOpener((node) => actionForm("node", "EnableNode", node)),

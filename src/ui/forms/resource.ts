@@ -10,7 +10,7 @@ import {
   type ResourceMessage,
 } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
-import { canViewCluster, findOperatedVdc, hasRole, type Vm } from "../client/store.ts";
+import { canViewCluster, hasRole, listOwnVdcs, type Vm } from "../client/store.ts";
 import { toYaml } from "../format/definition.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { PICK_SOURCES } from "../view-models/pickers.ts";
@@ -39,6 +39,8 @@ export function createResource(kindName: string, typed: Texts = {}): Form {
   const inputs = toFormFields(fields, defaults, questionnaire);
   // The API would fill an emptied list with its default again.
   for (const { name, type } of fields) if (type === "list" && defaults[name] !== "") inputs[name]!.isNeeded = true;
+  const ownVdcs = isTenantKind(kind) && !hasRole("operator", null) ? listOwnVdcs("operator") : [];
+  if (ownVdcs.length > 1) inputs["vdc"]!.isNeeded = true;
   return {
     title: `Create ${kindNoun(kind)}`,
     about: kind.description,
@@ -46,7 +48,7 @@ export function createResource(kindName: string, typed: Texts = {}): Form {
     resolve: questionnaire.resolve,
     advanced: kind.advancedFields ?? [],
     typed: {
-      ...(isTenantKind(kind) && !hasRole("operator", null) && { vdc: findOperatedVdc() ?? "" }),
+      ...(ownVdcs.length === 1 && { vdc: ownVdcs[0]! }),
       timeZone: new Intl.DateTimeFormat().resolvedOptions().timeZone,
       ...encodePrefill(inputs, typed),
     },
@@ -78,6 +80,7 @@ export function editResource(kindName: string, resource: ResourceMessage, typed:
     about: kind.description,
     verb: "Save changes",
     edits: true,
+    vdc: resource.vdc,
     typed: encodePrefill(inputs, typed),
     fields: { ...questionnaire.selects, ...inputs },
     resolve: questionnaire.resolve,
@@ -160,7 +163,7 @@ function chooseInput(field: NamedField): Partial<FormField> {
   if (picks === undefined) return { options: { ...(isOptional && { "": "Not set" }), ...choices(options) } };
   // A tenant names the other side of a peering without being able to list it.
   if (picks === "vdcs" && field.name !== "vdc" && !canViewCluster()) return {};
-  return { picks, placeholder: isOptional ? "Not set" : undefined };
+  return { picks, placeholder: isOptional ? "Not set" : undefined, ...(field.isImplied && { isImplied: true }) };
 }
 
 /** In JSON, null clears a field. */
@@ -181,15 +184,15 @@ function resourceCommand(words: readonly string[], fields: readonly NamedField[]
     return "# The CLI would split a value at its comma. Use the API call instead.";
   // Standard input can hold only one of them.
   const piped = fields.find(({ secret, isMultiline }) => secret === true && isMultiline !== true);
-  const options = fields.flatMap((field) => {
+  const flags = fields.map((field): [string, string | true] => {
     const { name, key, flag, type, secret, help } = field;
-    const option = flag.slice(flag.indexOf("--"));
+    const option = flag.slice(flag.indexOf("--") + 2);
     const text = holdsPairs(field) ? getPairs(field).join(", ") : (texts[name] ?? "");
-    if (type === "boolean") return [text === "true" ? option : `--no-${key}`];
+    if (type === "boolean") return [text === "true" ? option : `no-${key}`, true];
     if (secret === true) return [option, field === piped ? "-" : `${key}.${help.includes("PEM") ? "pem" : "txt"}`];
     return [option, type === "list" ? text.replaceAll(/[\s,]+/g, ",") : text];
   });
-  return formatCommand([...words, ...options]);
+  return formatCommand(words, Object.fromEntries(flags));
 }
 
 const PAUSE_FIELDS = { hours: { label: "Duration", options: { 1: "1 hour", 4: "4 hours", 24: "1 day", 168: "1 week" } } };

@@ -113,5 +113,5 @@ export function detachBackups({ id, name }: Vm): Form {
 export function resumeRestore({ id, name }: Vm): Form {
   const call = post(`/vms/${id}/resume-restore`);
   const about = "Fetches the remaining data from the backup now. What the guest has written is kept.";
-  return confirmForm(`Resume the restore of ${name}`, about, call, ["restore", name, "--resume"]);
+  return confirmForm(`Resume the restore of ${name}`, about, call, ["restore", name], { resume: true });
 }

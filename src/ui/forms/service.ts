@@ -13,10 +13,14 @@ import type { ListTemplatesResponse__Output } from "../../gen/roost/v1/snapshot.
 import { parseField } from "../../model/resource-fields.ts";
 import { readServiceFile, writeServiceFile } from "../../model/service/service-file.ts";
 import { read } from "../client/api.ts";
+import { hasRole, listOwnVdcs } from "../client/store.ts";
+import { isInstaller } from "../view-models/new-vm.ts";
+import { canUseImage } from "../../model/image/tenancy.ts";
+import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
 import { toYaml } from "../format/definition.ts";
 import { formatCommand, withInput } from "../format/shell-commands.ts";
 import { withGib } from "../view-models/vm-hardware.ts";
-import { choices, form, type Form, post } from "./form.ts";
+import { choices, form, type Form, type FormField, post } from "./form.ts";
 
 type Texts = Record<string, string>;
 
@@ -58,40 +62,84 @@ function applyForm(text: string, ifRevision: number, parts: Pick<Form, "title" |
 export async function createService(): Promise<Form> {
   const about = "If any member fails to start, the whole deployment is rolled back.";
   const fromFile = applyForm(EXAMPLE, 0, { title: "Create service", about, verb: "Create service" });
-  const { images } = await read<ListImagesResponse__Output>("/images");
-  const { templates } = await read<ListTemplatesResponse__Output>("/templates");
-  // The API accepts a tenant's template only if its owner is named.
-  const names = templates.map(({ name, vdc }) => (vdc === "default" ? name : `${vdc}/${name}`));
-  const sources = [...names.map((name) => `template ${name}`), ...images.map(({ name }) => `image ${name}`)];
+  const listSources = await loadSources();
   const isShown = ({ type }: Texts): boolean => type === "simple";
   const isFromImage = (texts: Texts): boolean => isShown(texts) && texts["source"]?.startsWith("image") === true;
+  const ownVdcs = hasRole("operator", null) ? [] : listOwnVdcs("operator");
+  const adaptSource = ({ vdc = "", source = "" }: Texts): Partial<FormField> => {
+    const sources = [...listSources(vdc || "default"), ...(source === "" ? [] : [source])];
+    return sources.length === 0
+      ? { options: { "": "None available" }, help: "Import an image under Storage, or create a template from a VM" }
+      : { options: { "": "Select one", ...choices(sources) } };
+  };
   return {
     ...fromFile,
     fields: {
-      type: { label: "Type", options: { simple: "Identical VMs", file: "Several roles, described in YAML" }, isWide: true },
+      type: {
+        label: "Type",
+        options: { simple: "Identical VMs", file: "Several roles, described in YAML" },
+        isWide: true,
+        fills: (texts) => (!isShown(texts) && texts["file"] === EXAMPLE && texts["name"] !== "" ? { file: toServiceFile(texts) } : {}),
+      },
       name: { label: "Name", isNeeded: true, isShown },
-      source: { label: "Template or image", options: choices(sources), isNeeded: true, faults: /template|disks/, isShown },
+      vdc: {
+        label: "Virtual datacenter",
+        picks: "vdcs",
+        placeholder: "default",
+        value: ownVdcs.length === 1 ? ownVdcs[0]! : "",
+        isShown,
+        ...(ownVdcs.length > 0 && { isNeeded: true }),
+      },
+      source: { label: "Template or image", adapt: adaptSource, isNeeded: true, faults: /template|image/, isShown },
       cpus: { label: "CPUs", value: "1", isNeeded: true, isShown: isFromImage },
       memory: { label: "Memory (GiB)", value: "1", isNeeded: true, isShown: isFromImage },
+      disk: { label: "Disk (GiB)", placeholder: "The size of the image", faults: /disks/, isShown: isFromImage },
+      network: { label: "Network", picks: "networks", placeholder: "Automatic", isImplied: true, faults: /nics/, isShown: isFromImage },
       count: { label: "Number of VMs", value: "2", isNeeded: true, faults: /\b(count|min)$/, isShown },
       max: { label: "Scale up to (optional)", help: "Adds VMs above 60% CPU usage, and later deletes VMs with their disks", isShown },
       port: { label: "Port (optional)", help: "Adds a load balancer and a readiness check", placeholder: "80", isShown },
+      sshKeys: { label: "SSH public keys (one per line)", lines: 2, isWide: true, faults: /ssh.?keys/i, isShown: isFromImage },
       file: { ...fromFile.fields["file"]!, isShown: (texts) => !isShown(texts) },
     },
     resolve: (texts) => (isShown(texts) ? { ...texts, file: toServiceFile(texts) } : texts),
   };
 }
 
-function toServiceFile({ name, source = "", cpus, memory = "", count, max, port }: Texts): string {
-  const [kind, origin] = source.split(" ");
-  // Anything else stays a text, which the file's validation rejects at its field.
-  const toNumber = (text = ""): number | string => (/^\d+$/.test(text) ? Number(text) : text);
+/** Returns a function that lists what a vdc's members can be created from: `template NAME` and `image NAME`. */
+async function loadSources(): Promise<(vdc: string) => string[]> {
+  const { images } = await read<ListImagesResponse__Output>("/images");
+  const { templates } = await read<ListTemplatesResponse__Output>("/templates");
+  const ready = templates.filter(({ state, vdc }) => state === "ready" && (vdc === "default" || hasRole("operator", vdc)));
+  // The API accepts a tenant's template only if its owner is named.
+  const names = ready.map(({ name, vdc }) => `template ${vdc === "default" ? name : `${vdc}/${name}`}`);
+  const disks = images.filter((image) => image.state === "ready" && !isInstaller(image));
+  return (vdc) => [...names, ...disks.filter((image) => canUseImage(image, vdc)).map(({ name }) => `image ${name}`)];
+}
+
+function toServiceFile({ name, vdc, source = "", count, max, port, ...texts }: Texts): string {
+  const [kind, origin = ""] = source.split(" ");
   const app = {
-    ...(kind === "template" ? { template: origin } : { vm: { cpus: toNumber(cpus), memory: withGib(memory), disks: [{ image: origin }] } }),
+    ...(kind === "template" ? { template: origin } : { vm: toMember(origin, texts) }),
     ...(max === "" ? { count: toNumber(count) } : { min: toNumber(count), max: toNumber(max), autoscale: { "cpu-percent": 60 } }),
     ...(port !== "" && { ready: { port: toNumber(port) }, "load-balancer": { port: toNumber(port) } }),
   };
-  return toYaml({ name, roles: { app } }).trimEnd();
+  return toYaml({ name, ...(vdc !== "" && { vdc }), roles: { app } }).trimEnd();
+}
+
+function toMember(image: string, { cpus, memory = "", disk = "", network = "", sshKeys = "" }: Texts): object {
+  const keys = parseKeyLines(sshKeys);
+  return {
+    cpus: toNumber(cpus),
+    memory: withGib(memory),
+    disks: [{ image, ...(disk !== "" && { size: withGib(disk) }) }],
+    ...(network !== "" && { nics: [{ network }] }),
+    ...(keys.length > 0 && { context: { "ssh-keys": keys } }),
+  };
+}
+
+/** Anything else stays a text, which the file's validation rejects at its field. */
+function toNumber(text = ""): number | string {
+  return /^\d+$/.test(text) ? Number(text) : text;
 }
 
 export async function editService({ id, name }: Service__Output): Promise<Form> {

@@ -9,8 +9,8 @@ export function takeOverPool(name: string, node: string): Form {
   const about =
     "The node starts using the pool's storage as it is, without deleting anything. An empty disk is formatted. Use this after replacing a disk, or for a copy of a LUN, which gets a new identity. If the storage is only unmounted or disconnected, bring it back instead.";
   const call = post(`/pools/${name}/take-over`, { node });
-  const words = ["pool", "take-over", name, "--node", node];
-  return { ...finalForm(`Take over pool ${name} on ${node}`, about, call, words), verb: "Take over pool" };
+  const words = ["pool", "take-over", name];
+  return { ...finalForm(`Take over pool ${name} on ${node}`, about, call, words, { node }), verb: "Take over pool" };
 }
 
 export async function importVolume(): Promise<Form> {

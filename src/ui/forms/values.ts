@@ -26,7 +26,9 @@ export function encodePrefill(fields: Form["fields"], texts: Values): Values {
 }
 
 export function listShownFields({ fields }: Form, typed: Values): [string, FormField][] {
-  return Object.entries(fields).filter(([, { isShown }]) => isShown?.(typed) !== false);
+  return Object.entries(fields)
+    .filter(([, { isShown }]) => isShown?.(typed) !== false)
+    .map(([key, field]) => [key, { ...field, ...field.adapt?.(typed) }]);
 }
 
 /** Returns the values for `call` and `command`. A hidden field has its initial value, so nothing is sent that the user cannot see. */

@@ -33,8 +33,8 @@ import { isHostDisk } from "../../model/volume/host-disk.ts";
 import { parseDiskBytes } from "../../model/vm/definition-options.ts";
 import { invalid, precondition } from "../../base/errors.ts";
 import { isGranted } from "../../model/access/grant-list.ts";
-import { MAX_VLAN, parseVlansOption, toVlanRanges } from "../../model/network/vlans.ts";
-import { isNetworkBridge } from "../../model/network/network.ts";
+import { toVlanRanges } from "../../model/network/vlans.ts";
+import { BRIDGE_PREFIX, listBridgeOptions, readVlans, VLAN_FIELDS } from "../view-models/host-bridges.ts";
 import type { ListNodesResponse__Output } from "../../gen/roost/v1/node.ts";
 
 const AFTER_RESTART = "If the VM is running, the change takes effect after its next restart.";
@@ -283,42 +283,23 @@ function changeCd(vm: Vm, drive: Disk__Output | undefined, image: string | null)
   return { replace: { disks: [...disks.filter(({ target }) => target !== drive?.target), ...inserted] } };
 }
 
-const BRIDGE_PREFIX = "bridge=";
-
-/** Empty for a tenant, who may not use them. */
-async function listHostBridges(): Promise<string[]> {
-  if (!hasRole("operator", null)) return [];
-  const { nodes } = await read<ListNodesResponse__Output>("/nodes");
-  return [...new Set(nodes.flatMap(({ bridges }) => bridges))].filter((bridge) => !isNetworkBridge(bridge)).toSorted();
-}
-
-function readVlans({ vlan = "", trunks = "" }: Record<string, string>): { vlan: number; trunks: number[] } {
-  return { vlan: vlan === "" ? 0 : parseIntOption("vlan", vlan, 1, MAX_VLAN), trunks: parseVlansOption("trunks", trunks) };
-}
-
 async function loadNicFields(vm: Vm, nic?: Nic__Output): Promise<Record<string, FormField>> {
   const model = { label: "Model", value: nic?.model || "virtio", options: NIC_MODELS };
   const vlans = {
-    vlan: { label: "VLAN", value: String(nic?.vlan || ""), placeholder: "Untagged", faults: /\bvlan\b/ },
-    trunks: {
-      label: "Trunks",
-      value: toVlanRanges(nic?.trunks ?? []).join(", "),
-      placeholder: "Such as 20, 30-39",
-      help: "VLANs that the guest tags itself, as a router does",
-      faults: /trunks/,
-    },
+    vlan: { ...VLAN_FIELDS.vlan, value: String(nic?.vlan || "") },
+    trunks: { ...VLAN_FIELDS.trunks, value: toVlanRanges(nic?.trunks ?? []).join(", ") },
   };
   if (nic?.network === "") return { ...vlans, model };
   const networks = (await read<ListNetworksResponse__Output>("/networks")).networks.filter((one) => canUseNetwork(one, getVdcName(vm)));
-  const options = Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet || "DHCP"})`]));
-  const bridges = nic === undefined ? await listHostBridges() : [];
-  for (const bridge of bridges) options[BRIDGE_PREFIX + bridge] = `Host bridge ${bridge}`;
+  const hasBridges = nic === undefined && hasRole("operator", null);
+  const bridges = listBridgeOptions(hasBridges ? (await read<ListNodesResponse__Output>("/nodes")).nodes : []);
+  const options = { ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet || "DHCP"})`])), ...bridges };
   const isBridge = (values: Record<string, string>): boolean => values["network"]?.startsWith(BRIDGE_PREFIX) === true;
   const isNetwork = (values: Record<string, string>): boolean => !isBridge(values);
   return {
     network: { label: "Network", value: nic?.network ?? Object.keys(options)[0] ?? "", options, isNeeded: true, isWide: true },
     ip: { label: "IP address", value: nic?.ip ?? "", placeholder: "Automatic", faults: /\b(ip|mac)\b/, isShown: isNetwork },
-    ...(bridges.length > 0 && { vlan: { ...vlans.vlan, isShown: isBridge }, trunks: { ...vlans.trunks, isShown: isBridge } }),
+    ...(Object.keys(bridges).length > 0 && { vlan: { ...vlans.vlan, isShown: isBridge }, trunks: { ...vlans.trunks, isShown: isBridge } }),
     model,
     allowed: {
       isShown: isNetwork,

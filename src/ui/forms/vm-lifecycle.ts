@@ -34,12 +34,13 @@ export function migrateVm(vm: Vm): Form {
 }
 
 export function abortMigration(vm: Vm): Form {
-  const words = ["vm", "migrate", vm.name, "--abort"];
+  const words = ["vm", "migrate", vm.name];
   return confirmForm(
     `Cancel migration of ${vm.name}`,
     "The VM keeps running on its current node.",
     post(`/vms/${vm.id}/abort-migration`),
     words,
+    { abort: true },
   );
 }
 

@@ -11,7 +11,6 @@ import { FormButton } from "../components/form/button.tsx";
 import { Skeleton, NodeName, Prose, StatusBadge } from "../components/basics.tsx";
 import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components/finding.tsx";
 import { ResourceProblem, useResourceStatus } from "../components/resource-status.tsx";
-import { TaskLine } from "../components/tasks.tsx";
 import {
   cluster,
   hasQuorum,
@@ -19,6 +18,7 @@ import {
   nodes,
   canViewCluster,
   PERIODIC,
+  useLoader,
   useQuery,
   getVdcName,
   type VmRow,
@@ -244,14 +244,26 @@ function UnhealthyVms({ group }: { group: readonly VmRow[] }): JSX.Element | nul
             View VMs
           </a>
         )}
-        {isPending(vm) && group.length === 1 && (
-          <FormButton vdc={getVdcName(vm)} form={async (forms) => forms.changeVm(await fetchVm(vm))}>
-            Edit VM
-          </FormButton>
-        )}
+        {isPending(vm) && group.length === 1 && <EditPendingVm vm={vm} />}
       </span>
     </li>
   );
+}
+
+/** The form that has the field, by the code of the reason why a VM is pending. */
+const PENDING_FORMS = {
+  memory: ["Edit memory", "changeMemory"],
+  cpus: ["Edit CPUs", "changeCpus"],
+  cpu: ["Edit CPUs", "changeCpus"],
+} as const;
+
+function EditPendingVm({ vm }: { vm: VmRow }): JSX.Element[] {
+  const offered = Object.entries(PENDING_FORMS).filter(([code]) => vm.pendingReasons.some((reason) => reason.code === code));
+  return [...new Map(offered.map(([, entry]) => entry))].map(([label, form]) => (
+    <FormButton key={label} vdc={getVdcName(vm)} form={async (forms) => forms[form](await fetchVm(vm))}>
+      {label}
+    </FormButton>
+  ));
 }
 
 /** The filters of the Activity page that list what was counted. */
@@ -266,6 +278,8 @@ const COUNT_FILTERS = {
 function SinceYesterday(): JSX.Element {
   const { value, error } = useActivitySummary("day", () => ({ sinceMs: String(Date.now() - DAY_MS) }));
   const open = useQuery<ListTasksResponse__Output>(`/tasks?states=open&pageSize=${MAX_OPEN_TASKS}`, [PERIODIC, "task", "vm"]).value.value;
+  // The titles of all tasks are too large for the initial download.
+  const lazy = useLoader("task lines", [], () => import("../components/tasks.tsx")).value.value;
   // Pending VMs are already listed under "Needs attention".
   const running = open?.tasks.filter(({ waits }) => waits[0]?.kind !== "scheduler").slice(0, MAX_TASKS);
   return (
@@ -284,9 +298,7 @@ function SinceYesterday(): JSX.Element {
             </span>
           </li>
         ))}
-        {running?.map((task) => (
-          <TaskLine key={task.id} task={task} />
-        ))}
+        {lazy !== null && running?.map((task) => <lazy.TaskLine key={task.id} task={task} />)}
       </ul>
       <HistoryGaps gaps={value?.gaps} />
     </section>

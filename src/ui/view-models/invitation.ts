@@ -1,5 +1,6 @@
 /** What an admin sends to a new user. */
 import { splitHostPort, webOrigin } from "../../base/host-port.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 
 /** 32 characters, so that a random byte picks each equally often. It omits those that look alike. */
 const PASSWORD_ALPHABET = "abcdefghijkmnpqrstuvwxyz23456789";
@@ -44,7 +45,7 @@ export function buildInvitation(facts: InvitationFacts): { text: string; isLocal
     "If your browser shows a certificate warning, ask your administrator for the output of `roost cluster browser-ca`, and import it.",
     "",
     "To log in from the command line:",
-    `roost login ${voters[0] ?? "HOST:PORT"} --user ${user} --fingerprint ${caFingerprint}`,
+    formatCommand(["login", voters[0] ?? "HOST:PORT"], { user, fingerprint: caFingerprint }),
   ].join("\n");
   return { text, isLocalOnly: reachable.length === 0 };
 }

@@ -1,16 +1,21 @@
 /** The state of the Create VM form, and the request that it produces. */
-import type { CreateVmRequest, VmDefinition } from "../../gen/roost/v1/vm.ts";
+import type { CreateVmRequest, Nic, VmDefinition } from "../../gen/roost/v1/vm.ts";
 import { invalid } from "../../base/errors.ts";
+import { ignoring } from "../../base/failures.ts";
 import { WINDOWS_PRESET } from "../../model/vm/hardware.ts";
 import type { ApiError } from "../client/api.ts";
 import { parsePairs } from "../forms/pairs.ts";
 import type { Template__Output } from "../../gen/roost/v1/snapshot.ts";
 import { joinCpus, splitCpus } from "../../model/vm/cpu-share.ts";
 import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
+import { listNumberedNames } from "../../model/vm/numbered-names.ts";
+import { BRIDGE_PREFIX, readVlans } from "./host-bridges.ts";
 
 /** An empty string leaves the choice to the cluster, or omits the setting. */
 export interface Draft {
   name: string;
+  /** Empty for one VM, whose name has no number. */
+  count: string;
   /** Instead of an image. */
   template: string;
   templateVdc?: string;
@@ -28,9 +33,11 @@ export interface Draft {
   cpuModel: string;
   memoryGib: number;
   diskGib: number;
-  /** Empty for the networks of the template. */
+  /** Empty for the networks of the template. A host bridge has `BRIDGE_PREFIX`. */
   network: string;
   ip: string;
+  vlan: string;
+  trunks: string;
   vdc: string;
   node: string;
   /** A cloud's name, or `any`. Empty: only hosts. */
@@ -47,6 +54,9 @@ export interface Draft {
   ha: boolean;
   /** A duration such as `5m`, which turns on replication. */
   maxLoss: string;
+  /** Empty, or `off`. */
+  backup: string;
+  quiesceTimeout: string;
 }
 
 /** Returns the values that change along with the guest OS. */
@@ -86,6 +96,21 @@ export function hasCloudInit({ image, template }: Draft): boolean {
   return image !== "" || template !== "";
 }
 
+export function isOnBridge({ network }: Draft): boolean {
+  return network.startsWith(BRIDGE_PREFIX);
+}
+
+/** @throws RoostError `invalid` */
+export function listNames(draft: Draft): string[] {
+  return listNumberedNames(draft.name, draft.count.trim() || undefined, { ip: toNic(draft).ip ?? undefined });
+}
+
+/** `web`, or `web-1 to web-20`. */
+export function describeNames(draft: Draft): string {
+  const names = ignoring("invalid", () => listNames(draft)) ?? [draft.name];
+  return names.length === 1 ? names[0]! : `${names[0]} to ${names.at(-1)}`;
+}
+
 export const SIZES: readonly { cpus: number; memoryGib: number }[] = [
   { cpus: 1, memoryGib: 1 },
   { cpus: 2, memoryGib: 2 },
@@ -99,7 +124,7 @@ export function toRequest(draft: Draft): CreateVmRequest {
   if (draft.cpus <= 0) throw invalid("cpus", "expected more than 0 CPUs");
   if (Math.round(draft.memoryGib * 1024) <= 0) throw invalid("memory", "expected more than 0 GiB of memory");
   return {
-    definitions: [toDefinition(draft)],
+    definitions: toDefinitions(draft),
     ...(draft.node !== "" && draft.target === "" && { node: draft.node }),
     ...(draft.template !== "" && { template: nameTemplate(draft) }),
     ...(hasCloudInit(draft) && draft.password !== "" && { password: draft.password }),
@@ -129,27 +154,47 @@ function toHa(draft: Draft): Pick<VmDefinition, "ha"> {
   return draft.ha && maxLoss === "" ? {} : { ha: { ...(!draft.ha && { enabled: false }), ...(maxLoss !== "" && { maxLoss }) } };
 }
 
+/** @throws RoostError `invalid` */
+function toNic(draft: Draft): Nic {
+  const { network } = draft;
+  const ip = draft.ip.trim();
+  if (!isOnBridge(draft)) return { ...(network !== "" && { network }), ...(ip !== "" && { ip }) };
+  const { vlan, trunks } = readVlans({ vlan: draft.vlan.trim(), trunks: draft.trunks });
+  return { bridge: network.slice(BRIDGE_PREFIX.length), ...(vlan !== 0 && { vlan }), ...(trunks.length > 0 && { trunks }) };
+}
+
+function toBackup({ backup, quiesceTimeout }: Draft): Pick<VmDefinition, "backup" | "quiesceTimeout"> {
+  return { ...(backup !== "" && { backup }), ...(quiesceTimeout.trim() !== "" && { quiesceTimeout: quiesceTimeout.trim() }) };
+}
+
 /** The fields that override those of the template. */
 function toOverrides(draft: Draft): VmDefinition {
-  const { name, cpus, pool, network, vdc } = draft;
-  const ip = draft.ip.trim();
+  const { name, cpus, pool, vdc } = draft;
+  const nic = toNic(draft);
   const context = toContext(draft);
   return {
     name,
     ...splitCpus(cpus),
     memoryMib: Math.round(draft.memoryGib * 1024),
     disks: [{ ...(pool !== "" && { pool }), sizeBytes: Math.round(draft.diskGib * 2 ** 30) }],
-    ...(network + ip !== "" && { nics: [{ ...(network !== "" && { network }), ...(ip !== "" && { ip }) }] }),
+    ...(Object.keys(nic).length > 0 && { nics: [nic] }),
     ...(Object.keys(context).length > 0 && { context }),
     ...(draft.labels !== "" && { labels: parsePairs("labels", draft.labels) }),
     vdc,
     ...toLocation(draft),
     ...toHa(draft),
+    ...toBackup(draft),
   };
 }
 
+/** @throws RoostError `invalid` */
+export function toDefinitions(draft: Draft): VmDefinition[] {
+  const definition = toDefinition(draft);
+  return listNames(draft).map((name) => ({ ...definition, name }));
+}
+
 /** Omits defaults, to keep the definition short. */
-export function toDefinition(draft: Draft): VmDefinition {
+function toDefinition(draft: Draft): VmDefinition {
   if (draft.template !== "") return toOverrides(draft);
   const { machine, disk, nic } = WINDOWS_PRESET;
   const first = {
@@ -159,15 +204,14 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.isWindows ? disk : {}),
   };
   const cds = draft.cds.filter((image) => image !== "" && !hasCloudInit(draft)).map((image) => ({ image, device: "cdrom" }));
-  const ip = draft.ip.trim();
-  const hasDefaultNic = draft.network === "default" && ip === "" && !draft.isWindows;
+  const hasDefaultNic = draft.network === "default" && draft.ip.trim() === "" && !draft.isWindows;
   return {
     name: draft.name,
     ...splitCpus(draft.cpus),
     ...(draft.cpuModel.trim() !== "" && { cpu: { model: draft.cpuModel.trim() } }),
     memoryMib: Math.round(draft.memoryGib * 1024),
     disks: [first, ...cds],
-    ...(hasDefaultNic ? {} : { nics: [{ network: draft.network, ...(ip !== "" && { ip }), ...(draft.isWindows ? nic : {}) }] }),
+    ...(hasDefaultNic ? {} : { nics: [{ ...toNic(draft), ...(draft.isWindows ? nic : {}) }] }),
     ...(draft.isWindows ? { os: machine.os, clock: machine.clock } : {}),
     ...(draft.firmware === "bios" ? {} : { firmware: draft.firmware }),
     ...(draft.tpm ? { tpm: true } : {}),
@@ -177,12 +221,14 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),
     ...toLocation(draft),
     ...toHa(draft),
+    ...toBackup(draft),
   };
 }
 
 /** Maps the field of a validation error to an input. The first match wins. */
 const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^name/, "name"],
+  [/^count/, "count"],
   [/^(cpus|cpu-share|memory)/, "size"],
   [/^cpu\./, "cpuModel"],
   [/^disks\[0\]\.(image|source)/, "image"],
@@ -190,12 +236,15 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^disks\[[1-9]/, "cd"],
   [/^(firmware|tpm|os|hypervisor)/, "machine"],
   [/^disks/, "disk"],
-  [/^nics\[0\]\.ip/, "ip"],
+  [/^(nics\[0\]\.)?ip/, "ip"],
+  [/^(nics\[0\]\.)?vlan/, "vlan"],
+  [/^(nics\[0\]\.)?trunks/, "trunks"],
   [/^nics/, "network"],
   [/^node/, "node"],
   [/^clouds/, "cloud"],
   [/^target/, "target"],
   [/^ha\.max-loss/, "maxLoss"],
+  [/^quiesce/, "quiesceTimeout"],
   [/^labels/, "labels"],
   [/^(context\.)?password/, "password"],
   [/^context\.user-data/, "userData"],
@@ -204,13 +253,16 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
 ];
 export type DraftField = keyof Draft | "size" | "disk" | "cd" | "machine" | "other";
 
+/** Each of several VMs can have its own. */
+const MAX_ERRORS_PER_FIELD = 3;
+
 export function fieldErrors(refusal: ApiError | null): ReadonlyMap<DraftField, string> {
-  const errors = new Map<DraftField, string>();
+  const errors = new Map<DraftField, Set<string>>();
   for (const { field, message } of refusal?.fields ?? []) {
-    const key = field.replace(/^definitions\[0\]\.?/, "");
+    const key = field.replace(/^definitions\[\d+\]\.?/, "");
     const place = FIELD_PATTERNS.find(([pattern]) => pattern.test(key))?.[1] ?? "other";
     const text = place === "other" && key !== "" ? `${key}: ${message}` : message;
-    errors.set(place, errors.has(place) ? `${errors.get(place)}; ${text}` : text);
+    errors.set(place, (errors.get(place) ?? new Set()).add(text));
   }
-  return errors;
+  return new Map([...errors].map(([place, texts]) => [place, [...texts].slice(0, MAX_ERRORS_PER_FIELD).join("; ")]));
 }

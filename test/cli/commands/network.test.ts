@@ -64,7 +64,6 @@ t.test("networks, and the addresses of VMs in them", async (t) => {
       "lease list back -o json",
       "firewall create data --vms db --allow tcp/5432@app=web icmp",
       "firewall create web --selector app=web --allow tcp/80 ssh",
-      "firewall create nobody --allow tcp/80",
       "firewall set data --allow tcp/5432@app=web",
       "firewall set data --allow any --if-revision 1",
       "firewall test web db tcp/5432",
@@ -101,6 +100,11 @@ t.test("networks, and the addresses of VMs in them", async (t) => {
       "network create dmz --bridge br0 --vlan 20 --subnet 192.0.2.0/28 --fixed 192.0.2.9 192.0.2.5=52:54:00:AA:00:01 --dns 192.0.2.2",
       "network list",
       "network show dmz",
+      "firewall create nobody --allow tcp/80",
+      "firewall list",
+      "firewall set nobody --vms web",
+      "firewall set nobody --vms none",
+      "firewall show nobody",
     ]),
   );
 });

@@ -150,6 +150,8 @@ t.test("tenants see only their own usage", async (t) => {
 t.test("CSV export escapes formulas and quotes, and costs are formatted", async (t) => {
   const rows = [{ ...NO_USAGE, vdc: "=1+1", vdcId: "", service: '@a,"b"', vm: "-x" }];
   t.match(formatUsageCsv({ from: "a", to: "b", by: "vm", currency: "USD", rows }), `\r\na,b,'=1+1,"'@a,""b""",'-x,0,`);
+  const wide = [{ ...NO_USAGE, vdc: "＝1", vdcId: "", service: "＋1", vm: "－1" }];
+  t.match(formatUsageCsv({ from: "a", to: "b", by: "vm", currency: "＠", rows: wide }), /'＝1,'＋1,'－1,.*,'＠/);
   t.same(
     [formatCost(1_234_567.891), formatCost(0.000_416), formatRate(2), formatRate(0.0416)],
     ["1,234,567.89", "0.00042", "2.00", "0.0416"],

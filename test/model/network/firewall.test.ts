@@ -8,6 +8,8 @@ import {
   listVmFirewalls,
   validateFirewall,
 } from "../../../src/model/network/firewall.ts";
+import { groupBySelectors } from "../../../src/model/vm/selector.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
 import { parseFirewallRule } from "../../../src/model/network/firewall-rule.ts";
 
 t.test("rules are parsed, and malformed ones are refused", async (t) => {
@@ -53,8 +55,13 @@ t.test("a VM allows the union of its firewalls' rules, and all traffic without a
   t.equal(describe("other", { tier: "front" }), "all traffic");
 });
 
-t.test("a firewall that selects no VMs is refused", async (t) => {
-  t.match(validateFirewall({ name: "x", vms: [], labels: {}, allow: ["tcp/80", "ssh"] }), [{ field: "vms" }, { field: "allow[1]" }]);
+t.test("a firewall without names and labels is valid, and selects no VM", async (t) => {
+  const firewall = { name: "x", vms: [], labels: {}, allow: ["tcp/80"] };
+  t.same(validateFirewall(firewall), []);
+  t.match(validateFirewall({ ...firewall, allow: ["tcp/80", "ssh"] }), [{ field: "allow[1]" }]);
+  const vm = { definition: { name: "web", labels: { app: "web" } } } as unknown as Vm;
+  t.same(listVmFirewalls({ firewalls: new Map([["x", firewall]]) } as never, vm.definition), []);
+  t.same(groupBySelectors([vm], [firewall]), [{ selectors: [], vms: [vm] }]);
 });
 
 t.test("a firewall can name all VMs, any IP protocol, and IPv6 blocks", async (t) => {

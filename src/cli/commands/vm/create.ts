@@ -14,8 +14,8 @@ import { DEFINITION_OPTIONS, definitionFromFlags, overridesFromFlags, type NewVm
 import { formatFields, formatTable } from "../../output/format.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
 import { type DefinitionFile, type FilePosition, parseVmFile, splitField } from "../../input/definition-file.ts";
-import { type OptionValues, parseIntOption } from "../../../base/text/option-values.ts";
-import { VM_LIMITS } from "../../../model/vm/vm.ts";
+import type { OptionValues } from "../../../base/text/option-values.ts";
+import { listNumberedNames } from "../../../model/vm/numbered-names.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
 import { encodeUserData } from "../../../model/vm/encode-user-data.ts";
@@ -187,13 +187,11 @@ async function fromOptions(session: Session, name: string, options: CreateOption
   const { input, violations } = readDefinition(
     inherits ? overridesFromFlags(name, options) : await definitionFromFlags(session, name, options),
   );
-  const count = options.count === undefined ? null : parseIntOption("count", options.count, 1, VM_LIMITS.batch);
-  for (const [flag, value] of Object.entries({ "--ip": options.ip, "--smbios-uuid": options.smbiosUuid }))
-    if (value !== undefined && (count ?? 1) > 1) throw invalid(flag, "cannot be combined with `--count`");
+  const names = listNumberedNames(name, options.count, { "--ip": options.ip, "--smbios-uuid": options.smbiosUuid });
   return {
     name,
     file: {
-      definitions: count === null ? [input] : Array.from({ length: count }, (_, i) => ({ ...input, name: `${name}-${i + 1}` })),
+      definitions: names.map((one) => ({ ...input, name: one })),
       faults: violations.map((violation) => ({ index: 0, ...violation })),
       locate: () => ({ text: name, line: 0, column: 0 }),
     },

@@ -117,6 +117,8 @@ export interface GetCallerResponse__Output {
   hasUsers: boolean;
   /** The caller's session is too old for changes that grant access, such as setting another user's password. */
   needsRecentLogin: boolean;
+  /** What `roost login --fingerprint` takes. */
+  caFingerprint: string;
 }
 export type GetCallerResponse = Sent<GetCallerResponse__Output>;
 

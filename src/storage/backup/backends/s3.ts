@@ -9,7 +9,7 @@ import { damaged, denied, exhausted, invalid, RoostError, unavailable } from "..
 import { ANY_ERROR, ignore, ignoring } from "../../../base/failures.ts";
 import { isHousekeeping } from "../../../base/housekeeping.ts";
 import { describeHttpFailure, HttpClient, readBody } from "../../../base/http.ts";
-import { sanitize } from "../../../base/text/sanitize.ts";
+import { sanitizeForeign } from "../../../base/text/sanitize.ts";
 import { guessRegion, toRegionalHost } from "../../../model/backup/s3-region.ts";
 import type { StoreLocation } from "../contract.ts";
 import { PREFIX } from "../format.ts";
@@ -339,7 +339,7 @@ export class S3Backend implements Backend {
     const body = await readBody(message, status < 300 ? maxBytes : MAX_XML_BYTES);
     const error = status < 300 ? undefined : parseXml<Record<string, unknown>>(body, "Error");
     const toName = (value: unknown): string => (typeof value === "string" && /^[\w.-]{1,64}$/.test(value) ? value : "");
-    const explanation = typeof error?.["Message"] === "string" ? sanitize(error["Message"].slice(0, 500)).replace(/\.$/, "") : "";
+    const explanation = typeof error?.["Message"] === "string" ? sanitizeForeign(error["Message"].slice(0, 500)).replace(/\.$/, "") : "";
     const named = toName(message.headers["x-amz-bucket-region"] ?? error?.["Region"]);
     return { status, message, body, code: toName(error?.["Code"]), explanation, region: named };
   }

@@ -6,6 +6,7 @@ import type * as Forms from "../../forms/all.ts";
 import type { Form } from "../../forms/form.ts";
 import { path } from "../../router.ts";
 import { Action, type ActionProps, ErrorMessage } from "../basics.tsx";
+import { suggestions } from "../../client/suggestions.ts";
 import { waitForVms } from "../../client/store.ts";
 
 /** The frame renders the open dialog, so it survives an event that removes its button. */
@@ -29,14 +30,24 @@ export function DeleteButton({ what, ...props }: Omit<FormButtonProps, "children
   );
 }
 
-export async function showForm(choose: FormSelector): Promise<void> {
+/** A link in a hint also opens the form for its command, if there is one. Call it after `interceptLinks`, which opens the link's page. */
+export function interceptHints(): void {
+  addEventListener("click", ({ target, defaultPrevented }) => {
+    const suggestion = suggestions.get((target instanceof Element && target.closest("a")?.dataset["command"]) || "");
+    if (suggestion !== undefined && defaultPrevented) void showForm((forms) => forms.findSuggestedForm(suggestion));
+  });
+}
+
+export async function showForm(choose: (forms: typeof Forms) => Form | Promise<Form | null>): Promise<void> {
   const page = path.peek();
   try {
     const forms = await import("../../forms/all.ts").catch(() => {
       throw new ApiError(0, "The node is unreachable or has been upgraded.", { hint: "Reload the page." });
     });
     await waitForVms();
-    const form = await forms.loadPickers(await choose(forms));
+    const chosen = await choose(forms);
+    if (chosen === null) return;
+    const form = await forms.loadPickers(chosen);
     if (path.peek() !== page) return;
     const closed = (): void => {
       if (openForm.value === dialog) openForm.value = null;

@@ -246,7 +246,7 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
         .get(key)
         ?.map(({ message }) => message)
         .join("; ")}
-      onChange={(value) => (typed.value = { ...typed.value, [key]: value })}
+      onChange={(value) => (typed.value = { ...typed.value, [key]: value, ...field.fills?.({ ...typed.value, [key]: value }) })}
     />
   );
   const hasFormError = refusal !== null && (errors.size === 0 || errors.has(undefined));

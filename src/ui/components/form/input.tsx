@@ -3,6 +3,7 @@ import type { JSX } from "preact";
 import type { FormField } from "../../forms/form.ts";
 import { Prose } from "../basics.tsx";
 import { CronInput } from "./cron-input.tsx";
+import { EmptyPicker } from "./empty-picker.tsx";
 import { FieldError } from "./fields.tsx";
 import { FileField } from "./file-field.tsx";
 import { NamesInput, PairsInput, RulesInput } from "./list-inputs.tsx";
@@ -22,7 +23,13 @@ export function FormInput({ id, field, value, error, timeZone = "UTC", onChange 
   const describedBy = error === undefined ? help && `${id}-help` : `${id}-fault`;
   const notes = (
     <>
-      <FieldError id={`${id}-fault`} text={error} />
+      {field.empty === undefined ? (
+        <FieldError id={`${id}-fault`} text={error} />
+      ) : (
+        <div id={`${id}-fault`}>
+          <EmptyPicker {...field.empty} />
+        </div>
+      )}
       {help !== undefined && (
         <span class="small" id={`${id}-help`}>
           <Prose text={help} />

@@ -12,14 +12,27 @@ import type {
 import { isGranted } from "../../../model/access/grant-list.ts";
 import { canUseNetwork } from "../../../model/network/tenancy.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
-import { type Draft, osDefaults, type DraftField, hasCloudInit, imageDefaults, SIZES, templateDefaults } from "../../view-models/new-vm.ts";
+import {
+  type Draft,
+  osDefaults,
+  type DraftField,
+  hasCloudInit,
+  imageDefaults,
+  isInstaller,
+  isOnBridge,
+  SIZES,
+  templateDefaults,
+} from "../../view-models/new-vm.ts";
 import { hasRole, nodes, useQuery } from "../../client/store.ts";
 import { formatFree } from "../../format/text.ts";
 import { choices, type FormField } from "../../forms/form.ts";
 import { listVmLabels } from "../../view-models/labels.ts";
 import { freeMemoryMib } from "../../view-models/sizes.ts";
 import { CPU_MODEL_FIELD, FIRMWARES } from "../../view-models/vm-hardware.ts";
-import { Prose } from "../basics.tsx";
+import type { Image__Output } from "../../../gen/roost/v1/image.ts";
+import { VM_FIELDS } from "../../../model/vm/fields.ts";
+import { listBridgeOptions, VLAN_FIELDS } from "../../view-models/host-bridges.ts";
+import { FlagLabels, Prose } from "../basics.tsx";
 import { FormInput } from "../form/input.tsx";
 import { FieldError, Field } from "../form/fields.tsx";
 import { RadioGroup, NumberInput, RadioOption } from "../form/inputs.tsx";
@@ -27,11 +40,12 @@ import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
 
 type TextKey = { [Key in keyof Draft]-?: Draft[Key] extends string ? Key : never }[keyof Draft];
 
+const COUNT_LABEL = "Number of VMs";
+
 interface FieldsProps {
   draft: Draft;
   onChange: (part: Partial<Draft>) => void;
-  /** Sizes are in bytes, and 0 during an import. */
-  images: readonly { name: string; size: number }[];
+  images: readonly Image__Output[];
   templates: readonly Template__Output[];
   /** The pool that the dry run chose; empty if unknown. */
   plannedPool: string;
@@ -46,13 +60,14 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   const granted = vdcs.find(({ name }) => name === draft.vdc)?.pools;
   const pools =
     useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools.filter(({ name }) => isGranted(granted, name)) ?? [];
-  const networks =
-    useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks.filter((one) => canUseNetwork(one, draft.vdc)) ??
-    [];
+  const allNetworks = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks;
+  const networks = allNetworks?.filter((one) => canUseNetwork(one, draft.vdc)) ?? [];
+  const hasNoNetwork = allNetworks !== undefined && networks.length === 0 && draft.vdc !== "default";
   const names = networks.map(({ name }) => name);
   const fallback = names.length === 0 || names.includes("default") || draft.vdc === "default" ? "default" : names[0]!;
+  const bridges = listBridgeOptions(nodes.value);
   // The selected network may be another vdc's.
-  const isStale = names.length > 0 && ![...names, fallback, ""].includes(draft.network);
+  const isStale = allNetworks !== undefined && ![...names, ...Object.keys(bridges), fallback, ""].includes(draft.network);
   useLayoutEffect(() => void (isStale && onChange({ network: fallback })), [isStale, fallback]);
   const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
   const isOther = useSignal(false);
@@ -65,29 +80,34 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   };
   const networkOptions = {
     ...(draft.template !== "" && { "": "Same as the template" }),
-    [fallback]: fallback,
+    [fallback]: hasNoNetwork ? "None available" : fallback,
     ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])),
+    ...bridges,
   };
+  const { installers = [], disks = [] } = Object.groupBy(images, (image) => (isInstaller(image) ? "installers" : "disks"));
   return (
-    <>
-      <Field id="name" label="Name" error={errors.get("name")}>
-        <input
-          ref={first}
-          id="name"
-          autocomplete="off"
-          value={draft.name}
-          onInput={(event) => onChange({ name: event.currentTarget.value })}
-        />
-      </Field>
+    <FlagLabels.Provider value={{ count: COUNT_LABEL }}>
+      <div class="even gapped">
+        <Field id="name" label="Name" error={errors.get("name")}>
+          <input
+            ref={first}
+            id="name"
+            autocomplete="off"
+            value={draft.name}
+            onInput={(event) => onChange({ name: event.currentTarget.value })}
+          />
+        </Field>
+        {input("count", { label: COUNT_LABEL, placeholder: "1", ...(draft.count !== "" && { help: "Named NAME-1, NAME-2 and so on" }) })}
+      </div>
       <RadioGroup label={templates.length === 0 ? "Image" : "Image or template"} error={errors.get("image")}>
-        {images.map((image) => (
+        {disks.map((image) => (
           <RadioOption
             key={image.name}
             group="image"
             checked={draft.image === image.name}
             pick={() => onChange(imageDefaults(draft, image.name))}
             text={image.name}
-            small={image.size === 0 ? "importing" : formatMib(image.size / 2 ** 20)}
+            small={image.sizeBytes === 0 ? "importing" : formatMib(image.sizeBytes / 2 ** 20)}
           />
         ))}
         {templates.map((template) => (
@@ -109,7 +129,12 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         />
       </RadioGroup>
       {!hasCloudInit(draft) && (
-        <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />
+        <CdromFields
+          draft={draft}
+          onChange={onChange}
+          images={[...installers, ...disks].map(({ name }) => name)}
+          error={errors.get("cd")}
+        />
       )}
       <RadioGroup label="Size" error={errors.get("size")}>
         {SIZES.map((size) => (
@@ -143,7 +168,12 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         />
         {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
-        {input("network", { label: "Network", options: networkOptions })}
+        {input("network", {
+          label: "Network",
+          options: networkOptions,
+          ...(hasNoNetwork && !isOnBridge(draft) && { empty: { noun: "network", kind: "network", vdc: draft.vdc } }),
+        })}
+        {isOnBridge(draft) && [input("vlan", VLAN_FIELDS.vlan), input("trunks", VLAN_FIELDS.trunks)]}
       </div>
       {hasCloudInit(draft) ? (
         input("sshKeys", { label: "SSH public keys (one per line)", placeholder: "ssh-ed25519 AAAA… ada@laptop", lines: 2 })
@@ -168,7 +198,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
       </div>
       <MoreOptions draft={draft} onChange={onChange} errors={errors} />
       <FieldError text={errors.get("other")} />
-    </>
+    </FlagLabels.Provider>
   );
 }
 
@@ -176,7 +206,14 @@ type DraftProps = Pick<FieldsProps, "draft" | "onChange" | "errors">;
 
 function bindInputs({ draft, onChange, errors }: DraftProps): (key: TextKey, field: FormField) => JSX.Element {
   return (key, field) => (
-    <FormInput id={key} field={field} value={draft[key]} error={errors.get(key)} onChange={(value) => onChange({ [key]: value })} />
+    <FormInput
+      key={key}
+      id={key}
+      field={field}
+      value={draft[key]}
+      error={errors.get(key)}
+      onChange={(value) => onChange({ [key]: value })}
+    />
   );
 }
 
@@ -201,7 +238,7 @@ function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
       <summary>More options</summary>
       <div class="stack gap">
         <div class="even gapped">
-          {input("ip", { label: "IP address", placeholder: "Automatic" })}
+          {!isOnBridge(draft) && input("ip", { label: "IP address", placeholder: "Automatic" })}
           {(clouds.length > 0 || draft.target !== "") && input("target", { label: "Target", options: { "": "The hosts", ...cloudNames } })}
           {hosts.length > 0 && draft.target === "" && input("node", { label: "Node", options: nodeOptions })}
           {(clouds.length > 0 || draft.cloud !== "") &&
@@ -210,6 +247,11 @@ function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
           {hosts.length > 1 &&
             input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
           {draft.template === "" && input("cpuModel", CPU_MODEL_FIELD)}
+          {input("backup", {
+            label: VM_FIELDS.backup.label,
+            options: { "": draft.template === "" ? "On" : "Same as the template", off: "Off" },
+          })}
+          {input("quiesceTimeout", { label: VM_FIELDS.quiesceTimeout.label, placeholder: VM_FIELDS.quiesceTimeout.default })}
         </div>
         {draft.template === "" && hasCloudInit(draft) && <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />}
         {hasCloudInit(draft) && (

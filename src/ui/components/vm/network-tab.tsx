@@ -7,7 +7,7 @@ import type { ListFirewallsResponse__Output, ListPortForwardsResponse__Output } 
 import type { Nic__Output } from "../../../gen/roost/v1/vm.ts";
 import { ALL_VMS } from "../../../model/vm/selector.ts";
 import { formatPort } from "../../../model/network/port-forward.ts";
-import { canViewCluster, eventVmId, getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
+import { canViewCluster, eventVmId, getVdcName, hasRole, readAll, useLoader, type Vm } from "../../client/store.ts";
 import { NIC_MODELS } from "../../view-models/vm-hardware.ts";
 import { ErrorMessage, Skeleton } from "../basics.tsx";
 import { AddRuleButton, ConnectionTest, FirewallRules } from "../firewalls.tsx";
@@ -149,7 +149,7 @@ function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX
           {isOnlyTarget && (
             <DeleteButton vdc={vdc} what={`firewall ${name}`} form={(forms) => forms.deleteResource("firewall", firewall)} />
           )}
-          {isByName && !isOnlyTarget && (
+          {isByName && (
             <FormButton vdc={vdc} form={(forms) => forms.detachFirewall(vm, firewall)}>
               Detach<span class="hear"> firewall {name}</span>
             </FormButton>
@@ -169,7 +169,7 @@ function PortForwards({ vm, forwards }: { vm: Vm; forwards: PortForward__Output[
           <h2>Port forwards</h2>
           <p class="soft">
             {forwards.length === 0
-              ? `${vm.name} has no port forwards. Create one to reach it from outside the cluster.`
+              ? `${vm.name} has no port forwards. ${hasRole("admin", null) ? "Create" : "An admin can create"} one to reach it from outside the cluster.`
               : "Every node accepts connections on the node port and forwards them to this VM."}
           </p>
         </div>

@@ -6,7 +6,7 @@ import type { ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts
 import type { GetCallerResponse__Output, Grants } from "../../../gen/roost/v1/user.ts";
 import { isRoot } from "../../../model/access/user.ts";
 import { send } from "../../client/api.ts";
-import { cluster, useQuery, vmsByName } from "../../client/store.ts";
+import { getVdcName, hasRole, listOwnVdcs, useQuery, vms } from "../../client/store.ts";
 import { Code, ErrorMessage, Prose, Skeleton } from "../../components/basics.tsx";
 import { Field, TextField } from "../../components/form/fields.tsx";
 import { ROLE_LABELS } from "../../format/roles.ts";
@@ -76,9 +76,10 @@ function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProp
   const isOwnCreated = useSignal(false);
   const name = useSignal("");
   const role = useSignal(DEFAULT_ROLE);
-  const vdc = useSignal("");
+  const isClusterAdmin = hasRole("admin", null);
+  const vdc = useSignal(isClusterAdmin ? "" : (listOwnVdcs("admin")[0] ?? ""));
+  const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter((one) => hasRole("admin", one.name)) ?? [];
   const { run, error, bindForm } = useSubmit();
-  const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs ?? [];
   const needsOwnAccount = !self.hasUsers && !isOwnCreated.value;
   useLayoutEffect(() => document.getElementById(needsOwnAccount ? "own-name" : "form-name")?.focus(), []);
 
@@ -150,18 +151,20 @@ function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProp
         </Field>
         <Field id="form-vdc" label="Scope">
           <select id="form-vdc" value={vdc.value} onChange={(event) => (vdc.value = event.currentTarget.value)}>
-            {role.value !== "user" && <option value="">Entire cluster</option>}
+            {role.value !== "user" && isClusterAdmin && <option value="">Entire cluster</option>}
             {vdcs.map((one) => (
               <option key={one.name} value={one.name}>
                 Only in vdc {one.name}
               </option>
             ))}
             {role.value === "user" &&
-              [...vmsByName.value.keys()].map((vm) => (
-                <option key={VM_PREFIX + vm} value={VM_PREFIX + vm}>
-                  Only VM {vm}
-                </option>
-              ))}
+              [...vms.value.values()]
+                .filter((vm) => hasRole("admin", getVdcName(vm)))
+                .map(({ name: vm }) => (
+                  <option key={VM_PREFIX + vm} value={VM_PREFIX + vm}>
+                    Only VM {vm}
+                  </option>
+                ))}
           </select>
         </Field>
       </div>
@@ -175,9 +178,9 @@ function UserForm({ caller: self, isBusy, onCreated, closeButton }: UserFormProp
   );
 }
 
-function Invitation({ ownName, user, caller: { clusterName, endpoints }, closeButton }: StepProps & Created): JSX.Element {
+function Invitation({ ownName, user, caller: { clusterName, endpoints, caFingerprint }, closeButton }: StepProps & Created): JSX.Element {
   const voters = endpoints.filter(({ voter }) => voter).map(({ address }) => address);
-  const facts = { clusterName, origin: location.origin, voters, caFingerprint: cluster.value?.caFingerprint ?? "" };
+  const facts = { clusterName, origin: location.origin, voters, caFingerprint };
   const invitation = user && buildInvitation({ ...facts, user: user.name, password: user.password });
   return (
     <>

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { formatCount } from "../../../base/text/words.ts";
 import type { GetProviderResponse__Output, ListUsersResponse__Output, User__Output } from "../../../gen/roost/v1/user.ts";
-import { caller, useQuery } from "../../client/store.ts";
+import { caller, hasRole, listOwnVdcs, useQuery } from "../../client/store.ts";
 import { Action, DetailRow, DocsLink } from "../../components/basics.tsx";
 import { FormButton } from "../../components/form/button.tsx";
 import { Menu } from "../../components/menu.tsx";
@@ -14,6 +14,7 @@ import { formatRoleRule } from "../../../model/access/role-rules.ts";
 
 /** The cluster does not record which certificates it has issued, so they cannot be listed. */
 function formatCredentials({ source, disabled, hasPassword, hasTotp, tokens }: User__Output): string {
+  if (source === "") return "managed outside your vdcs";
   if (disabled) return "disabled in the directory";
   const all = [
     source === "directory" && "directory",
@@ -26,7 +27,48 @@ function formatCredentials({ source, disabled, hasPassword, hasTotp, tokens }: U
 }
 
 function checkLocal({ source }: User__Output): string | null {
-  return source === "local" ? null : "the identity provider manages this user";
+  return source === "directory" || source === "oidc" ? "the identity provider manages this user" : null;
+}
+
+function UserActions({ user }: { user: User__Output }): JSX.Element {
+  const permission = { role: "admin", vdc: listOwnVdcs("admin")[0] ?? null } as const;
+  // The API hides the source of a user whom the caller cannot revoke.
+  const mayRevoke = user.source !== "";
+  const isOwn = user.name === caller.value?.name;
+  const mayIssue = isOwn || (mayRevoke && Object.keys(user.grants?.vdcs ?? {}).every((vdc) => hasRole("admin", vdc)));
+  return (
+    <Menu label="Actions" subject={user.name}>
+      <FormButton {...permission} blocked={checkLocal(user)} form={(forms) => forms.changeRoles(user)}>
+        Edit roles
+      </FormButton>
+      {mayIssue && (
+        <>
+          <FormButton {...permission} blocked={checkLocal(user)} form={(forms) => forms.setPassword(user)}>
+            Set password
+          </FormButton>
+          <FormButton {...permission} form={(forms) => forms.createToken(user)}>
+            Create API token
+          </FormButton>
+        </>
+      )}
+      {mayRevoke && (
+        <>
+          <hr />
+          {user.hasTotp && mayIssue && !isOwn && (
+            <FormButton {...permission} form={(forms) => forms.resetTwoFactor(user)}>
+              Reset two-factor authentication
+            </FormButton>
+          )}
+          <FormButton {...permission} form={(forms) => forms.revokeAccess(user)}>
+            Revoke credentials
+          </FormButton>
+          <FormButton {...permission} form={(forms) => forms.deleteUser(user)}>
+            Delete user
+          </FormButton>
+        </>
+      )}
+    </Menu>
+  );
 }
 
 function IdentityProvider(): JSX.Element | null {
@@ -80,7 +122,7 @@ export function Users(): JSX.Element {
             </p>
           )}
         </div>
-        <Action kind="main" role="admin" onClick={() => updateQuery({ add: "user" })}>
+        <Action kind="main" role="admin" vdc={listOwnVdcs("admin")[0] ?? null} onClick={() => updateQuery({ add: "user" })}>
           Add user
         </Action>
       </div>
@@ -95,33 +137,9 @@ export function Users(): JSX.Element {
           ["Roles", ({ grants }) => formatRoles(grants), "text"],
           ["Credentials", formatCredentials, "lo"],
         ]}
-        actions={(user) => (
-          <Menu label="Actions" subject={user.name}>
-            <FormButton role="admin" blocked={checkLocal(user)} form={(forms) => forms.changeRoles(user)}>
-              Edit roles
-            </FormButton>
-            <FormButton role="admin" blocked={checkLocal(user)} form={(forms) => forms.setPassword(user)}>
-              Set password
-            </FormButton>
-            <FormButton role="admin" form={(forms) => forms.createToken(user)}>
-              Create API token
-            </FormButton>
-            <hr />
-            {user.hasTotp && user.name !== caller.value?.name && (
-              <FormButton role="admin" form={(forms) => forms.resetTwoFactor(user)}>
-                Reset two-factor authentication
-              </FormButton>
-            )}
-            <FormButton role="admin" form={(forms) => forms.revokeAccess(user)}>
-              Revoke credentials
-            </FormButton>
-            <FormButton role="admin" form={(forms) => forms.deleteUser(user)}>
-              Delete user
-            </FormButton>
-          </Menu>
-        )}
+        actions={(user) => <UserActions user={user} />}
       />
-      <IdentityProvider />
+      {hasRole("admin", null) && <IdentityProvider />}
     </>
   );
 }

@@ -7,16 +7,26 @@ import type { ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts"
 import type { CreateVmResponse__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
 import { type ApiError, send, toApiError } from "../../client/api.ts";
 import type * as Writer from "../../format/definition.ts";
-import { toDefinition, toRequest, type Draft, fieldErrors, isInstaller, templateDefaults } from "../../view-models/new-vm.ts";
+import {
+  describeNames,
+  toDefinitions,
+  toRequest,
+  type Draft,
+  fieldErrors,
+  isInstaller,
+  templateDefaults,
+} from "../../view-models/new-vm.ts";
 import { Action, Code, Skeleton, activeTab, ErrorMessage, Prose, Tabs } from "../../components/basics.tsx";
 import { useDryRun } from "../../components/form/use-dry-run.ts";
 import { useSubmit } from "../../components/form/use-submit.tsx";
 import { NewVmFields } from "../../components/vm/create-fields.tsx";
-import { query } from "../../router.ts";
+import { objectPath, query } from "../../router.ts";
 import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
-import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
+import { findOperatedVdc, hasRole, useQuery, type Vm, vms } from "../../client/store.ts";
 import type { ListTemplatesResponse__Output } from "../../../gen/roost/v1/snapshot.ts";
+import { formatCount } from "../../../base/text/words.ts";
+import { formatNames } from "../../format/text.ts";
 import { canUseImage } from "../../../model/image/tenancy.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
 
@@ -39,6 +49,7 @@ export function CreateVm(): JSX.Element {
   const isKnown = images !== undefined && (listed.value ?? listed.error) !== null;
   const draft = useSignal<Draft>({
     name: query.value.get("name") ?? "",
+    count: "",
     template: "",
     image: "",
     pool: "",
@@ -52,8 +63,10 @@ export function CreateVm(): JSX.Element {
     memoryGib: 2,
     diskGib: 20,
     network: "default",
-    vdc: selectableVdcs()[0] ?? "default",
+    vdc: findOperatedVdc() ?? "default",
     ip: "",
+    vlan: "",
+    trunks: "",
     node: "",
     cloud: "",
     target: "",
@@ -64,6 +77,8 @@ export function CreateVm(): JSX.Element {
     sshKeys: localStorage.getItem(SSH_KEY_STORAGE) ?? "",
     userData: "",
     ha: true,
+    backup: "",
+    quiesceTimeout: "",
   });
   const answer = useSignal<CreateResult>({ plan: null, refusal: null });
   const errors = useComputed(() => fieldErrors(answer.value.refusal));
@@ -95,10 +110,10 @@ export function CreateVm(): JSX.Element {
     localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKeys);
     // The VM's page may open before its event arrives. If the event came first, its row is newer and wins.
     vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
-    redirect(`/vms/${encodeURIComponent(draft.value.name)}`);
+    redirect(plan.vms.length === 1 ? objectPath({ kind: "vm", name: plan.vms[0]!.name }) : `/vms?q=${draft.value.name}-`);
     return plan;
   };
-  const { name } = draft.value;
+  const name = draft.value.name && describeNames(draft.value);
   const planned = name === "" ? null : (answer.value.plan?.vms[0]?.definition ?? null);
   const submit = (): Promise<boolean> => run({ failed: `Could not create ${name}.`, done: `Created ${name}.` }, createVms);
   const obstacles: [is: boolean, why: string][] = [
@@ -118,7 +133,7 @@ export function CreateVm(): JSX.Element {
           <NewVmFields
             draft={draft.value}
             onChange={update}
-            images={usableImages.map((image) => ({ name: image.name, size: image.sizeBytes }))}
+            images={usableImages}
             templates={templates}
             plannedPool={planned?.disks[0]?.pool ?? ""}
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
@@ -138,11 +153,6 @@ export function CreateVm(): JSX.Element {
       </div>
     </>
   );
-}
-
-/** Users without a cluster-wide role choose among their own vdcs. */
-function selectableVdcs(): string[] {
-  return hasRole("operator", null) ? ["default"] : Object.keys(caller.value?.grants?.vdcs ?? {}).filter((vdc) => hasRole("operator", vdc));
 }
 
 async function create(draft: Draft, plan: boolean): Promise<CreateResult> {
@@ -170,9 +180,11 @@ function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.E
         <p class="st bad">Fix the errors above.</p>
       ) : vm === undefined ? (
         <Skeleton lines={1} />
+      ) : plan!.vms.length > 1 ? (
+        <Placements planned={plan!.vms} />
       ) : vm.node === "" ? (
         <p class="st wait">
-          {name} would be pending: {formatReasons(vm.pendingReasons) || "no node can run it right now"}.
+          {name} would be pending: {describePending(vm)}.
         </p>
       ) : (
         <p class="st go">
@@ -181,13 +193,36 @@ function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.E
         </p>
       )}
       {plan?.cost && <p>{formatEstimate(plan.cost)}.</p>}
-      {notes.map((text) => (
+      {[...new Set(notes)].map((text) => (
         <p key={text} class="soft">
           <Prose text={text} />
         </p>
       ))}
     </div>
   );
+}
+
+function Placements({ planned }: { planned: readonly Vm[] }): JSX.Element {
+  const { pending = [], placed = [] } = Object.groupBy(planned, ({ node }) => (node === "" ? "pending" : "placed"));
+  const perNode = [...Map.groupBy(placed, ({ node }) => node)].map(([node, group]) => `${group.length} on ${node}`);
+  return (
+    <>
+      {placed.length > 0 && (
+        <p class="st go">
+          {formatCount(placed.length, "VM")} would start: {formatNames(perNode, 6)}.
+        </p>
+      )}
+      {pending.length > 0 && (
+        <p class="st wait">
+          {formatNames(pending.map(({ name }) => name))} would be pending: {describePending(pending[0]!)}.
+        </p>
+      )}
+    </>
+  );
+}
+
+function describePending({ pendingReasons }: Vm): string {
+  return formatReasons(pendingReasons) || "no node can run it right now";
 }
 
 /**
@@ -200,15 +235,16 @@ function EquivalentTabs({ draft, planned }: { draft: Draft; planned: VmDefinitio
   const tab = activeTab(TABS);
   const format = ({ definitionYaml, EXPORT_NOTE }: typeof Writer): string => {
     if (tab === "curl") return formatCurl("POST", "/vms", toRequest({ ...draft, password: draft.password && "SECRET" }));
-    const definition = toDefinition(draft);
     // Standard input carries the definition, so the password goes into it as the hash from the dry run.
-    if (planned?.context?.password) definition.context = { ...definition.context, password: planned.context.password };
+    const password = planned?.context?.password;
+    const definitions = toDefinitions(draft).map((one) => (password ? { ...one, context: { ...one.context, password } } : one));
+    const yaml = definitions.map(definitionYaml).join("---\n");
     if (tab === "command")
       return withInput(
         formatCommand(["vm", "create"], { template: draft.template || false, node: toRequest(draft).node ?? false, file: "-" }),
-        definitionYaml(definition),
+        yaml,
       );
-    return planned === null ? definitionYaml(definition) : EXPORT_NOTE + definitionYaml(planned);
+    return planned === null ? yaml : EXPORT_NOTE + definitionYaml(planned);
   };
   return (
     <section class="stack">
@@ -220,7 +256,7 @@ function EquivalentTabs({ draft, planned }: { draft: Draft; planned: VmDefinitio
       )}
       <p class="soft">
         {tab === "yaml" && planned !== null
-          ? "The full definition, including defaults. Automatic addresses are not reserved until you create the VM."
+          ? `The full definition of ${planned.name}, including defaults. Automatic addresses are not reserved until you create the VM.`
           : "This updates as you fill in the form."}
       </p>
     </section>
