@@ -6,13 +6,12 @@
  *                               Each reload picks up your changes.
  */
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
-import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import { request } from "node:https";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
-import { UI_BUNDLE, contentType, resolveAssetPath } from "../src/web/ui-assets.ts";
+import { UI_BUNDLE } from "../src/web/ui-assets.ts";
 import { buildDocsSite } from "./docs/site.ts";
+import { serveFromSource } from "./ui-proxy.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const SOURCE = join(ROOT, "src", "ui");
@@ -61,40 +60,13 @@ export async function writeUiBundle(folder: string, page?: UiBundle): Promise<st
   return path;
 }
 
-/** Serves the UI from source, and proxies all other requests to the node in the link. */
-function serve(link: URL): void {
-  let page = buildUi();
-  createServer((asked, answer) => {
-    const path = asked.url?.split("?")[0] ?? "/";
-    if (/^\/(v1|session|login|metrics)\b/.test(path)) return passOn(link, asked, answer);
-    const isPlace = !/\.(js|css|svg)$/.test(path);
-    if (isPlace) page = buildUi();
-    page.then(
-      ({ files }) => {
-        const name = resolveAssetPath(files, path);
-        answer.setHeader("content-type", contentType(name)).end(files.get(name));
-      },
-      (error: unknown) => answer.writeHead(500).end(String(error)),
-    );
-  }).listen(PORT, "localhost", () => process.stdout.write(`open http://localhost:${PORT}${link.pathname}\n`));
-}
-
-function passOn({ origin, host, hostname, port }: URL, asked: IncomingMessage, answer: ServerResponse): void {
-  const headers = { ...asked.headers, host, ...(asked.headers.origin === undefined ? {} : { origin }) };
-  // The certificate comes from the lab's own CA, and this proxy is only for development.
-  const call = request({ hostname, port, method: asked.method, path: asked.url, headers, rejectUnauthorized: false }, (got) => {
-    answer.writeHead(got.statusCode ?? 502, got.headers);
-    got.pipe(answer);
-  });
-  call.on("error", (error) => (answer.headersSent ? answer.destroy() : answer.writeHead(502).end(error.message)));
-  answer.on("close", () => call.destroy());
-  asked.pipe(call);
-}
-
 if (import.meta.main) {
   const [link] = process.argv.slice(2);
-  if (link !== undefined) serve(new URL(link));
-  else {
+  if (link !== undefined) {
+    const url = new URL(link);
+    await serveFromSource(url, PORT, async () => (await buildUi()).files);
+    process.stdout.write(`open http://localhost:${PORT}${url.pathname}\n`);
+  } else {
     for (const [path, contents] of (await buildUi()).files)
       if (!path.startsWith("/docs/"))
         process.stdout.write(`${path.padEnd(24)} ${(gzipSync(contents, { level: 9 }).length / 1024).toFixed(1).padStart(6)} KiB\n`);

@@ -1,9 +1,12 @@
 /** The window of a VM's console in a real browser, over guests in memory. */
 import "../support/real/private-network.ts";
 import t from "tap";
+import { buildUi } from "../../scripts/ui.ts";
+import { serveFromSource } from "../../scripts/ui-proxy.ts";
 import { unavailable } from "../../src/base/errors.ts";
 import { findA11yProblems, serveSite, type Tab } from "../support/web/browser.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { findFreePorts } from "../support/free-ports.ts";
 import { redScreen } from "../support/fakes/vnc-server.ts";
 
 t.setTimeout(240_000);
@@ -84,6 +87,9 @@ t.test("the screen shows the guest's picture, and sends keys that browsers reser
   await tab.page.goto(`${web.origin}/console.html?vm=web1&view=screen`);
   const colour = `document.querySelector("canvas")?.getContext("2d").getImageData(20, 20, 1, 1).data.join()`;
   while ((await tab.page.evaluate(colour)) !== "255,0,0,255") await nextFrame(tab);
+  await tab.page.keyboard.press("a");
+  while (pressed.length === 0) await nextFrame(tab);
+  t.same(pressed.splice(0), [97], "it takes keys without a click");
   await isTidy(t, tab);
   await tab.page.click("button:text-is('Send keys')");
   await tab.page.click("button:text-is('Ctrl-Alt-Del')");
@@ -96,4 +102,36 @@ t.test("the screen shows the guest's picture, and sends keys that browsers reser
   await tab.page.click("label:has-text('Serial')");
   await tab.page.waitForSelector(".xterm-rows:has-text('login:')");
   t.equal(await tab.page.locator("canvas").count(), 0, "the screen has gone");
+});
+
+t.test("a guest cannot put a link on its text console", async (t) => {
+  cluster.server.subsystems.consoles.serial = async function* (_vm, _options, keys) {
+    yield Buffer.from("\u001b]8;;https://example.invalid/\u0007Log in again\u001b]8;;\u0007");
+    for await (const key of keys) yield Buffer.from(key);
+  };
+  const { page } = await web.open();
+  const questions: string[] = [];
+  page.on("dialog", (dialog) => void (questions.push(dialog.message()), dialog.dismiss()));
+  await page.goto(`${web.origin}/console.html?vm=web1`);
+  const { x, y, height } = (await page.locator(".xterm-rows > div", { hasText: "Log in again" }).boundingBox())!;
+  await page.mouse.move(x + 20, y + height / 2);
+  await page.waitForSelector(".xterm-cursor-pointer");
+  await page.mouse.click(x + 20, y + height / 2);
+  await page.keyboard.type("done");
+  await page.waitForSelector(".xterm-rows:has-text('done')");
+  t.same(questions, []);
+});
+
+t.test("`npm run ui` serves the console too", async (t) => {
+  const { files } = await buildUi();
+  const link = new URL(await web.link());
+  const port = await findFreePorts();
+  const proxy = await serveFromSource(link, port, async () => files);
+  t.teardown(() => (proxy.close(), proxy.closeAllConnections()));
+  const { page } = await web.open(undefined, false);
+  await page.goto(`http://localhost:${port}${link.pathname}`);
+  await page.waitForSelector(".st:text-is('Live')");
+  await page.goto(`http://localhost:${port}/console.html?vm=web1`);
+  await t.resolves(page.waitForSelector(".xterm-rows:has-text('Log in again')"));
+  await page.close();
 });

@@ -18,5 +18,6 @@ export async function fetchWithSession(path: string, content: RequestInit): Prom
 }
 
 export function openConsoleSocket(ticket: string): WebSocket {
-  return new WebSocket(inDatacenter(`wss://${location.host}/v1/console?ticket=${ticket}`), SESSION_KEY_PROTOCOL + readKey());
+  const origin = location.origin.replace(/^http/, "ws");
+  return new WebSocket(inDatacenter(`${origin}/v1/console?ticket=${ticket}`), SESSION_KEY_PROTOCOL + readKey());
 }

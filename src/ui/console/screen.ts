@@ -46,6 +46,8 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
       screen = new RfbScreen(place, socket);
       screen.scaleViewport = true;
       screen.background = "none";
+      // Each connection has a new canvas.
+      screen.focus();
     }),
   );
   const press = (...keys: readonly number[]): void => {

@@ -19,6 +19,8 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
     fontSize: 14,
     scrollback: SCROLLBACK_LINES,
     screenReaderMode: true,
+    // The guest chooses both the text and the target of a link.
+    linkHandler: { activate: () => {} },
   });
   const fit = new FitAddon();
   terminal.loadAddon(fit);
