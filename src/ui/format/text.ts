@@ -37,10 +37,11 @@ export function formatAge(ms: number): string {
 const MINUTE = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
 const SECOND = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+const DATE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
 
-/** `2 Dec` */
+/** `2 Dec`, or `2 Dec 2031` in another year. */
 export function formatDay(ms: number): string {
-  return DAY.format(ms);
+  return (new Date(ms).getFullYear() === new Date().getFullYear() ? DAY : DATE).format(ms);
 }
 
 /** `23:14`, on any day. */
@@ -51,7 +52,7 @@ export function formatClock(ms: number): string {
 /** `23:14` for today, else `2 Dec 23:14`. */
 export function formatTime(ms: number, exact: "minute" | "second" = "minute"): string {
   const time = (exact === "minute" ? MINUTE : SECOND).format(ms);
-  return new Date(ms).toDateString() === new Date().toDateString() ? time : `${DAY.format(ms)} ${time}`;
+  return new Date(ms).toDateString() === new Date().toDateString() ? time : `${formatDay(ms)} ${time}`;
 }
 
 const NUMBER_FORMAT = new Intl.NumberFormat("en");

@@ -25,7 +25,7 @@ interface BulkForm extends Pick<Form, "about" | "confirms"> {
   command: (names: string[], values: Texts) => string;
 }
 
-function powerForm(verb: "stop" | "restart" | "suspend", about: string): () => BulkForm {
+function powerForm(verb: "start" | "stop" | "restart" | "suspend", about: string): () => BulkForm {
   return () => ({
     about,
     request: () => ({ field: `${verb}Vm` }),
@@ -34,6 +34,7 @@ function powerForm(verb: "stop" | "restart" | "suspend", about: string): () => B
 }
 
 const FORMS = {
+  Start: powerForm("start", "Starts each VM, or resumes it if it is suspended."),
   Stop: powerForm("stop", "Asks each guest to shut down cleanly."),
   Restart: powerForm("restart", "Asks each guest to reboot cleanly."),
   Suspend: powerForm("suspend", "Saves each VM's memory to disk, and stops the VM."),

@@ -7,6 +7,7 @@ import { hasRole, useQuery } from "../client/store.ts";
 import { StatusBadge } from "../components/basics.tsx";
 import { DeleteButton } from "../components/form/button.tsx";
 import { Table, Timestamp } from "../components/table.tsx";
+import { formatCpuCount } from "../../model/vm/cpu-share.ts";
 
 export function Templates(): JSX.Element {
   const { value, error } = useQuery<ListTemplatesResponse__Output>("/templates", ["template", "task"]).value;
@@ -35,7 +36,7 @@ export function Templates(): JSX.Element {
           ],
           ["Description", ({ description }) => description || "–", "text lo"],
           ["Created", ({ createdAtMs, capturedAtMs }) => <Timestamp ms={capturedAtMs || createdAtMs} />, "lo"],
-          ["CPUs", ({ definition }) => definition?.cpus, "n lo"],
+          ["CPUs", ({ definition }) => formatCpuCount(definition), "n lo"],
           ["Memory", ({ definition }) => formatMib(definition?.memoryMib ?? 0), "n lo"],
           ["Disk size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
         ]}

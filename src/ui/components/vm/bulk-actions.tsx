@@ -13,11 +13,12 @@ import { showForm } from "../form/button.tsx";
 import { useLateRefusals } from "../late-refusals.ts";
 
 interface BulkAction {
-  /** All but Start open a form. */
-  name: "Start" | BulkVerb;
+  name: BulkVerb;
   /** What the VM's state must allow. */
   action?: VmAction;
   progress: string;
+  /** Follows the VMs that were accepted, but got no task. */
+  withoutTask?: string;
   /** Whoever may use a VM may do this. */
   isPower?: true;
 }
@@ -28,7 +29,7 @@ const BULK_ACTIONS: readonly BulkAction[] = [
   { name: "Restart", action: "restart", progress: "Restarting", isPower: true },
   // Exactly the VMs that can be paused can be suspended. Start resumes them.
   { name: "Suspend", action: "pause", progress: "Suspending" },
-  { name: "Migrate", progress: "Migrating" },
+  { name: "Migrate", progress: "Migrating", withoutTask: "did not need to migrate" },
   { name: "Snapshot", progress: "Creating snapshots of" },
   { name: "Back up", progress: "Backing up" },
   { name: "Label", progress: "Labeled" },
@@ -43,10 +44,12 @@ interface Batch {
 
 type Result = Batch & BatchResult;
 
-export function BulkActions({ selected }: { selected: Signal<ReadonlySet<string>> }): JSX.Element | null {
+/** It acts only on the rows that the filter shows. */
+export function BulkActions({ selected, shown }: { selected: Signal<ReadonlySet<string>>; shown: readonly VmRow[] }): JSX.Element | null {
   const result = useSignal<Result | null>(null);
   const busy = useSignal(false);
-  const all = [...selected.value].flatMap((id) => vms.value.get(id) ?? []);
+  const all = shown.filter(({ id }) => selected.value.has(id));
+  const hidden = [...selected.value].filter((id) => vms.value.has(id)).length - all.length;
   const reportIfGone = useLateRefusals();
   const run = async (batch: Batch): Promise<void> => {
     busy.value = true;
@@ -56,16 +59,14 @@ export function BulkActions({ selected }: { selected: Signal<ReadonlySet<string>
     busy.value = false;
     selected.value = new Set();
   };
-  const begin = (action: BulkAction, targets: readonly VmRow[]): Promise<void> => {
-    const { name } = action;
-    if (name === "Start") return run({ action, targets, request: { field: "startVm" } });
-    return showForm((forms) => forms.bulkForm(name, targets, (request) => void run({ action, targets, request })));
-  };
+  const begin = (action: BulkAction, targets: readonly VmRow[]): Promise<void> =>
+    showForm((forms) => forms.bulkForm(action.name, targets, (request) => void run({ action, targets, request })));
   if (result.value !== null && all.length === 0) return <Outcome result={result.value} retry={run} close={() => (result.value = null)} />;
   if (all.length === 0) return null;
   return (
     <div class="float" role="region" aria-label="Actions for the selected VMs">
       <b>{all.length} selected</b>
+      {hidden > 0 && <span class="soft">{hidden} more hidden by the filter, and left out</span>}
       {BULK_ACTIONS.map((action) => {
         const targets = all.filter((vm) => disabledReason(vm, action) === null);
         const blocked = busy.value
@@ -99,14 +100,21 @@ function findCommonVdc(vms: readonly VmRow[]): string | null {
   return others.length === 0 ? vdc : null;
 }
 
+function nameVms(entries: readonly { vm: VmRow }[]): string {
+  return entries.length > 3 ? formatCount(entries.length, "VM") : formatNames(entries.map(({ vm }) => vm.name));
+}
+
 function Outcome({ result, retry, close }: { result: Result; retry: (batch: Batch) => Promise<void>; close: () => void }): JSX.Element {
   const { action, failed } = result;
-  const accepted = result.accepted.map(({ vm }) => vm.name);
+  const { changed = [], unchanged = [] } = Object.groupBy(result.accepted, ({ result: { task } }) =>
+    task === "" && action.withoutTask !== undefined ? "unchanged" : "changed",
+  );
   const targets = failed.map(({ vm }) => vm);
   return (
     <div class="float" role="status">
       <span>
-        {accepted.length > 0 && `${action.progress} ${accepted.length > 3 ? formatCount(accepted.length, "VM") : formatNames(accepted)}. `}
+        {changed.length > 0 && `${action.progress} ${nameVms(changed)}. `}
+        {unchanged.length > 0 && `${nameVms(unchanged)} ${action.withoutTask}. `}
         {failed.slice(0, 3).map(({ vm, error }) => (
           <Prose key={vm.id} text={`Could not ${action.name.toLowerCase()} ${vm.name}: ${error.message}. `} period={false} />
         ))}

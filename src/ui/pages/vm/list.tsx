@@ -129,12 +129,7 @@ export function VmList(): JSX.Element {
             head={
               <tr>
                 <th class="pickcol">
-                  <input
-                    type="checkbox"
-                    aria-label="Select all"
-                    checked={isAll}
-                    onChange={() => (selected.value = new Set(isAll ? [] : shown.map((vm) => vm.id)))}
-                  />
+                  <input type="checkbox" aria-label="Select all" checked={isAll} onChange={() => setSelected(shown, !isAll)} />
                 </th>
                 <SortHeader column="name" text="Name" order={order.value} />
                 <SortHeader column="state" text="State" order={order.value} />
@@ -170,7 +165,7 @@ export function VmList(): JSX.Element {
           />
         )}
       </div>
-      <BulkActions selected={selected} />
+      <BulkActions selected={selected} shown={shown} />
     </>
   );
 }
@@ -240,7 +235,12 @@ function Row({ vm, index, hasBackups, replica, verdict, usedBytes, load }: RowPr
   return (
     <tr class="line" aria-rowindex={index + 1}>
       <td>
-        <input type="checkbox" aria-label={vm.name} checked={selected.value.has(vm.id)} onChange={() => toggleSelected(vm.id)} />
+        <input
+          type="checkbox"
+          aria-label={vm.name}
+          checked={selected.value.has(vm.id)}
+          onChange={({ currentTarget }) => setSelected([vm], currentTarget.checked)}
+        />
       </td>
       <td class="clip">
         <a href={`/vms/${encodeURIComponent(vm.name)}`} title={vm.name}>
@@ -305,8 +305,8 @@ function Reason({ vm }: { vm: VmRow }): JSX.Element {
   );
 }
 
-function toggleSelected(id: string): void {
+function setSelected(rows: readonly VmRow[], isSelected: boolean): void {
   const next = new Set(selected.value);
-  if (!next.delete(id)) next.add(id);
+  for (const { id } of rows) next[isSelected ? "add" : "delete"](id);
   selected.value = next;
 }
