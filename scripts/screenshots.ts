@@ -5,6 +5,7 @@
  *   node scripts/screenshots.ts DIR /vms '/vms/db2?tab=where'   only these pages
  *   node scripts/screenshots.ts DIR --dialogs        also the dialog of each page's Create button
  *   node scripts/screenshots.ts DIR --swap           wide and dark, narrow and light
+ *   node scripts/screenshots.ts DIR --laptop         1366 × 650 px in place of 1440 × 900
  *   node scripts/screenshots.ts DIR --broken         another cluster; also --empty, --large, --roomy, --alone, --blocked, --ceph, --links (test/support/web/scenarios.ts)
  *   node scripts/screenshots.ts DIR / --link URL     a running cluster, with a login link from `roost ui --print`
  *   npm run pictures -- "$(roost ui --print)"        the screenshots in docs/images; see docs/development/testing.md
@@ -22,11 +23,12 @@ const START = ["/", "/create?name=web4", "/what-if?do=drain n1; add 2 web1", "/a
 const [directory = "", ...words] = process.argv.slice(2);
 const asked = words.filter((word) => word.startsWith("/"));
 const looks = [
-  { width: 1440, dark: false },
-  { width: 390, dark: true },
+  { width: 1440, height: 900, dark: false },
+  { width: 390, height: 900, dark: true },
 ]
   .map((look) => (words.includes("--swap") ? { ...look, dark: !look.dark } : look))
-  .filter(({ width }) => width === 1440 || !words.includes("--wide"));
+  .filter(({ width }) => width === 1440 || !words.includes("--wide"))
+  .map((look) => (words.includes("--laptop") && look.width === 1440 ? { ...look, width: 1366, height: 650 } : look));
 if (directory === "") throw new Error("usage: node scripts/screenshots.ts DIR [PATH...]");
 mkdirSync(directory, { recursive: true });
 
@@ -63,8 +65,8 @@ const web = words.includes("--link") ? await connectToCluster(words[words.indexO
 const { page, complaints } = await web.open();
 
 async function takeScreenshots(name: string): Promise<void> {
-  for (const { width, dark } of looks) {
-    await page.setViewportSize({ width, height: 900 });
+  for (const { width, height, dark } of looks) {
+    await page.setViewportSize({ width, height });
     await page.emulateMedia({ colorScheme: dark ? "dark" : "light" });
     await page.waitForTimeout(DRAWN_MS);
     if (await page.evaluate("document.documentElement.scrollWidth > innerWidth")) complaints.push(`${name} is wider than ${width} px`);

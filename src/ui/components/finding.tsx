@@ -75,12 +75,14 @@ export function mergeProblems(
   diagnosis: DiagnoseResponse__Output | null,
   others: readonly Finding__Output[] = [],
 ): (Alert__Output | Finding__Output)[] {
-  const findings = [...new Map([...(diagnosis?.findings ?? []), ...others].map((one) => [findingKey(one), one])).values()];
+  const findings = new Map([...(diagnosis?.findings ?? []), ...others].map((one) => [findingKey(one), one]));
   // The leader takes longer to resolve an alert than the doctor needs to see the fix.
   const resolved = new Set(diagnosis?.resolvedAlerts);
   const lasting = (alerts ?? []).filter(({ id, endedAtMs }) => endedAtMs === 0 && !resolved.has(id));
   const known = new Set(lasting.map(findingKey));
-  const all = [...lasting, ...findings.filter((finding) => !known.has(findingKey(finding)))];
+  // An alert's text is that of its last change, and the finding's is current.
+  const reworded = lasting.map((alert) => ({ ...alert, ...findings.get(findingKey(alert)) }));
+  const all = [...reworded, ...[...findings.values()].filter((finding) => !known.has(findingKey(finding)))];
   const explained = new Set(
     all.flatMap(({ code, location }) => (code.startsWith("storage-") ? "storage" : EXPLAIN_GAPS.has(code) ? location : [])),
   );

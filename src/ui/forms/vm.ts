@@ -17,6 +17,13 @@ export function changeVm(vm: Vm): Form {
   const { ha, labels, description, restart, clouds } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     name: { label: "Name", value: vm.name, isNeeded: true },
+    description: { label: "Description", value: description, lines: 2, isWide: true },
+    labels: {
+      label: "Labels",
+      value: encodePairs(Object.entries(labels)),
+      list: { of: "pairs", noun: "label", options: listVmLabels() },
+      faults: /label/,
+    },
     restart: { label: "Automatic restart", value: restart || "on-failure", options: RESTART_POLICIES },
     ha: {
       label: "High availability (HA)",
@@ -48,13 +55,6 @@ export function changeVm(vm: Vm): Form {
       help: "Used if no host fits",
       faults: /clouds/,
     },
-    labels: {
-      label: "Labels",
-      value: encodePairs(Object.entries(labels)),
-      list: { of: "pairs", noun: "label", options: listVmLabels() },
-      faults: /label/,
-    },
-    description: { label: "Description", value: description, lines: 2, isWide: true },
   };
   const about = "To change CPUs, memory, disks or NICs, use the Hardware tab.";
   const parts = { title: `Edit ${vm.name}`, about, verb: "Save changes", edits: true, fields } as const;

@@ -31,12 +31,12 @@ interface LanesProps {
 }
 
 export function Lanes({ atMs, unreachableMs, proofMs, isProven, budgetMs, lanes }: LanesProps): JSX.Element {
-  const endMs = Math.max(budgetMs, proofMs, ...lanes.map(({ runningMs }) => runningMs ?? 0), 1) * SCALE_PADDING;
+  const endMs = Math.max(budgetMs, unreachableMs, proofMs, ...lanes.map(({ runningMs }) => runningMs ?? 0), 1) * SCALE_PADDING;
   const isOpen = lanes.some(({ runningMs }) => runningMs === null);
   const nowMs = useTimeSince(atMs, isOpen ? endMs : 0);
   // The browser's clock may differ from the cluster's, so clamp it to what is known.
   const waitedMs = isProven ? proofMs : Math.min(proofMs, Math.max(unreachableMs, nowMs));
-  const at = (ms: number): string => `${((Math.max(0, ms) / endMs) * 100).toFixed(2)}%`;
+  const at = (ms: number): string => `${(Math.min(1, Math.max(0, ms) / endMs) * 100).toFixed(2)}%`;
   const part = (kind: string, fromMs: number, toMs: number): JSX.Element => (
     <span class={kind} style={{ "--x": at(fromMs), "--w": at(toMs - fromMs) }} />
   );

@@ -16,6 +16,8 @@ import { Skeleton, DocsLink, NodeName, ErrorMessage, Since, StatusBadge } from "
 import { type Lane, Lanes } from "../../components/charts/failover-timeline.tsx";
 import { type Node, nodes, useQuery, vmsByNode } from "../../client/store.ts";
 import { byName, formatTime, formatNames, formatSeconds } from "../../format/text.ts";
+import { FormButton } from "../../components/form/button.tsx";
+import { WaitNotice } from "../node/wait-notice.tsx";
 import { ProofSection } from "./proof.tsx";
 
 const PROOFS: Readonly<Record<string, string>> = {
@@ -97,15 +99,21 @@ function UnreachableNode({ node }: { node: Node }): JSX.Element {
   const atMs = node.unreachableSinceMs || node.stateSinceMs;
   return (
     <>
-      <div>
-        <h1 aria-live="polite">
-          <NodeName name={node.name} /> is unreachable. Waiting to confirm that its{" "}
-          {lanes.length === 1 ? "VM has" : `${lanes.length} VMs have`} stopped.
-        </h1>
-        <p class="soft">
-          The last heartbeat was <Since ms={atMs} /> ago. If the node responds in time, its VMs stay where they are.
-        </p>
+      <div class="head">
+        <div>
+          <h1 aria-live="polite">
+            <NodeName name={node.name} /> is unreachable. Waiting to confirm that its{" "}
+            {lanes.length === 1 ? "VM has" : `${lanes.length} VMs have`} stopped.
+          </h1>
+          <p class="soft">
+            The last heartbeat was <Since ms={atMs} /> ago. If the node responds in time, its VMs stay where they are.
+          </p>
+        </div>
+        <FormButton role="admin" form={(forms) => forms.fenceNode(node)}>
+          Fence node
+        </FormButton>
       </div>
+      <WaitNotice node={node} />
       {forecast !== undefined && (
         <Lanes
           atMs={atMs}

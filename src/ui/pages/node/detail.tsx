@@ -1,12 +1,10 @@
 /** One node: its VMs, and side by side what a failure and a drain would do to them. */
-import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatCount } from "../../../base/text/words.ts";
 import { DAY_MS, formatBytes, formatMib } from "../../../base/units.ts";
-import type { DrainNodeResponse__Output, DrainStep__Output, GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
+import type { GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { singleNodeScenarios, type Forecast, useForecasts } from "../../view-models/forecasts.ts";
-import { describeCost, isObstacle } from "../../../model/disruption/cost.ts";
-import { describeDrain, formatLabels, formatRole, isNodeDown, isStuck, nodeBadge } from "../../view-models/node-state.ts";
+import { formatLabels, formatRole, isNodeDown, nodeBadge } from "../../view-models/node-state.ts";
 import { FormButton } from "../../components/form/button.tsx";
 import { Skeleton, DetailRow, DocsLink, ErrorMessage, Prose, Since, StatusBadge } from "../../components/basics.tsx";
 import { CapacityMap } from "../../components/charts/capacity-map.tsx";
@@ -14,11 +12,13 @@ import { Menu } from "../../components/menu.tsx";
 import { Table } from "../../components/table.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
 import { capacityMib } from "../../view-models/sizes.ts";
-import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
-import { compareNames, formatSeconds, formatTime } from "../../format/text.ts";
-import { formatCopyEstimate } from "../../../model/pool/pool.ts";
+import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, vmsByNode } from "../../client/store.ts";
+import { formatSeconds, formatTime } from "../../format/text.ts";
 import { NodeStorageDisks } from "../ceph.tsx";
+import { DrainPlan } from "./drain.tsx";
 import { LinkNotices, NodeLinks } from "./links.tsx";
+import { VmOutcomes } from "./vm-outcomes.tsx";
+import { WaitNotice } from "./wait-notice.tsx";
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
@@ -140,18 +140,6 @@ function DownNotice({ node }: { node: Node }): JSX.Element {
   );
 }
 
-/** Fetched separately, because it changes over time without an event. */
-function WaitNotice({ node }: { node: Node }): JSX.Element | null {
-  const path = node.state === "ready" && node.parkedUntilMs === 0 ? "" : `/nodes/${node.id}?fields=node.waitingFor`;
-  const waitingFor = useQuery<GetNodeResponse__Output>(path, [PERIODIC, "node", "fence"]).value.value?.node?.waitingFor ?? "";
-  if (waitingFor === "") return null;
-  return (
-    <p class="note">
-      <b class="st wait">Status:</b> <Prose text={`waiting for ${waitingFor}`} />
-    </p>
-  );
-}
-
 function FailureForecast({ node }: { node: Node }): JSX.Element {
   const { value, error } = useForecasts(singleNodeScenarios(node.name));
   const forecast = value?.[0];
@@ -190,146 +178,6 @@ function describeForecast(node: Node, { quorum, vms: all, recoveredCount, budget
   const restart = `would restart on ${recoveredCount === 1 ? "another node" : "other nodes"} within ${formatSeconds(budgetMs)}.`;
   if (recoveredCount < all.length) return `${recoveredCount} of its ${all.length} VMs ${restart}`;
   return `${all.length === 1 ? "Its VM" : `All ${all.length} VMs`} ${restart}`;
-}
-
-const MAX_OUTCOMES = 16;
-
-/** Sorted by name so that the two tables line up. A truncated list shows the problems first instead. */
-function VmOutcomes<T extends { vm: string }>({
-  all,
-  isBad,
-  children,
-}: {
-  all: readonly T[];
-  isBad: (one: T) => boolean;
-  children: (one: T) => JSX.Element;
-}): JSX.Element | null {
-  const isOpen = useSignal(false);
-  if (all.length === 0) return null;
-  const rank = (one: T): number => Number(all.length > MAX_OUTCOMES && !isBad(one));
-  const sorted = all.toSorted((a, b) => rank(a) - rank(b) || compareNames(a.vm, b.vm));
-  return (
-    <>
-      <table>
-        <tbody>
-          {(isOpen.value ? sorted : sorted.slice(0, MAX_OUTCOMES)).map((one) => (
-            <VmOutcome key={one.vm} name={one.vm}>
-              {children(one)}
-            </VmOutcome>
-          ))}
-        </tbody>
-      </table>
-      {all.length > MAX_OUTCOMES && !isOpen.value && (
-        <div class="acts">
-          <button type="button" onClick={() => (isOpen.value = true)}>
-            Show all {all.length}
-          </button>
-        </div>
-      )}
-    </>
-  );
-}
-
-function VmOutcome({ name, children }: { name: string; children: JSX.Element }): JSX.Element {
-  const vm: VmRow | undefined = vmsByName.value.get(name);
-  return (
-    <tr>
-      <td class="clip">
-        <a href={`/vms/${encodeURIComponent(name)}`} title={name}>
-          {name}
-        </a>
-      </td>
-      <td>{children}</td>
-      <td class="n soft lo">{formatMib(vm?.definition?.memoryMib ?? 0)}</td>
-    </tr>
-  );
-}
-
-const DRAIN_STATES: readonly string[] = ["draining", "maintenance"];
-
-function DrainPlan({ node }: { node: Node }): JSX.Element {
-  const allowRestart = useSignal(false);
-  const isDrained = DRAIN_STATES.includes(node.state);
-  const request = { dryRun: true, allowRestart: allowRestart.value };
-  const { value, error } = useQuery<DrainNodeResponse__Output>(isDrained ? "" : `/nodes/${node.id}/drain`, ["node", "vm"], request).value;
-  // They depend on other nodes, tasks and the storage, which do not change this node's row.
-  const { drain } = useQuery<GetNodeResponse__Output>(isDrained ? `/nodes/${node.id}` : "", ["node", PERIODIC]).value.value?.node ?? node;
-  const obstacles = drain?.costs.filter(isObstacle) ?? [];
-  if (isDrained)
-    return (
-      <section class="stack">
-        <h2>{node.drain?.done === true ? "In maintenance" : "Draining"}</h2>
-        <p class="soft">
-          {node.vms > 0
-            ? `${formatCount(node.vms, "VM")} left to migrate.`
-            : node.drain?.done === true && obstacles.length === 0
-              ? "No VMs are running on this node. You can safely power off the host."
-              : "Do not power off the host yet."}
-        </p>
-        {obstacles.map(describeCost).map((sentence) => (
-          <p key={sentence}>
-            <StatusBadge shape="wait">{sentence}</StatusBadge>
-          </p>
-        ))}
-        {node.drain?.blocked.map(({ vm, reasons }) => (
-          <p key={vm}>
-            <StatusBadge shape="wait">
-              <Prose text={`${vm} cannot be migrated: ${reasons.join("; ")}`} />
-            </StatusBadge>
-          </p>
-        ))}
-        <div class="acts">
-          <FormButton kind="main" role="admin" form={(forms) => forms.actionForm("node", "UndrainNode", node)}>
-            <span class="clip">Return {node.name} to service</span>
-          </FormButton>
-          {node.state === "draining" && (
-            <FormButton role="admin" form={(forms) => forms.drainNode(node.name, node.drain?.allowRestart === true)}>
-              Change options
-            </FormButton>
-          )}
-        </div>
-      </section>
-    );
-  const steps = value?.steps ?? [];
-  const couldRestart = allowRestart.value || steps.some(isStuck);
-  return (
-    <section class="stack">
-      <div>
-        <h2>If you drain this node</h2>
-        {value !== null && <p class="soft">{describeDrain(steps)}</p>}
-      </div>
-      <ErrorMessage what="Could not plan the drain." error={error} />
-      {value === null && error === null && <Skeleton />}
-      <VmOutcomes all={steps} isBad={isStuck}>
-        {(step) => <DrainStepRow step={step} />}
-      </VmOutcomes>
-      {couldRestart && (
-        <label class="acts">
-          <input type="checkbox" checked={allowRestart.value} onChange={() => (allowRestart.value = !allowRestart.value)} />
-          <span>If a VM cannot be live-migrated, restart it on another node</span>
-        </label>
-      )}
-      <div class="acts">
-        <FormButton kind="main" role="admin" form={(forms) => forms.drainNode(node.name, allowRestart.value)}>
-          <span class="clip">Drain {node.name}</span>
-        </FormButton>
-        <DocsLink page="how-to/maintenance">How to perform host maintenance</DocsLink>
-      </div>
-    </section>
-  );
-}
-
-function DrainStepRow({ step: { action, to, reasons, diskBytes, costs } }: { step: DrainStep__Output }): JSX.Element {
-  const disks = diskBytes > 0 ? ` with ${formatCopyEstimate(diskBytes)}` : "";
-  if (action === "migrate") return <StatusBadge shape="go">{`migrates to ${to}${disks}`}</StatusBadge>;
-  if (action === "restart") return <StatusBadge shape="go">restarts on another node</StatusBadge>;
-  if (action === "stop") return <StatusBadge shape="wait">stops until this node is back in service</StatusBadge>;
-  const causes = [...reasons, ...costs.filter(isObstacle).map(describeCost)];
-  return (
-    <StatusBadge shape="wait">
-      <Prose text={`cannot migrate: ${causes.join("; ")}`} />
-    </StatusBadge>
-  );
 }
 
 function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
