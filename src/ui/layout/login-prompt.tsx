@@ -7,18 +7,20 @@ import { isRoot } from "../../model/access/user.ts";
 import { read } from "../client/api.ts";
 import { datacenter } from "../client/datacenter.ts";
 import { endLoginPrompt, pendingLogin } from "../client/recent-login.ts";
-import { caller } from "../client/store.ts";
+import { caller, useQuery } from "../client/store.ts";
 import { LoginForm } from "./login.tsx";
 
 export function LoginPrompt(): JSX.Element | null {
-  return pendingLogin.value === null ? null : <LoginDialog />;
+  // The first users may have been added since the page was loaded.
+  const { value, error } = useQuery<GetCallerResponse__Output>(pendingLogin.value === null ? "" : "/caller", []).value;
+  const current = error === null ? value : caller.value;
+  return current && <LoginDialog name={current.name} hasUsers={current.hasUsers} />;
 }
 
 const LOGGED_IN = "logged-in";
 
-function LoginDialog(): JSX.Element {
+function LoginDialog({ name, hasUsers }: { name: string; hasUsers: boolean }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
-  const { name, hasUsers } = caller.value!;
   const closeIfRecent = async (): Promise<void> => {
     const current = await read<GetCallerResponse__Output>("/caller").catch(ignore("ApiError"));
     if (current === undefined || current.needsRecentLogin) return;
