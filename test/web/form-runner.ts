@@ -64,9 +64,10 @@ async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unk
 }
 
 /** A change without a task is in the panel too, and a new resource has a link there. */
-async function checkResult(t: Test, name: string, hasTasks: boolean): Promise<void> {
-  await page.locator(".task-panel .entry, .float[role=status]").first().waitFor();
-  if (!hasTasks && name.startsWith("createResource"))
+async function checkResult(t: Test, name: string, { selectsAll }: Case): Promise<void> {
+  // The bar of the selected VMs reports a bulk action.
+  if (selectsAll !== true) await page.waitForSelector(".task-panel :is(span.st.run, a[href^='/tasks/'], a[href*='schedule/'])");
+  if (name.startsWith("createResource"))
     t.equal(await page.locator(".task-panel a[href^='/resources/']").count(), 1, "the panel links to the new resource");
 }
 
@@ -110,7 +111,7 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   // A fence leaves the failovers to the cluster, and the Failovers page follows them.
   if (started.length > 0 && name !== "fenceNode")
     await page.waitForSelector(started.map((id) => `.task-panel a[href="/tasks/${id}"]`).join(", "));
-  await checkResult(t, name, started.length > 0 && name !== "fenceNode");
+  await checkResult(t, name, one);
   if (one.isLeft !== true) await cluster.settle();
   if (one.shows !== undefined) await page.locator("main", { hasText: one.shows }).waitFor();
   await one.after?.();
