@@ -1,8 +1,9 @@
 /** A link to an object that a change or a task was about. */
 import type { JSX } from "preact";
 import { spellKind } from "../../base/text/words.ts";
+import { findKind } from "../../model/resources.ts";
 import { nodes, vmsByName } from "../client/store.ts";
-import { canOpen, findKindPage, matchPage } from "../pages.tsx";
+import { canOpen, matchPage } from "../pages.tsx";
 import { objectPath, path } from "../router.ts";
 
 /** The pages that list the kinds which have no page for each object. */
@@ -25,7 +26,7 @@ function findLink({ kind, name }: ObjectName): { href: string; text: string } | 
   const list = LISTS[kind];
   if (list !== undefined) return { href: list, text: `Open ${matchPage(list)?.page.name}` };
   const hasPage = { vm: vmsByName.value.has(name), node: nodes.value.some((node) => node.name === name), service: true }[kind];
-  if (!(hasPage ?? findKindPage(kind) !== undefined)) return null;
+  if (!(hasPage ?? findKind(kind) !== undefined)) return null;
   return { href: objectPath({ kind, name }), text: `Open ${spellKind(kind)} ${name}` };
 }
 

@@ -101,7 +101,7 @@ export function renameResource(kindName: string, resource: { name: string; id: s
     about: "Everything in the cluster that refers to it follows, and its VMs keep running.",
     verb: `Rename ${kindNoun(kind)}`,
     edits: true,
-    fields: { newName: { label: "Name", value: resource.name, isNeeded: true } },
+    fields: { newName: { label: "Name", value: resource.name, isNeeded: true, faults: matchField("newName") } },
     call: ({ newName }) => post(`${getPath(kind, resource)}/rename`, { newName }),
     command: ({ newName }) => formatCommand([...kindCommand(kind).split(" "), "rename", resource.name, newName]),
     redirectTo: ({ newName }) => objectPath({ kind: kind.name, name: newName }),
