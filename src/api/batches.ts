@@ -44,9 +44,15 @@ export function toBatchId(requestId: string, batch: number, laterMs = 0): string
   return `${hash("sha256", requestId, "base64url")}.${batch}@${String(time.madeMs + laterMs).padStart(12, "0")}`;
 }
 
-function requireAccepted({ identity, store, nodeId, nowMs }: CallContext, command: Command): void {
+function requireAccepted(context: CallContext, command: Command): void {
+  const refusal = findRefusal(context, command);
+  if (refusal !== null) throw refusal;
+}
+
+/** Why the cluster would refuse the command now. @throws RoostError if the caller may not send it */
+export function findRefusal({ identity, store, nodeId, nowMs }: CallContext, command: Command): RoostError | null {
   requireInVdcs(identity, store.view(), { command, what: command.type });
   const envelope = { command, origin: nodeId, actor: actorName(identity), atMs: nowMs(), requestId: "", term: 0 };
   const outcome = previewOutcome(asState(unfiltered(store.view())), envelope);
-  if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
+  return outcome.ok ? null : new RoostError(outcome.fault, outcome.hint);
 }

@@ -249,7 +249,17 @@ export function listFormCases(
       shows: "again",
     },
     deleteVm: { at: "/vms/again", press: ["More", "Delete"], would: /again would be deleted/ },
-    emptyTrash: { at: "/trash", press: ["Delete again"], would: /again/, shows: "The trash is empty." },
+    purgeVms: { at: "/trash", press: ["Delete again"], would: /again/, shows: "The trash is empty." },
+    emptyTrash: {
+      async before() {
+        await run("roost volume create scrap --size 1GiB");
+        await run("roost volume delete scrap --yes");
+      },
+      at: "/trash",
+      press: ["Empty trash"],
+      would: /delet/,
+      shows: "The trash is empty.",
+    },
     adoptVm: {
       before: () => tellOf("n1", { foreign: [{ ...UNMANAGED_VM, isRunning: false }] }),
       at: "/nodes/n1",

@@ -109,7 +109,7 @@ const METHOD_RULES: TenantMethods = {
   MoveDisks: { vm: VM, pool: POOL, disks: PLAIN },
   ReplaceDisks: { vm: VM, disks: PLAIN },
   UndeleteVm: { vm: PAST_VM, name: PLAIN },
-  EmptyTrash: { vms: PAST_VM, snapshots: SNAPSHOT },
+  EmptyTrash: { vms: PAST_VM, snapshots: SNAPSHOT, volumes: SELECTOR, backups: SELECTOR },
   DownloadVm: ONE_VM,
 
   ConnectVm: { target: { vm: VM, kind: PLAIN, ticket: PLAIN, watcher: PLAIN, resumeAfter: BYTES }, data: BYTES },

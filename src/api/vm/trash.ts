@@ -1,7 +1,7 @@
 /** The trash: deleted VMs that can be restored. */
 import { invalid, notFound } from "../../base/errors.ts";
 import { MIN_DESTRUCTIVE_PREFIX } from "../../base/ids.ts";
-import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
+import type { EmptyTrashRequest__Output, TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { estimateExpiryMs, findTrashItem } from "../../model/retention/trash.ts";
 import type { TrashedVm } from "../../model/vm/trash.ts";
@@ -17,8 +17,9 @@ import type { Command } from "../../state/commands.ts";
 import { ignoring } from "../../base/failures.ts";
 import { proposeInBatches } from "../batches.ts";
 import { findUsedDisk } from "../../model/snapshot/snapshot.ts";
-import { unfiltered } from "../auth/vdc-scope.ts";
+import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { describeWithheld } from "../../model/vm/inheritance.ts";
+import { type Kept, planBackupPurge, planVolumePurge } from "./trash-storage.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -83,10 +84,17 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
   }),
 
   async EmptyTrash(request, context) {
-    const results = await proposeInBatches(context, request.requestId, async (view, isResumed) =>
-      splitPurge(await findPurged(context, view, request, isResumed)),
-    );
-    return { tasks: results.flatMap(({ taskIds = [] }) => taskIds) };
+    let kept: Kept[] = [];
+    const results = await proposeInBatches(context, request.requestId, async (view, isResumed) => {
+      const purges = [await planVolumePurge(context, view, request.volumes), planBackupPurge(context, view, request.backups)];
+      kept = purges.flatMap((purge) => purge.kept);
+      return [...splitPurge(await findPurged(context, view, request, isResumed)), ...purges.flatMap(({ commands }) => commands)];
+    });
+    const taskIds = new Set(results.flatMap((result) => result.taskIds ?? []));
+    // The garbage collection of a backup store belongs to no tenant.
+    const visible = visibleVdcs(context.identity) === null ? null : context.store.view().tasks;
+    const tasks = [...taskIds].filter((id) => visible?.has(id) !== false);
+    return { tasks, kept: kept.map(({ id }) => id), warnings: kept.map(({ warning }) => warning) };
   },
 };
 
@@ -95,14 +103,14 @@ interface Purged {
   snapshotIds: string[];
 }
 
-/** Without names, everything that may expire. @param isResumed what is not found has been purged by the earlier attempt */
+/** Without names, the VMs and snapshots that may expire. @param isResumed what is not found has been purged by the earlier attempt */
 async function findPurged(
   context: CallContext,
   view: View,
-  { vms, snapshots }: { vms: string[]; snapshots: string[] },
+  { vms, snapshots, volumes, backups }: EmptyTrashRequest__Output,
   isResumed: boolean,
 ): Promise<Purged> {
-  if (vms.length + snapshots.length === 0)
+  if (vms.length + snapshots.length + volumes.length + backups.length === 0)
     return {
       vmIds: [...view.trash.values()]
         .filter(({ vm }) => findTrashItem(view, { kind: "vm", id: vm.id }) !== undefined)

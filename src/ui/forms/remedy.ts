@@ -18,7 +18,7 @@ import { prefill, selectVmForm, toValues } from "../view-models/prefill.ts";
 import { addNode, changeNode, fenceNode } from "./node.ts";
 import { createResource, deleteResource, editResource, setPolicyEnabled } from "./resource.ts";
 import { createPool } from "./pool.ts";
-import { emptyTrash, migrateVm, startVm } from "./vm-lifecycle.ts";
+import { migrateVm, purgeVms, startVm } from "./vm-lifecycle.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 import { confirmBackupStoreKey, confirmRecoveryKey, showBackupStoreKey } from "./keys.ts";
 import { copyBackup, createBackup, releaseDeletionHold } from "./backup.ts";
@@ -94,7 +94,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
     const vms = (await read<ListTrashResponse__Output>("/trash")).vms.filter(({ id }) => ids.includes(id));
     // An empty list would empty the whole trash.
     required(vms[0]);
-    return emptyTrash(vms);
+    return purgeVms(vms);
   },
   async "settings set"(key, { arguments: [, value = ""] }) {
     const { settings } = await read<ListSettingsResponse__Output>("/settings");

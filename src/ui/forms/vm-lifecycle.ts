@@ -1,5 +1,8 @@
 /** Forms that start, stop, migrate and delete a VM. */
+import { precondition } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/words.ts";
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
+import { countTrash, filterTrash, formatTrash, isExpiring, toEmptyTrashRequest, type TrashContents } from "../../model/retention/trash-contents.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { freeMemoryMib } from "../view-models/sizes.ts";
 import { nodes, type Vm } from "../client/store.ts";
@@ -73,11 +76,19 @@ export function undeleteVm(vm: TrashedVm__Output): Form {
   });
 }
 
-/** Lists the VMs explicitly, so that one that enters the trash after the page loaded is not deleted unseen. */
-export function emptyTrash(vms: readonly TrashedVm__Output[], replaced: readonly { id: string; name: string }[] = []): Form {
+export function purgeVms(vms: readonly TrashedVm__Output[]): Form {
   const ids = vms.map(({ id }) => id);
-  const title = `Permanently delete ${formatNames([...vms, ...replaced].map(({ name }) => name))}`;
-  const body = { vms: ids, snapshots: replaced.map(({ id }) => id) };
+  const title = `Permanently delete ${formatNames(vms.map(({ name }) => name))}`;
   const about = "This deletes the disks and all their data. It cannot be undone.";
-  return finalForm(title, about, post("/trash/empty", body), ["trash", "empty", ...(replaced.length === 0 ? ids : [])]);
+  return finalForm(title, about, post("/trash/empty", { vms: ids }), ["trash", "delete", ...ids]);
+}
+
+/** @param all what the user may delete */
+export function emptyTrash(all: TrashContents): Form {
+  const due = filterTrash(all, isExpiring);
+  if (countTrash(due) === 0) throw precondition("not-in-trash", "the trash has nothing that expires");
+  const held = countTrash(all) - countTrash(due);
+  const kept = held === 0 ? "" : ` It keeps ${formatCount(held, "item")} that may hold newer data.`;
+  const about = `This permanently deletes ${formatTrash(due)}. It cannot be undone.${kept}`;
+  return finalForm("Empty trash", about, post("/trash/empty", toEmptyTrashRequest(due)), ["trash", "empty"]);
 }

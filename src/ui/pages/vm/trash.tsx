@@ -1,46 +1,68 @@
-/** The VMs, snapshots and backups that can still be brought back. */
+/** The VMs, volumes, snapshots and backups that can still be brought back. */
 import type { JSX } from "preact";
-import { formatCount } from "../../../base/text/words.ts";
+import { fetchAllPages } from "../../../base/pagination.ts";
 import { formatBytes } from "../../../base/units.ts";
+import type { ListBackupsResponse__Output } from "../../../gen/roost/v1/backup.ts";
+import type { ListSnapshotsResponse__Output } from "../../../gen/roost/v1/snapshot.ts";
 import type { ListTrashResponse__Output } from "../../../gen/roost/v1/vm.ts";
+import type { ListVolumesResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
+import { countTrash, filterTrash, formatTrash, isExpiring, selectTrash, type TrashContents } from "../../../model/retention/trash-contents.ts";
+import { read } from "../../client/api.ts";
+import { findOperatedVdc, hasRole, useLoader } from "../../client/store.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
-import { useQuery } from "../../client/store.ts";
 import { formatAge } from "../../format/text.ts";
-import { SnapshotTable, useSnapshots } from "../snapshots.tsx";
-import type { ListBackupsResponse__Output } from "../../../gen/roost/v1/backup.ts";
-import { MAX_BATCH } from "../../../model/backup/backup.ts";
 import { BackupActions } from "../backup/list.tsx";
 import { HoldNotice } from "../retention/hold-notice.tsx";
+import { SnapshotTable } from "../snapshots.tsx";
 
-/** What does not expire may be newer than a restored state, and is only deleted one by one. */
-const isExpiring = ({ expiresAtMs }: { expiresAtMs: number }): boolean => expiresAtMs !== 0;
+const TRASH_EVENTS = ["vm.created", "vm.deleted", "vm.changed", "vm.disk", "volume", "snapshot", "backup", "backup-schedule", "task"];
+
+interface Listing extends TrashContents {
+  /** A cluster can have far too many backups to load them all for each event. */
+  hasOlderBackups: boolean;
+}
+
+function readBackups(pageToken: string): Promise<ListBackupsResponse__Output> {
+  return read("/backups", { trash: "true", pageSize: "1000", pageToken });
+}
+
+async function loadTrash(): Promise<Listing> {
+  const [{ vms }, { volumes }, { snapshots }, { backups, nextPageToken }] = await Promise.all([
+    read<ListTrashResponse__Output>("/trash"),
+    read<ListVolumesResponse__Output>("/volumes"),
+    read<ListSnapshotsResponse__Output>("/snapshots"),
+    readBackups(""),
+  ]);
+  return { ...selectTrash({ vms, volumes, snapshots: snapshots.toReversed(), backups }), hasOlderBackups: nextPageToken !== "" };
+}
+
+async function addOlderBackups(trash: Listing): Promise<TrashContents> {
+  return trash.hasOlderBackups ? selectTrash({ ...trash, backups: await fetchAllPages(readBackups, (page) => page.backups) }) : trash;
+}
+
+function selectDeletable(trash: TrashContents): TrashContents {
+  return filterTrash(trash, ({ vdc }) => hasRole("operator", vdc));
+}
+
+function formatHeading(trash: Listing): string {
+  if (countTrash(trash) === 0) return "The trash is empty.";
+  return `${trash.hasOlderBackups ? "At least " : ""}${formatTrash(trash)} can be restored.`;
+}
 
 export function Trash(): JSX.Element {
-  const { value, error } = useQuery<ListTrashResponse__Output>("/trash", ["vm", "volume", "task"]).value;
-  const replaced = useSnapshots().rows?.filter(({ state }) => state === "trash") ?? [];
-  const backups = useQuery<ListBackupsResponse__Output>("/backups?trash=true&pageSize=1000", ["backup", "backup-schedule", "task.done"])
-    .value.value;
+  const { value, error } = useLoader("trash", TRASH_EVENTS, loadTrash).value;
   return (
     <>
       <div class="head">
         <div>
-          <h1>
-            {value === null
-              ? "Trash"
-              : value.vms.length === 0
-                ? replaced.length + (backups?.backups.length ?? 0) === 0
-                  ? "The trash is empty."
-                  : "No deleted VMs."
-                : `${formatCount(value.vms.length, "VM")} can be restored.`}
-          </h1>
-          <p class="soft">
-            Deleted VMs stay here until they expire. Disks that were removed from a VM are listed under{" "}
-            <a href="/volumes?q=trash">Volumes</a>.
-          </p>
+          <h1>{value === null ? "Trash" : formatHeading(value)}</h1>
+          <p class="soft">Deleted VMs, volumes and backups, and replaced or expired snapshots, stay here until they expire.</p>
         </div>
-        {value !== null && [...value.vms, ...replaced].filter(isExpiring).length > 1 && (
-          <FormButton form={(forms) => forms.emptyTrash(value.vms.filter(isExpiring), replaced.filter(isExpiring))}>Empty trash</FormButton>
+        {value !== null && countTrash(filterTrash(selectDeletable(value), isExpiring)) > 0 && (
+          <FormButton vdc={findOperatedVdc()} form={async (forms) => forms.emptyTrash(selectDeletable(await addOlderBackups(value)))}>
+            Empty trash
+          </FormButton>
         )}
       </div>
       <HoldNotice />
@@ -61,31 +83,58 @@ export function Trash(): JSX.Element {
             <FormButton vdc={vm.vdc} form={(forms) => forms.undeleteVm(vm)}>
               Restore<span class="hear"> {vm.name}</span>
             </FormButton>
-            <DeleteButton what={vm.name} vdc={vm.vdc} form={(forms) => forms.emptyTrash([vm])} />
+            <DeleteButton what={vm.name} vdc={vm.vdc} form={(forms) => forms.purgeVms([vm])} />
           </>
         )}
       />
-      {replaced.length > 0 && (
+      {value !== null && value.volumes.length > 0 && <TrashedVolumes volumes={value.volumes} />}
+      {value !== null && value.snapshots.length > 0 && (
         <section class="stack">
           <h2>Snapshots</h2>
-          <SnapshotTable rows={replaced} error={null} />
+          <SnapshotTable rows={value.snapshots} error={null} />
         </section>
       )}
-      {backups !== null && backups.backups.length > 0 && <TrashedBackups page={backups} />}
+      {value !== null && value.backups.length > 0 && <TrashedBackups trash={value} />}
     </>
   );
 }
 
-function TrashedBackups({ page: { backups, nextPageToken } }: { page: ListBackupsResponse__Output }): JSX.Element {
-  const purgeable = backups.filter(isExpiring).slice(0, MAX_BATCH);
+function TrashedVolumes({ volumes }: { volumes: readonly Volume__Output[] }): JSX.Element {
   return (
     <section class="stack">
-      <div class="head">
-        <h2>Backups</h2>
-        {purgeable.length > 1 && (
-          <FormButton form={(forms) => forms.purgeBackups(purgeable)}>Purge {formatCount(purgeable.length, "backup")}</FormButton>
+      <h2>Volumes</h2>
+      <Table
+        rows={volumes}
+        rowKey={({ id }) => id}
+        searchTerms={({ name, vm, pool, vdc }) => [name, vm, pool, vdc]}
+        columns={[
+          ["Name", ({ name }) => name, "text"],
+          ["Removed from", ({ vm }) => vm || "–", "lo"],
+          ["Pool", ({ pool }) => pool, "lo"],
+          ["Size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
+          ["Expires in", formatExpiry, "n"],
+        ]}
+        actions={(volume) => (
+          <>
+            <FormButton vdc={volume.vdc} form={(forms) => forms.undeleteVolume(volume)}>
+              Restore<span class="hear"> volume {volume.name}</span>
+            </FormButton>
+            <DeleteButton
+              what={`volume ${volume.name}`}
+              vdc={volume.vdc}
+              form={(forms) => forms.actionForm("volume", "DeleteVolume", volume, { now: true, ifInTrash: true })}
+            />
+          </>
         )}
-      </div>
+      />
+    </section>
+  );
+}
+
+function TrashedBackups({ trash: { backups, hasOlderBackups } }: { trash: Listing }): JSX.Element {
+  return (
+    <section class="stack">
+      <h2>Backups</h2>
       <Table
         rows={backups}
         error={null}
@@ -97,11 +146,11 @@ function TrashedBackups({ page: { backups, nextPageToken } }: { page: ListBackup
           ["Deleted", ({ deletedAtMs }) => <Timestamp ms={deletedAtMs} />, "lo"],
           ["Store", ({ store }) => store, "lo"],
           ["Size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
-          ["Expires in", (backup) => (backup.state === "deleting" ? "deleting" : formatExpiry(backup)), "n"],
+          ["Expires in", formatExpiry, "n"],
         ]}
         actions={(backup) => <BackupActions backup={backup} />}
       />
-      {nextPageToken !== "" && <p class="soft">These are the newest backups in the trash. For older ones, open a VM's Recovery tab.</p>}
+      {hasOlderBackups && <p class="soft">These are the newest backups in the trash. For older ones, open a VM's Recovery tab.</p>}
     </section>
   );
 }
