@@ -25,6 +25,7 @@ import { listResourceUsers, RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "./context.ts";
 import { findResource, paginateByKey, type Purpose } from "./lookup.ts";
+import { listResourceChanges } from "./resource-changes.ts";
 import { getHooks } from "./resource-hooks.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { inferVdc, isVisible, resourceOwner } from "./auth/vdc-scope.ts";
@@ -193,12 +194,14 @@ async function write(
   );
   const type = before === undefined ? "resource.create" : "resource.set";
   const allocate = Object.keys((before === undefined && kind.allocators) || {}).filter((field) => !request[field]);
+  const values = before && (await pauseIfSlow(() => listResourceChanges(kind, before, sealed ?? spec, context)));
   const command: Command = {
     type,
     kind: kind.name,
     spec: sealed ?? spec,
     ...(ifRevision !== undefined && { ifRevision }),
     ...(allocate.length > 0 && { allocate }),
+    ...(values !== undefined && { values }),
   };
   const setup = before === undefined ? hooks.planSetup?.(spec, request, view, context) : undefined;
   const { ids } = await propose(context, setup?.command ?? command, request.requestId);

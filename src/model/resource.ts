@@ -220,6 +220,13 @@ export function listResources<Row extends ResourceRow>(
   return [...builtIn, ...stored.values()].toSorted((a, b) => (resourceKey(kind, a) < resourceKey(kind, b) ? -1 : 1));
 }
 
+/** Keeps the row's name and status. */
+export function replaceSpec({ schema }: ResourceKind, row: ResourceRow, spec: ResourceSpec): ResourceRow {
+  const specFields = schema.kind === "object" ? schema.fields.map(([field]) => field) : [];
+  const status = Object.entries(row).filter(([field]) => !specFields.includes(field));
+  return { ...Object.fromEntries(status), ...spec, name: row.name };
+}
+
 export function listSecrets(kind: ResourceKind, spec: ResourceSpec): Secret[] {
   const secrets: Secret[] = [];
   kind.mapSecrets?.(spec, (secret) => {

@@ -1,5 +1,6 @@
 /** The commands that all declared resource kinds share. */
 import { list, object, oneOf, optional, type Schema, text, wholeNumber } from "../base/schema.ts";
+import { type ChangeList, changeListSchema } from "../model/messages/changes.ts";
 import type { ResourceSpec } from "../model/resource.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
 import { command, type CommandSpec } from "./define-command.ts";
@@ -12,11 +13,13 @@ interface Write {
   ifRevision?: number;
   /** For a create: which of the kind's `allocators` to run. */
   allocate?: string[];
+  /** For the event of an update. The API lists them, because the public form of a resource may differ between versions. */
+  values?: ChangeList;
 }
 
 const ifRevision = optional(wholeNumber);
 const members = new Map(
-  RESOURCE_KINDS.map(({ name, schema }) => [name, object({ spec: schema, ifRevision, allocate: optional(list(text)) })]),
+  RESOURCE_KINDS.map(({ name, schema }) => [name, object({ spec: schema, ifRevision, allocate: optional(list(text)), values: optional(changeListSchema) })]),
 );
 const write: CommandSpec<Write> = {
   ...command({}),

@@ -12,6 +12,7 @@ import {
   listResources,
   listSecrets,
   qualifiedName,
+  replaceSpec,
   resourceKey,
   type ResourceKind,
   type ResourceRow,
@@ -19,6 +20,7 @@ import {
   validateSpec,
 } from "../model/resource.ts";
 import { findKind, listResourceUsers, type ResourceRows, type ResourceTable } from "../model/resources.ts";
+import type { ChangeList } from "../model/messages/changes.ts";
 import { msg } from "../model/messages/message.ts";
 import { forgetStore } from "./backup/store-tasks.ts";
 import { forgetReceiver } from "./cluster/alerts.ts";
@@ -81,16 +83,14 @@ function deriveResourceId(tx: Transaction, kind: ResourceKind, spec: ResourceSpe
 }
 
 /** Replaces the spec and keeps the status. An update that changes nothing keeps the revision and emits no event. */
-export function updateResource(tx: Transaction, { kind: name, spec, ifRevision }: Command<"resource.set">): CommandResult {
+export function updateResource(tx: Transaction, { kind: name, spec, ifRevision, values }: Command<"resource.set">): CommandResult {
   const kind = requireKind(name);
   const before = requireRow(tx, kind, resourceKey(kind, spec), ifRevision);
-  const specFields = kind.schema.kind === "object" ? kind.schema.fields.map(([field]) => field) : [];
-  const status = Object.entries(before).filter(([field]) => !specFields.includes(field));
-  const row = { ...Object.fromEntries(status), ...spec, name: before.name };
+  const row = replaceSpec(kind, before, spec);
   if (isDeepEqual(row, before)) return { ids: [resourceKey(kind, row)] };
   validate(tx, kind, spec, before);
   kind.checkConflicts?.(spec, tx.state, before);
-  return write(tx, kind, { ...row, revision: tx.index }, "changed");
+  return write(tx, kind, { ...row, revision: tx.index }, "changed", values);
 }
 
 export function deleteResource(tx: Transaction, { kind: name, key, ifId, ifRevision }: Command<"resource.delete">): CommandResult {
@@ -115,12 +115,12 @@ function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, befor
   for (const { text } of listSecrets(kind, spec)) requireSealedText(tx, text);
 }
 
-function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted"): CommandResult {
+function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted", values?: ChangeList): CommandResult {
   const key = resourceKey(kind, row);
   tx.put(tableName(kind), key, change === "deleted" ? null : (row as never));
   syncEdge(tx, kind, row, change === "deleted");
-  const message = (change === "deleted" ? undefined : kind.summarize?.(row, tx.state)) ?? msg(change);
-  tx.emit(`${kind.name}.${change}`, key, row.name, message);
+  const summary = (change === "deleted" ? undefined : kind.summarize?.(row, tx.state)) ?? msg(change);
+  tx.emit(`${kind.name}.${change}`, key, row.name, values === undefined ? summary : msg("values-changed", values));
   // Tenants see only the events that name one of their vdcs.
   const vdc = getResourceVdc(kind, row);
   if (vdc !== null) tx.assignLastEvent(vdc);

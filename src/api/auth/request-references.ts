@@ -220,7 +220,7 @@ const METHOD_RULES: TenantMethods = {
   ListRelations: { kind: PLAIN, name: SELECTOR },
   ListProtection: { search: SELECTOR },
   ListRecoveryPoints: { vm: PAST_VM },
-  ListActivity: { type: PLAIN, search: SELECTOR },
+  ListActivity: { type: PLAIN, search: SELECTOR, object: SELECTOR },
   GetUsageReport: { from: PLAIN, to: PLAIN, by: PLAIN, vdc: SELECTOR },
   ListUsage: { nodes: SELECTOR, vm: VM },
   GetUsageHistory: { vm: VM, node: SELECTOR },

@@ -19,12 +19,13 @@ import { toEvent } from "../messages/events.ts";
 import { AUDIT_LIMITS } from "../../model/access/audit.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { asState } from "../../state/state.ts";
+import { findCurrentName, findObjectFilter } from "./activity-objects.ts";
 
 const PAGE_SIZE = { initial: 100, max: 500 };
 
 /** Entries are worded on demand, because most pages need few of them. IDs sort by time, and serve as page tokens. */
 interface Timeline {
-  rows: { id: string; describe: () => Omit<Entry, "id"> }[];
+  rows: { id: string; objectId?: string; describe: () => Omit<Entry, "id"> }[];
   gaps: string[];
 }
 
@@ -37,17 +38,18 @@ export const activityService: ApiHandlers<"ActivityService"> = {
     parseChoice("type", type, ["change", "event", "task", "alert", "audit"]);
     if (pageSize < 0 || pageSize > PAGE_SIZE.max) throw invalid("page_size", `expected 0 to ${PAGE_SIZE.max}`);
     if (!/^(\d{16}-[\d-]+)?$/.test(pageToken)) throw invalid("page_token", "expected the next_page_token from a previous response");
+    if (type === "audit" && request.object !== "") throw invalid("object", "cannot be combined with the type audit");
     const { rows, gaps } =
       type === "audit" ? await readAuditLog(view, { ...request, pageSize }, context) : readTimeline(view, request, context);
     const entries: Entry[] = [];
     const older = rows.filter(({ id }) => pageToken === "" || id < pageToken).sort((a, b) => (a.id < b.id ? 1 : -1));
-    for (const [i, { id, describe }] of older.entries()) {
+    for (const [i, { id, objectId = "", describe }] of older.entries()) {
       // A search for something rare words the whole history, and must not hold up the agent.
       if (i % 1_000 === 999) await setImmediate();
       context.signal.throwIfAborted();
       const entry = { id, ...describe() };
       if ((type !== "" && entry.type !== type) || (problems && entry.severity === "info")) continue;
-      if (!containsWords([entry.kind, entry.title, entry.detail, entry.actor], search)) continue;
+      if (search !== "" && !containsWords([entry.kind, entry.title, entry.detail, entry.actor, findCurrentName(view, objectId)], search)) continue;
       if (entries.length === pageSize) return { entries, gaps, nextPageToken: entries.at(-1)!.id };
       entries.push(entry);
     }
@@ -62,9 +64,10 @@ export const activityService: ApiHandlers<"ActivityService"> = {
 
 function readTimeline(view: View, request: Request, { identity }: CallContext): Timeline {
   const { events, tasks, gaps } = readActivity(asState(unfiltered(view)), request, visibleVdcs(identity));
+  const object = request.object === "" ? null : findObjectFilter(view, request.object);
   const rows = [
-    ...events.map((event) => ({ id: toId(event.atMs, event.revision, event.position), describe: () => describeEvent(view, event) })),
-    ...tasks.map((task) => ({ id: toId(task.endedAtMs!, task.endedRevision!, 0, task.number), describe: () => describeTask(view, task) })),
+    ...events.filter((event) => object?.matches(event) !== false).map((event) => ({ id: toId(event.atMs, event.revision, event.position), objectId: event.objectId ?? event.subjectId, describe: () => describeEvent(view, event) })),
+    ...tasks.filter((task) => object === null || task.object.id === object.id).map((task) => ({ id: toId(task.endedAtMs!, task.endedRevision!, 0, task.number), objectId: task.object.id, describe: () => describeTask(view, task) })),
   ];
   return { rows, gaps };
 }

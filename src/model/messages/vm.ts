@@ -1,4 +1,5 @@
 /** Messages about VMs. */
+import { type ChangeList, formatChangeList } from "./changes.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatDuration, formatDurationExact, formatGeneration } from "../../base/units.ts";
 import { formatDiscardHint } from "../vm/memory-image.ts";
@@ -88,8 +89,8 @@ export const VM_MESSAGES = {
   purged: () => "purged from the trash",
   // Each side sees only its own event, and learns nothing about the other.
   "vm-left-vdc": (v: { vdc: string }) => `moved out of vdc ${v.vdc}, with its volumes, snapshots and backups`,
-  "vm-changed": (v: { fields: string[]; pending: string[] }) =>
-    `changed ${v.fields.join(", ")}${v.pending.length === 0 ? "" : `; restart pending for ${v.pending.join(", ")}`}`,
+  "vm-changed": (v: { fields: string[]; pending: string[]; values?: ChangeList }) =>
+    `${v.values === undefined ? `changed ${v.fields.join(", ")}` : formatChangeList(v.values)}${v.pending.length === 0 ? "" : `; restart pending for ${v.pending.join(", ")}`}`,
   "protection-enabled": () => "deletion protection enabled",
   "protection-disabled": () => "deletion protection disabled",
   "applying-changes": (v: { action: string }) => `${v.action} to apply changes`,

@@ -2,6 +2,7 @@
 import { capitalize } from "../../base/text/words.ts";
 import { type DefinitionInput, writeDefinition } from "./definition-format.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
+import type { ValueChange } from "../messages/changes.ts";
 import { DEFAULT_VDC } from "./vm.ts";
 
 /** Longer values, such as guest files, are truncated. */
@@ -14,29 +15,38 @@ export function desiredDefinition({ definition, nextDefinition }: Vm__Output): D
 
 /** One line per changed value: `memory: 1GiB → 2GiB, after a restart`. */
 export function describeChanges(before: Vm__Output, after: Vm__Output): string[] {
-  const valuesIn = (definition: DefinitionInput): Values =>
-    withDevices(flattenValues({ backup: "on", rebalance: "on", ...writeDefinition(definition), vdc: definition.vdc || DEFAULT_VDC }));
-  const was = valuesIn(desiredDefinition(before));
-  const is = valuesIn(desiredDefinition(after));
-  const now = valuesIn(after.definition ?? {});
+  const is = flattenDefinition(desiredDefinition(after));
+  const now = flattenDefinition(after.definition ?? {});
   const waits = (path: string): boolean =>
     now.get(path) !== is.get(path) && after.restartPendingFields.some((field) => path.startsWith(field));
-  const changed = [...new Set([...was.keys(), ...is.keys()])].filter((path) => was.get(path) !== is.get(path));
-  return changed.flatMap((path) => {
-    const device = DEVICE_PATTERN.exec(path)?.[0];
-    // A new disk is one change, not one for each of its values.
-    if (device !== undefined && device !== path && changed.includes(device)) return [];
-    const text = device === path ? formatDevice(device, is) : formatChange(was.get(path), is.get(path));
-    return [`${path}: ${text}${waits(path) ? ", after a restart" : ""}`];
+  return listDefinitionChanges(desiredDefinition(before), desiredDefinition(after)).map(({ path, from, to }) => {
+    const text = DEVICE_PATTERN.exec(path)?.[0] !== path ? `${from} → ${to}` : is.has(path) ? `added (${to})` : "removed";
+    return `${path}: ${text}${waits(path) ? ", after a restart" : ""}`;
   });
 }
 
 /** The same for any two documents of a manifest. */
 export function describeDocumentChanges(before: object, after: object): string[] {
+  return listDocumentChanges(before, after).map(({ path, from, to }) => `${path}: ${from} → ${to}`);
+}
+
+/** An applier stores the result in an event, so a change in it needs a new feature level. */
+export function listDefinitionChanges(before: DefinitionInput, after: DefinitionInput): Required<ValueChange>[] {
+  const was = flattenDefinition(before);
+  const is = flattenDefinition(after);
+  const changed = listChangedPaths(was, is);
+  return changed.flatMap((path) => {
+    const device = DEVICE_PATTERN.exec(path)?.[0];
+    if (device === path) return { path, from: summarizeDevice(device, was), to: summarizeDevice(device, is) };
+    // A new disk is one change, not one for each of its values.
+    return device !== undefined && changed.includes(device) ? [] : { path, ...shortenValues(was.get(path), is.get(path)) };
+  });
+}
+
+export function listDocumentChanges(before: object, after: object): Required<ValueChange>[] {
   const was = flattenValues(before);
   const is = flattenValues(after);
-  const changed = [...new Set([...was.keys(), ...is.keys()])].filter((path) => was.get(path) !== is.get(path));
-  return changed.map((path) => `${path}: ${formatChange(was.get(path), is.get(path))}`);
+  return listChangedPaths(was, is).map((path) => ({ path, ...shortenValues(was.get(path), is.get(path)) }));
 }
 
 /** For forms, whose users never see a manifest: `disks[vda].limits.iops: …` becomes `Disk vda limits IOPS: …`. */
@@ -57,10 +67,16 @@ const DEVICE_PATTERN = /^(?:disks|nics)\[[^\]]*\]/;
 /** The fields that best identify a device. */
 const SUMMARY_FIELDS = ["source", "pool", "size", "network", "bridge", "vlan", "ip"];
 
-function formatDevice(device: string, values: Values): string {
-  if (!values.has(device)) return "removed";
-  const summary = SUMMARY_FIELDS.flatMap((key) => values.get(`${device}.${key}`) ?? []);
-  return `added (${summary.join(", ")})`;
+function listChangedPaths(was: Values, is: Values): string[] {
+  return [...new Set([...was.keys(), ...is.keys()])].filter((path) => was.get(path) !== is.get(path));
+}
+
+function flattenDefinition(definition: DefinitionInput): Values {
+  return withDevices(flattenValues({ backup: "on", rebalance: "on", ...writeDefinition(definition), vdc: definition.vdc || DEFAULT_VDC }));
+}
+
+function summarizeDevice(device: string, values: Values): string {
+  return values.has(device) ? SUMMARY_FIELDS.flatMap((key) => values.get(`${device}.${key}`) ?? []).join(", ") : "none";
 }
 
 /** With an entry for each disk and NIC as a whole, which does not change with its values. */
@@ -70,13 +86,16 @@ function withDevices(values: Values): Values {
 }
 
 /** Long values are shown from the first item that differs. */
-function formatChange(before = "none", after = "none"): string {
+function shortenValues(before = "none", after = "none"): { from: string; to: string } {
   const was = before.split(", ");
   const is = after.split(", ");
   const isLong = Math.max(before.length, after.length) > MAX_VALUE_LENGTH;
   const same = isLong ? [...was, null].findIndex((item, i) => item !== is[i]) : 0;
-  const texts = [was, is].map((items) => (same > 0 ? items.toSpliced(0, same, "…") : items).join(", "));
-  return texts.map((text) => (text.length > MAX_VALUE_LENGTH ? `${text.slice(0, MAX_VALUE_LENGTH)}…` : text)).join(" → ");
+  const shorten = (items: string[]): string => {
+    const text = (same > 0 ? items.toSpliced(0, same, "…") : items).join(", ");
+    return text.length > MAX_VALUE_LENGTH ? `${text.slice(0, MAX_VALUE_LENGTH).toWellFormed()}…` : text;
+  };
+  return { from: shorten(was), to: shorten(is) };
 }
 
 /** All values by path: `ha.priority`, `disks[vda].size`. A list of words or numbers is one value. */

@@ -31,6 +31,7 @@ import { toTrialSpec } from "../../model/vm/next-run.ts";
 import { pick } from "../../base/pick.ts";
 import { validateMachineLimits } from "../../model/vm/validate-hardware.ts";
 import { rejectOverlap } from "./overlaps.ts";
+import { listChangedValues } from "../../model/vm/change-event.ts";
 import { moveToVdc } from "./move-to-vdc.ts";
 
 export function change(tx: Transaction, command: Command<"vm.set">): CommandResult {
@@ -50,10 +51,10 @@ export function change(tx: Transaction, command: Command<"vm.set">): CommandResu
       "vdc",
       `VM ${name} is in vdc ${getVdcName(vm.definition)}, not in ${vdc}; name that vdc, or move the VM with \`roost vm set ${name} --vdc ${vdc}\``,
     );
-  return moveToVdc(tx, vm, { vdc, ...move }, (moved) => redefine(tx, moved, requested));
+  return moveToVdc(tx, vm, { vdc, ...move }, (moved) => redefine(tx, moved, requested, true));
 }
 
-function redefine(tx: Transaction, vm: Vm, requested: VmDefinition): CommandResult {
+function redefine(tx: Transaction, vm: Vm, requested: VmDefinition, isMove = false): CommandResult {
   const { name } = vm.definition;
   const missing = listRequiredPools(requested).find((pool) => !tx.state.poolIdByName.has(pool));
   if (missing !== undefined) throw invalid("disks", `pool ${JSON.stringify(missing)} not found`, "list pools with `roost pool list`");
@@ -95,7 +96,10 @@ function redefine(tx: Transaction, vm: Vm, requested: VmDefinition): CommandResu
   if (wanted.name !== name) onVmRenamed(tx, name, wanted.name, getVdcName(vm.definition));
   const taskIds = requestHotplug(tx, row);
   const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || !listHotplugKeys(now, wanted).includes(field));
-  tx.emit("vm.changed", vm.id, wanted.name, msg("vm-changed", { fields: changed, pending: later }), vm.claim?.nodeId ?? "");
+  // The new vdc must not learn the names of the old one's networks.
+  const values = isMove ? undefined : listChangedValues(vm.nextDefinition ?? vm.definition, wanted);
+  const message = msg("vm-changed", { fields: changed, pending: later, ...(values !== undefined && values.changes.length > 0 && { values }) });
+  tx.emit("vm.changed", vm.id, wanted.name, message, vm.claim?.nodeId ?? "");
   return { ids: [vm.id], taskIds: [...taskIds, ...requestDeviceUpdate(tx, vm, row)] };
 }
 

@@ -347,7 +347,7 @@ export const PERIODIC = "time";
 const POLL_MS = 5_000;
 
 /** The events that trigger a refetch: prefixes of their kind, or predicates. */
-type RefreshTriggers = readonly (string | ((event: Event) => boolean))[];
+export type RefreshTriggers = readonly (string | ((event: Event) => boolean))[];
 
 /** The results of the mounted `useLoader` hooks. */
 const activeQueries = signal<readonly ReadonlySignal<QueryResult<unknown>>[]>([]);

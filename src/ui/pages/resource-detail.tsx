@@ -4,6 +4,7 @@ import { capitalize } from "../../base/text/words.ts";
 import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
 import type { ListRelationsResponse__Output } from "../../gen/roost/v1/status.ts";
 import { ENTRY_KINDS } from "../../model/network/format-paths.ts";
+import { formatRef } from "../../model/object-ref.ts";
 import { apiNames, isRenamable, kindNoun, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { PERIODIC, useQuery } from "../client/store.ts";
@@ -12,6 +13,7 @@ import { findingKey, FindingLine } from "../components/finding.tsx";
 import { AddRuleButton, FirewallRules } from "../components/firewalls.tsx";
 import { InboundPaths } from "../components/inbound-paths.tsx";
 import { HealthBadge, RelationRows, useResourceStatus } from "../components/resource-status.tsx";
+import { ObjectHistory } from "../components/timeline.tsx";
 import { formatTime } from "../format/text.ts";
 import { path } from "../router.ts";
 import { isProblem, Problems, RenameButton, ResourceActions } from "./resources.tsx";
@@ -79,6 +81,7 @@ function Details({ kind, name, resource }: { kind: ResourceKind; name: string; r
           ))}
         </div>
       </div>
+      <ObjectHistory object={resource.id || formatRef(subject)} triggers={[kind.name, "edge", "task.done", "task.failed"]} />
     </>
   );
 }

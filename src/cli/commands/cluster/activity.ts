@@ -12,6 +12,7 @@ import { invalid } from "../../../base/errors.ts";
 const OPTIONS = [
   ...TIME_RANGE,
   ["--type <type>", "Show only one type: change, event, task, alert or audit"],
+  ["--object <kind/name>", "Show the whole history of one object, under all its names; also takes an ID"],
   ["--problems", "Show only warnings and errors"],
   ["--limit <n>", "Maximum number of entries (default: 100)"],
 ] as const;
@@ -23,8 +24,8 @@ export function addActivityCommand(program: RoostCommand): void {
       "Show changes, events, finished tasks and alerts that contain all the words, newest first. By default, it covers 24 hours.",
     )
     .addOptions(OPTIONS)
-    .addOption(new Option("--summary", "Count all backups, failovers, failed tasks, alerts and changes").conflicts(["type", "problems"]))
-    .addHelpText("after", "\nExamples:\n  roost activity --summary\n  roost activity web1 --since 7d --problems")
+    .addOption(new Option("--summary", "Count all backups, failovers, failed tasks, alerts and changes").conflicts(["type", "problems", "object"]))
+    .addHelpText("after", "\nExamples:\n  roost activity --summary\n  roost activity web1 --since 7d --problems\n  roost activity --object vm/web1")
     .sessionAction(
       async (
         { io, call, consistency, printList, printResult },
@@ -32,7 +33,7 @@ export function addActivityCommand(program: RoostCommand): void {
         options: OptionValues<typeof OPTIONS> & { summary?: true },
       ) => {
         const range = parseTimeRange(options, io.nowMs());
-        range.sinceMs ||= Math.max(0, (range.untilMs || io.nowMs()) - DAY_MS);
+        if (options.object === undefined) range.sinceMs ||= Math.max(0, (range.untilMs || io.nowMs()) - DAY_MS);
         if (options.summary === true) {
           if (words.length > 0) throw invalid("--summary", "cannot be combined with words to search for");
           const summary = await call("ActivityService", "GetActivitySummary", { ...range, consistency });
@@ -45,6 +46,7 @@ export function addActivityCommand(program: RoostCommand): void {
           consistency,
           type: options.type as ActivityEntry__Output["type"],
           problems: options.problems,
+          object: options.object,
           search: words.join(" "),
         };
         const entries: ActivityEntry__Output[] = [];

@@ -18,6 +18,7 @@ import { useSubmit } from "../../components/form/use-submit.tsx";
 import { LastOutput } from "../../components/vm/console-preview.tsx";
 import { RelationRows } from "../../components/resource-status.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
+import { ObjectHistory } from "../../components/timeline.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
 import { PlacementTab } from "../../components/charts/placement.tsx";
 import { RecoveryTimeline } from "../protection/recovery.tsx";
@@ -282,6 +283,18 @@ function FailoverForecast({ vm }: { vm: Vm }): JSX.Element | null {
 }
 
 function History({ vm }: { vm: Vm }): JSX.Element {
+  return (
+    <div class="stack gap">
+      {hasRole("viewer", getVdcName(vm)) && <ObjectHistory object={vm.id} triggers={[(event) => eventVmId(event) === vm.id]} />}
+      <section class="stack">
+        <h2>Recent states</h2>
+        <StateHistory vm={vm} />
+      </section>
+    </div>
+  );
+}
+
+function StateHistory({ vm }: { vm: Vm }): JSX.Element {
   return (
     <ol class="steps">
       {vm.history.toReversed().map((entry, i) => (
