@@ -1,8 +1,6 @@
 /** Diffs a running domain's disks and NICs against its row. Pure, so crash-safe. Unknown devices, such as the seed, are kept. */
 import type { DomainDevices, NicAttachment } from "../../hypervisor/driver.ts";
-import { isDeepEqual } from "../../model/vm/validate.ts";
-import { withoutLiveFields } from "../../model/vm/hardware.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { classifyDiskChange, needsRestartForNic } from "../../model/vm/hotplug.ts";
 import type { DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
 import { getGuest } from "../../model/vm/guest.ts";
 
@@ -32,21 +30,19 @@ export function diffDevices(
   for (const disk of desired.disks) {
     const { target, sizeBytes } = disk;
     const before = definition.disks.find((one) => one.target === target);
-    // The device watcher applies limits.
-    const isSame = (other: DiskDefinition): boolean => isDeepEqual(withoutLiveFields(other), withoutLiveFields(disk));
-    if (!has.disks.includes(target)) changes.addedDisks.push(disk);
-    else if (before === undefined || isSame(before)) continue;
-    else if (before.device === "cdrom" && isDeepEqual(withoutMedium(before), withoutMedium(disk))) changes.addedDisks.push(disk);
-    else if (isOwnDisk(disk) && sizeBytes !== null && isSame({ ...before, sizeBytes })) changes.grownDisks.push({ target, sizeBytes });
-    else changes.left.push(target);
+    const change = before === undefined ? "none" : classifyDiskChange(before, disk);
+    if (!has.disks.includes(target) || change === "medium") changes.addedDisks.push(disk);
+    else if (change === "grow") changes.grownDisks.push({ target, sizeBytes: sizeBytes! });
+    else if (change === "restart") changes.left.push(target);
   }
   const wanted = desired.nics.map(attachmentOf);
   const isThere = (nic: NicAttachment): boolean =>
     has.nics.some(({ mac, bridge, port }) => mac === nic.mac && bridge === nic.bridge && (nic.port === undefined || nic.port === port));
-  for (const { mac, slot, model } of definition.nics) {
+  for (const before of definition.nics) {
+    const { mac } = before;
     if (!has.nics.some((nic) => nic.mac === mac)) continue;
     const after = wanted.find((nic) => nic.mac === mac);
-    if (after !== undefined && (after.slot !== slot || (after.model !== model && isThere(after)))) changes.left.push(mac);
+    if (after !== undefined && needsRestartForNic(before, after, !isThere(after))) changes.left.push(mac);
     else if (after === undefined || !isThere(after)) changes.removedNics.push(mac);
   }
   changes.addedNics.push(...wanted.filter((nic) => !isThere(nic)));
@@ -77,8 +73,4 @@ export function planUnplugs(vm: Pick<Vm, "definition" | "claim">, has: DomainDev
 /** @param names disk targets and MAC addresses */
 export function filterAttached(names: readonly string[], has: DomainDevices): string[] {
   return names.filter((name) => has.disks.includes(name) || has.nics.some(({ mac }) => mac === name));
-}
-
-function withoutMedium(drive: DiskDefinition): DiskDefinition {
-  return { ...drive, source: "", sourceId: "", pool: "" };
 }

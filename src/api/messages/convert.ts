@@ -13,7 +13,7 @@ import { computeUsage, nodeUsage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/pool/mount.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { Proof } from "../../model/ha/proof.ts";
-import { listHotplugKeys } from "../../model/vm/hardware.ts";
+import { listChangedDeviceKeys, predictHotplug } from "../../model/vm/hotplug.ts";
 import { explainIgnoredLimit } from "../../model/task/ignored-limits.ts";
 import { parseLimitKey } from "../../model/task/limit-settings.ts";
 import { describeAllowedValues } from "../../model/parse-settings.ts";
@@ -69,13 +69,11 @@ export function toHistory(view: View, entries: readonly HistoryEntry[]): History
   }));
 }
 
-/** Excludes devices that are about to be hot plugged or unplugged. */
-function listRestartPending(view: View, { id, definition, nextDefinition }: Vm): string[] {
-  if (nextDefinition === undefined) return [];
+function describePendingChanges(view: View, { id, definition, nextDefinition }: Vm): { restartPendingFields: string[]; hotplugDevices: string[] } {
+  if (nextDefinition === undefined) return { restartPendingFields: [], hotplugDevices: [] };
   const isPlugging = listOpenTasks(view, id).some(({ action }) => action === "reconfigure");
-  return diffDefinitions(definition, nextDefinition).filter(
-    (field) => !isPlugging || !listHotplugKeys(definition, nextDefinition).includes(field),
-  );
+  const plugged = isPlugging ? predictHotplug(definition, nextDefinition) : definition;
+  return { restartPendingFields: diffDefinitions(plugged, nextDefinition), hotplugDevices: listChangedDeviceKeys(definition, plugged) };
 }
 
 function deviceWarnings(vm: Vm): string[] {
@@ -124,7 +122,7 @@ export function toBriefVm(view: View, vm: Vm): VmMessage {
     stateSinceMs: vm.stateSinceMs,
     startedAtMs: findStartTime(vm) ?? 0,
     reason: resolveNodeNames(view, vm.reason ?? ""),
-    restartPendingFields: listRestartPending(view, vm),
+    ...describePendingChanges(view, vm),
     instance: toCloudInstance(view, vm),
     node: nodeName(view, vm.claim?.nodeId ?? null),
     generation: vm.generation,

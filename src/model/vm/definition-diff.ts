@@ -18,7 +18,9 @@ export function describeChanges(before: Vm__Output, after: Vm__Output): string[]
   const is = flattenDefinition(desiredDefinition(after));
   const now = flattenDefinition(after.definition ?? {});
   const waits = (path: string): boolean =>
-    now.get(path) !== is.get(path) && after.restartPendingFields.some((field) => path.startsWith(field));
+    now.get(path) !== is.get(path) &&
+    after.restartPendingFields.some((field) => path.startsWith(field)) &&
+    !after.hotplugDevices.some((key) => path.startsWith(`disks[${key}]`) || path.startsWith(`nics[${key}]`));
   return listDefinitionChanges(desiredDefinition(before), desiredDefinition(after)).map(({ path, from, to }) => {
     const text = DEVICE_PATTERN.exec(path)?.[0] !== path ? `${from} → ${to}` : is.has(path) ? `added (${to})` : "removed";
     return `${path}: ${text}${waits(path) ? ", after a restart" : ""}`;

@@ -14,12 +14,6 @@ export function findHotAdd(running: VmDefinition, wanted: HotAdd): HotAdd {
   };
 }
 
-/** The manifest keys of the changes that a `reconfigure` task tries to apply to the running VM. */
-export function listHotplugKeys(running: VmDefinition, wanted: VmDefinition): string[] {
-  const { cpus, memoryMib } = findHotAdd(running, wanted);
-  return ["disks", "nics", ...(cpus === undefined ? [] : ["cpus"]), ...(memoryMib === undefined ? [] : ["memory"])];
-}
-
 /** Allowed addresses only change the node's rules, so they need no hot plug. */
 export function applyAllowedAddresses(running: Devices["nics"], wanted: Devices["nics"]): Devices["nics"] {
   return running.map((nic) => {

@@ -5,10 +5,11 @@
 import { invalid } from "../../base/errors.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { JOBS } from "../../model/task/definitions.ts";
-import { applyLimits, applyLiveDiskFields, findHotAdd, HOT_ADD_FIELDS, listHotplugKeys } from "../../model/vm/hardware.ts";
+import { applyLimits, applyLiveDiskFields, findHotAdd, HOT_ADD_FIELDS } from "../../model/vm/hardware.ts";
+import { diskKey, nicKey, resolveDevices } from "../../model/vm/hotplug.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
 import { diffDefinitions, isDeepEqual, applyLiveFields } from "../../model/vm/validate.ts";
-import { type Devices, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type Devices, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -30,7 +31,9 @@ export function requestHotplug(tx: Transaction, vm: Vm): string[] {
   const { definition, nextDefinition = definition, plugging } = vm;
   if (vm.claim === null || vm.desired.power === "off" || vm.instance !== undefined) return [];
   const expected = { ...definition, ...plugging };
-  const differs = diffDefinitions(expected, nextDefinition).some((field) => listHotplugKeys(expected, nextDefinition).includes(field));
+  // The node is also asked about devices that need a restart, so that the task gives the reason.
+  const { disks, nics } = nextDefinition;
+  const differs = diffDefinitions(expected, { ...expected, disks, nics, ...findHotAdd(expected, nextDefinition) }).length > 0;
   if (!differs && getGuest(vm).detachedDevices === undefined) return [];
   const waiting = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "reconfigure" && state === "waiting");
   if (waiting === undefined) return [enqueue(tx, { action: "reconfigure", vm, cause: msg("asked") }).id];
@@ -114,19 +117,6 @@ export function listDevices({ disks, nics }: Devices): string[] {
 /** An empty list is stored as an absent field. */
 export function withDeviceList(vm: Vm, field: "pendingUnplugs" | "detachedDevices", devices: string[]): Vm {
   return updateGuest(vm, { [field]: devices.length === 0 ? undefined : devices });
-}
-
-const diskKey = ({ target }: DiskDefinition): string => target;
-const nicKey = ({ mac }: NicDefinition): string => mac;
-
-function resolveDevices(before: Devices, requested: Devices, left: ReadonlySet<string>): Devices {
-  // The order matters: the first disk boots and holds the firmware's state, and the first NIC has the default route.
-  const mix = <T>(had: readonly T[], wants: readonly T[], keyOf: (device: T) => string): T[] => {
-    const devices = wants.filter((device) => !left.has(keyOf(device)));
-    for (const [i, device] of had.entries()) if (left.has(keyOf(device))) devices.splice(i, 0, device);
-    return devices;
-  };
-  return { disks: mix(before.disks, requested.disks, diskKey), nics: mix(before.nics, requested.nics, nicKey) };
 }
 
 // What a node reports about the devices of a VM that it runs.

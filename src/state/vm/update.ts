@@ -3,7 +3,7 @@ import { alreadyExists, conflict, invalid, precondition, throwIfInvalid, type Vi
 import { formatCauses, formatList } from "../../base/text/words.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields, requireValidityKept } from "../../model/vm/validate.ts";
-import { listHotplugKeys } from "../../model/vm/hardware.ts";
+import { predictHotplug } from "../../model/vm/hotplug.ts";
 import { checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
 import { listNvramDisks } from "../../model/volume/nvram.ts";
@@ -95,7 +95,7 @@ function redefine(tx: Transaction, vm: Vm, requested: VmDefinition, isMove = fal
   resizeVolumes(tx, { ...row, definition: wanted });
   if (wanted.name !== name) onVmRenamed(tx, name, wanted.name, getVdcName(vm.definition));
   const taskIds = requestHotplug(tx, row);
-  const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || !listHotplugKeys(now, wanted).includes(field));
+  const later = diffDefinitions(taskIds.length === 0 ? now : predictHotplug(now, wanted), wanted);
   // The new vdc must not learn the names of the old one's networks.
   const values = isMove ? undefined : listChangedValues(vm.nextDefinition ?? vm.definition, wanted);
   const message = msg("vm-changed", { fields: changed, pending: later, ...(values !== undefined && values.changes.length > 0 && { values }) });

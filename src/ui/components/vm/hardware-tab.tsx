@@ -132,7 +132,7 @@ export function HardwareTab({ vm }: { vm: Vm }): JSX.Element {
             <DiskRow key={key} vm={vm} disk={device} change={change} volume={volumes?.get(device.volumeId)} />
           ))}
           {matchNics(vm).map(({ key, device, ...change }, i) => (
-            <Row key={key} name={`NIC ${i + 1}`} change={change} format={formatNic} isHotplug={isHotplugging(vm, "nics")}>
+            <Row key={key} name={`NIC ${i + 1}`} change={change} format={formatNic} isHotplug={vm.hotplugDevices.includes(key)}>
               <NicActions vm={vm} nic={device} name={`NIC ${i + 1}`} />
             </Row>
           ))}
@@ -172,10 +172,6 @@ export function matchNics(vm: Vm) {
   );
 }
 
-export function isHotplugging(vm: Vm, field: "disks" | "nics"): boolean {
-  return !vm.restartPendingFields.includes(field);
-}
-
 export function formatNic(nic: Nic__Output): string {
   return joinParts(
     nic.network === "" ? `Bridge ${nic.bridge}` : `Network ${nic.network}`,
@@ -210,7 +206,7 @@ function DiskRow({ vm, disk, change, volume }: DiskRowProps): JSX.Element {
           formatDiskBackup(one),
         );
   return (
-    <Row name={name} change={change} format={format} isHotplug={isHotplugging(vm, "disks")}>
+    <Row name={name} change={change} format={format} isHotplug={vm.hotplugDevices.includes(disk.target)}>
       {isCd(disk) ? (
         <>
           <RowButton vm={vm} text="Change" subject={name} form={(forms) => forms.insertCd(vm, disk)} />

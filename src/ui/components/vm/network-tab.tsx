@@ -14,7 +14,7 @@ import { AddRuleButton, ConnectionTest, FirewallRules } from "../firewalls.tsx";
 import { DeleteButton, FormButton } from "../form/button.tsx";
 import { Table } from "../table.tsx";
 import { FloatingIps } from "./floating-ips.tsx";
-import { formatNic, isHotplugging, matchNics, NicActions, PendingChange } from "./hardware-tab.tsx";
+import { formatNic, matchNics, NicActions, PendingChange } from "./hardware-tab.tsx";
 import { findKind } from "../../../model/resources.ts";
 import { ResourceActions } from "../../pages/resources.tsx";
 import { InboundPaths } from "../inbound-paths.tsx";
@@ -57,7 +57,7 @@ function Nics({ vm }: { vm: Vm }): JSX.Element {
               <>
                 {formatAddresses(nic.device) || "–"}
                 {nic.device.allowedAddresses.length > 0 && <div class="soft">Also allowed: {nic.device.allowedAddresses.join(", ")}</div>}
-                <PendingChange change={nic} format={formatNic} isHotplug={isHotplugging(vm, "nics")} />
+                <PendingChange change={nic} format={formatNic} isHotplug={vm.hotplugDevices.includes(nic.key)} />
               </>
             ),
             "text",
