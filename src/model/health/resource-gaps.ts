@@ -1,11 +1,13 @@
 /** The checks of resources read what nodes and clouds have reported, so finding nothing means nothing until there is a current report. Pure. */
 import { hasSeenStore } from "../backup/store.ts";
 import { describeEdge } from "../edge/info.ts";
+import { judgePortForward } from "../network/forward-status.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import type { ObjectRef } from "../object-ref.ts";
 import { listResources, type ResourceRow } from "../resource.ts";
 import { findKind } from "../resources.ts";
 import { describeDeviceGroups } from "../resources/host-device.ts";
+import type { PortForward } from "../resources/port-forward.ts";
 import type { View } from "../view.ts";
 
 /** By kind. */
@@ -32,6 +34,8 @@ export function findRowGap(view: View, kind: string, row: ResourceRow & { vpnId?
   // A VPN's peers are only as well known as the VPN.
   const edge = describeEdge(view, row.vpnId ?? row.id ?? "");
   if (edge !== undefined && edge.state !== "active") return `it is ${edge.state}`;
+  const forward = kind === "port-forward" ? judgePortForward(view, row as PortForward) : undefined;
+  if (forward?.state === "unknown") return forward.reason;
   const isReported = IS_REPORTED[kind];
   if (isReported === undefined) return findCloudGap(view, row.id);
   return view.nodes.values().some((node) => isResponsive(node) && isReported(node, row, view)) ? null : "no node has reported on it";

@@ -13,6 +13,7 @@ import { describeMember, findProblem, findServiceTask, listRoleStatus } from "..
 import type { View } from "../view.ts";
 import { formatVmState } from "../vm/lifecycle.ts";
 import { listAllowedSources, listVmFirewalls } from "../network/firewall.ts";
+import { judgePortForward } from "../network/forward-status.ts";
 
 /** `error`: it serves nothing although it should. `warning`: it serves only in part, or has nothing to serve. */
 function report(severity: Finding["severity"], subject: Subject, what: string, todo: string): Finding {
@@ -91,8 +92,13 @@ export function floatingIpFindings(view: View): Finding[] {
 }
 
 export function portForwardFindings(view: View): Finding[] {
-  return listResources(PORT_FORWARD, view).flatMap(({ name, vmId, protocol, vmPort }) => {
+  return listResources(PORT_FORWARD, view).flatMap((forward) => {
+    const { name, ip, vmId, protocol, vmPort } = forward;
     const subject = findingSubject("port-forward", name);
+    const { state, reason } = judgePortForward(view, forward);
+    const network = view.networks.get(view.leases.get(ip)?.networkId ?? "")?.name;
+    if (state === "blocked" || state === "limited")
+      return report(state === "blocked" ? "error" : "warning", subject, reason, `see why with \`roost network show ${network}\``);
     const vm = view.vms.get(vmId)?.definition;
     if (vm === undefined || listAllowedSources(listVmFirewalls(view, vm), protocol, vmPort)?.length !== 0)
       return targetFindings(view, subject, vmId);

@@ -10,6 +10,7 @@ import { formatVmState } from "../vm/lifecycle.ts";
 import type { Vm } from "../vm/vm.ts";
 import { ConnectionExplainer, listEndpoints, parseTraffic } from "./explain-connection.ts";
 import { combineFirewalls, describeFilter, type Firewall, listAllowedSources, listVmFirewalls } from "./firewall.ts";
+import { judgePortForward } from "./forward-status.ts";
 import { isInCidr } from "./ipv4.ts";
 import { isIpv6 } from "./ipv6.ts";
 import type { Network } from "./network.ts";
@@ -98,9 +99,11 @@ export class PathTracer {
         yield { hop: own, address, traffic: `tcp/${port}`, seen: { source: inner, traffic: `tcp/${memberPort}` }, ...member };
       }
     }
-    for (const { name, vmId, protocol, port, vmPort, ip } of view.portForwards.values()) {
+    for (const forward of view.portForwards.values()) {
+      const { name, vmId, protocol, port, vmPort, ip } = forward;
       if (vmId !== vm.id) continue;
-      const hop = toHop("port-forward", name, "open", `Every node forwards it to port ${vmPort}.`);
+      const { state, reason } = judgePortForward(this.#view, forward);
+      const hop = toHop("port-forward", name, state, `${capitalize(reason)}.`);
       yield { hop, address: "", traffic: `${protocol}/${port}`, ip, seen: { source, traffic: `${protocol}/${vmPort}` } };
     }
     for (const { address, network } of listEndpoints(view, vm)) {

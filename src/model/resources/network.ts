@@ -432,7 +432,7 @@ function overlayMtu(view: View): number {
 /** By a node's report, which never changes. A list of networks would otherwise search each report once for each network. */
 const statusIndexes = new WeakMap<readonly NetworkStatus[], ReadonlyMap<string, NetworkStatus>>();
 
-function findNetworkStatus(report: readonly NetworkStatus[], networkId: string): NetworkStatus | undefined {
+export function findNetworkStatus(report: readonly NetworkStatus[], networkId: string): NetworkStatus | undefined {
   if (!statusIndexes.has(report)) statusIndexes.set(report, new Map(report.map((status) => [status.networkId, status])));
   return statusIndexes.get(report)!.get(networkId);
 }

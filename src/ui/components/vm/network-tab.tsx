@@ -170,7 +170,7 @@ function PortForwards({ vm, forwards }: { vm: Vm; forwards: PortForward__Output[
           <p class="soft">
             {forwards.length === 0
               ? `${vm.name} has no port forwards. ${hasRole("admin", null) ? "Create" : "An admin can create"} one to reach it from outside the cluster.`
-              : "Every node accepts connections on the node port and forwards them to this VM."}
+              : "Nodes that accept inbound connections forward the node port to this VM."}
           </p>
         </div>
         <FormButton role="admin" form={(forms) => forms.createResource("port-forward", { vm: vm.name })}>
