@@ -252,8 +252,8 @@ export function listFormCases(
     purgeVms: { at: "/trash", press: ["Delete again"], would: /again/, shows: "The trash is empty." },
     emptyTrash: {
       async before() {
-        await run("roost volume create scrap --size 1GiB");
-        await run("roost volume delete scrap --yes");
+        await must("roost volume create scrap --size 1GiB");
+        await must("roost volume delete scrap --yes");
       },
       at: "/trash",
       press: ["Empty trash"],

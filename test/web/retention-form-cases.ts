@@ -9,7 +9,7 @@ const BACKUP = "b0b0b0b0b0b1";
 export function listRetentionCases(state: State, run: (line: string) => Promise<void>): Record<string, Case> {
   return {
     undeleteBackup: { at: "/trash", press: [`Undelete backup ${BACKUP}`], would: new RegExp(BACKUP) },
-    purgeBackups: {
+    "deleteBackup in the trash": {
       before: () => run(`roost backup delete ${BACKUP} --yes`),
       at: "/trash",
       press: [`Delete backup ${BACKUP}`],

@@ -1,5 +1,5 @@
 /** The trash as the CLI and the web UI show and empty it. Pure. */
-import { formatCount, formatList } from "../../base/text/words.ts";
+import { formatCount } from "../../base/text/words.ts";
 import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
 import type { Snapshot__Output } from "../../gen/roost/v1/snapshot.ts";
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
@@ -44,7 +44,8 @@ export function countTrash(contents: TrashContents): number {
 
 /** `2 VMs and 1 volume` */
 export function formatTrash(contents: TrashContents): string {
-  return formatList(KINDS.flatMap((kind) => (contents[kind].length === 0 ? [] : formatCount(contents[kind].length, NOUNS[kind]))));
+  const counts = KINDS.flatMap((kind) => (contents[kind].length === 0 ? [] : formatCount(contents[kind].length, NOUNS[kind])));
+  return counts.join(", ").replace(/, (?!.*,)/, " and ");
 }
 
 /** Names every item, so that nothing is deleted that has entered the trash since it was listed. Never send the request for an empty trash. */

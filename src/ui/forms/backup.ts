@@ -48,16 +48,14 @@ export function verifyBackup({ id, sizeBytes }: Backup__Output): Form {
 
 export function deleteBackup(backup: Backup__Output): Form {
   const { id, vm, createdAtMs, state, deletedAtMs } = backup;
-  if (state === "missing" || deletedAtMs !== 0) return purgeBackups([backup]);
+  if (state === "missing" || deletedAtMs !== 0) return purgeBackup(backup);
   const about = `This moves the backup of ${vm} from ${formatTime(createdAtMs)} to the trash. Other backups are not affected.`;
   return finalForm(`Delete backup ${id}`, about, post("/backups/delete", { backups: [id] }), ["backup", "delete", id]);
 }
 
-export function purgeBackups(backups: readonly Backup__Output[]): Form {
-  const ids = backups.map(({ id }) => id);
-  const title = `Permanently delete ${ids.length === 1 ? `backup ${ids[0]}` : formatCount(ids.length, "backup")}`;
-  const body = { backups: ids, now: true, ifInTrash: backups.every(({ deletedAtMs }) => deletedAtMs !== 0) };
-  return finalForm(title, "This cannot be undone.", post("/backups/delete", body), ["backup", "delete", ...ids], { now: true });
+function purgeBackup({ id, deletedAtMs }: Backup__Output): Form {
+  const call = post("/backups/delete", { backups: [id], now: true, ifInTrash: deletedAtMs !== 0 });
+  return finalForm(`Permanently delete backup ${id}`, "This cannot be undone.", call, ["backup", "delete", id], { now: true });
 }
 
 export function undeleteBackup({ id }: Backup__Output): Form {

@@ -17,6 +17,7 @@ import { invalid } from "../../../base/errors.ts";
 import type { Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
 import { describeSnapshot, formatSnapshotSource } from "../snapshot/snapshot.ts";
 import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
+import { includesRole } from "../../../model/access/rbac.ts";
 import { countTrash, EMPTY_TRASH, filterTrash, formatTrash, isExpiring, selectTrash, toEmptyTrashRequest, type TrashContents } from "../../../model/retention/trash-contents.ts";
 
 function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
@@ -106,7 +107,7 @@ interface PurgeOptions {
 /** Without names, purges everything. */
 async function purge(session: Session, names: string[], { yes = false, wait = false, includeHeld = false }: PurgeOptions): Promise<void> {
   const { io, call } = session;
-  const all = names.length === 0 ? await loadTrash(session) : { ...EMPTY_TRASH, vms: selectByName(await listTrashedVms(session), names) };
+  const all = names.length === 0 ? await loadDeletable(session) : { ...EMPTY_TRASH, vms: selectByName(await listTrashedVms(session), names) };
   const due = includeHeld || names.length > 0 ? all : filterTrash(all, isExpiring);
   const held = countTrash(all) - countTrash(due);
   if (held > 0)
@@ -152,6 +153,14 @@ async function loadTrash(session: Session): Promise<TrashContents> {
     snapshots: await listObjects(session, "snapshot"),
     backups: await listObjects(session, "backup", { trash: true }),
   });
+}
+
+/** A user may view more vdcs than they may change. If they may change none, the API says so. */
+async function loadDeletable(session: Session): Promise<TrashContents> {
+  const all = await loadTrash(session);
+  const { grants } = await session.call("UserService", "GetCaller", {});
+  const own = filterTrash(all, ({ vdc }) => [grants?.role, grants?.vdcs[vdc]].some((role) => includesRole(role, "operator")));
+  return countTrash(own) === 0 ? all : own;
 }
 
 function volumeColumns(io: Io): Column<Volume__Output>[] {
