@@ -104,6 +104,11 @@ function TestResult({ result }: { result: ExplainConnectionResponse__Output }): 
       <p>
         {renderVerdict(result)} from {result.sourceAddress} to {result.destinationAddress}
       </p>
+      {result.warnings.map((warning) => (
+        <p key={warning} class="note">
+          <b class="st wait">Warning:</b> <Prose text={warning} />
+        </p>
+      ))}
       <Table
         rows={result.checks}
         rowKey={({ stage, reason }) => stage + reason}

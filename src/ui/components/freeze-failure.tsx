@@ -6,9 +6,9 @@ import { describeFreezeError } from "../../model/backup/freeze.ts";
 export function FreezeFailure({ freezeError }: { freezeError: string }): JSX.Element | null {
   if (freezeError === "") return null;
   return (
-    <span class="soft" title={capitalize(describeFreezeError(freezeError))}>
-      {" "}
-      freeze failed
-    </span>
+    <details class="soft">
+      <summary>Freeze failed</summary>
+      {capitalize(describeFreezeError(freezeError))}
+    </details>
   );
 }

@@ -156,6 +156,7 @@ export function rotateStorageKeys(): Form {
   return {
     title: "Rotate keys",
     about: "Replaces all keys of the cluster storage. VMs keep running.",
+    isFinal: true,
     fields: {},
     call: () => post("/cluster-storage/rotate-keys", {}),
     command: () => formatCommand(["storage", "rotate-keys"]),

@@ -1,16 +1,24 @@
 /** Forms for pools, volumes and images. */
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
+import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { read } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { choices, finalForm, form, type Form, listHostNames, post } from "./form.ts";
+import { choices, form, type Form, type FormField, listHostNames, matchField, post } from "./form.ts";
 
-export function takeOverPool(name: string, node: string): Form {
-  const about =
-    "The node starts using the pool's storage as it is, without deleting anything. An empty disk is formatted. Use this after replacing a disk, or for a copy of a LUN, which gets a new identity. If the storage is only unmounted or disconnected, bring it back instead.";
-  const call = post(`/pools/${name}/take-over`, { node });
-  const words = ["pool", "take-over", name];
-  return { ...finalForm(`Take over pool ${name} on ${node}`, about, call, words, { node }), verb: "Take over pool" };
+/** @param node empty for a shared pool that is available */
+export function takeOverPool({ name, driver }: Pool__Output, node: string): Form {
+  const fromPool: FormField = { label: "Source pool ID (optional)", help: "only if several pools have left volumes in the Ceph pool", isWide: true, faults: matchField("fromPool"), flags: ["from-pool"] };
+  return {
+    title: `Take over pool ${name}${node && ` on ${node}`}`,
+    about:
+      "The pool's storage is used as it is, without deleting anything. An empty disk is formatted. Use this after replacing a disk or reinstalling a host, for the volumes of a deleted pool or a lost cluster, or for a copy of a LUN, which gets a new identity. If the storage is only unmounted or disconnected, bring it back instead.",
+    verb: "Take over pool",
+    isFinal: true,
+    fields: driver === "rbd" ? { fromPool } : {},
+    call: (values) => post(`/pools/${name}/take-over`, { node, ...values }),
+    command: (values) => formatCommand(["pool", "take-over", name], { node: node || false, fromPool: values["fromPool"] || false }),
+  };
 }
 
 export async function importVolume(): Promise<Form> {

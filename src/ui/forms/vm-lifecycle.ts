@@ -48,7 +48,7 @@ export function abortMigration(vm: Vm): Form {
 }
 
 export function deleteVm(vm: Vm): Form {
-  const trash = vm.instance === null && { trash: "Move to the trash" };
+  const trash = vm.instance === null && { trash: "Move to the trash", keep: "Delete the VM, but keep its volumes and TPM state" };
   const saves =
     (vm.nextDefinition ?? vm.definition)?.disks.map(({ target, save }) => save && `Disk ${target} is first saved to ${save}. `) ?? [];
   return form({
@@ -58,8 +58,8 @@ export function deleteVm(vm: Vm): Form {
       : "Its instance and disk in the cloud are deleted.",
     isFinal: true,
     fields: { disks: { label: "VM and disks", options: { ...trash, now: "Delete permanently" }, isWide: true } },
-    call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${disks === "now" ? "?now=true" : ""}` }),
-    command: ({ disks }) => formatCommand(["vm", "delete", vm.name], { now: disks === "now" }),
+    call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${{ now: "?now=true", keep: "?keepVolumes=true" }[disks] ?? ""}` }),
+    command: ({ disks }) => formatCommand(["vm", "delete", vm.name], { now: disks === "now", keepVolumes: disks === "keep" }),
     redirectTo: () => "/vms",
   });
 }

@@ -177,16 +177,21 @@ function DiskTable({ disks, hasNodes }: { disks: readonly StorageDisk__Output[];
       ]}
       actions={(disk) => (
         <Menu label="Actions" subject={`${disk.osd || disk.device} on ${disk.node}`}>
-          <FormButton role="admin" form={(forms) => forms.replaceStorageDisk(disk)}>
+          <FormButton role="admin" blocked={findRemovalBlocker(disk)} form={(forms) => forms.replaceStorageDisk(disk)}>
             Replace
           </FormButton>
-          <FormButton role="admin" form={(forms) => forms.removeStorageDisk(disk)}>
+          <FormButton role="admin" blocked={findRemovalBlocker(disk)} form={(forms) => forms.removeStorageDisk(disk)}>
             Remove
           </FormButton>
         </Menu>
       )}
     />
   );
+}
+
+/** A disk that has failed while it was draining can still be given up, and only the cluster knows whether it has. */
+function findRemovalBlocker({ state }: StorageDisk__Output): string | null {
+  return state === "removing" ? "the disk is already being removed" : null;
 }
 
 function DiskState({ disk: { state, problem } }: { disk: StorageDisk__Output }): JSX.Element {
@@ -211,6 +216,7 @@ function mayNeedRecovery({ health, findings }: Storage__Output): boolean {
 }
 
 function DiskUsage({ disk: { node, osd, usedBytes, sizeBytes } }: { disk: StorageDisk__Output }): JSX.Element {
+  if (sizeBytes === 0) return <>–</>;
   return (
     <>
       <meter aria-label={`Used on ${osd} of ${node}`} max={sizeBytes} value={usedBytes} />

@@ -85,7 +85,16 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
             {pool.managed ? "replicated on the hosts' own disks" : pool.path || `${pool.driver} driver${source ? ` on ${source}` : ""}`}
           </p>
         </div>
-        {!pool.managed && <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />}
+        {!pool.managed && (
+          <div class="acts">
+            {pool.driver === "rbd" && (
+              <FormButton role="admin" form={(forms) => forms.takeOverPool(pool, "")}>
+                Take over<span class="hear"> pool {pool.name}</span>
+              </FormButton>
+            )}
+            <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
+          </div>
+        )}
         {pool.managed && canViewCluster() && (
           <a class="btn" href="/cluster-storage">
             View cluster storage
@@ -138,7 +147,7 @@ function SpaceBar({ pool, node }: { pool: Pool__Output; node: PoolOnNode__Output
         {node.available ? (
           `${formatBytes(node.freeBytes)} free of ${formatBytes(node.totalBytes)}`
         ) : !pool.managed && nodes.value.some((one) => one.name === node.node && !isNodeDown(one)) ? (
-          <FormButton role="admin" form={(forms) => forms.takeOverPool(pool.name, node.node)}>
+          <FormButton role="admin" form={(forms) => forms.takeOverPool(pool, node.node)}>
             Take over
           </FormButton>
         ) : (

@@ -4,6 +4,7 @@ import { capitalize, formatCount, formatList } from "../../base/text/words.ts";
 import type { GetRecoveryResponse__Output } from "../../gen/roost/v1/recovery.ts";
 import { describeOutcome } from "../../model/recovery/wording.ts";
 import { useQuery } from "../client/store.ts";
+import { Prose } from "../components/basics.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
 
@@ -15,8 +16,7 @@ function formatHeading({ review, differences }: GetRecoveryResponse__Output): st
 export function Recovery(): JSX.Element {
   const { value, error } = useQuery<GetRecoveryResponse__Output>("/recovery", ["cluster", "node", "pool", "vm", "firewall", "user"]).value;
   const { review = null, differences, unsearched = [], heldVms = [], credentials = [], read } = value ?? {};
-  const lackFirewalls = heldVms.filter(({ missingFirewalls }) => missingFirewalls.length > 0);
-  const isOpen = review !== null || (differences ?? []).length + lackFirewalls.length > 0;
+  const isOpen = review !== null || (differences ?? []).length + heldVms.length > 0;
   return (
     <>
       <div>
@@ -49,15 +49,16 @@ export function Recovery(): JSX.Element {
       {unsearched.length > 0 && (
         <p class="note">Not compared yet: {formatList(unsearched, 10)}. Each is compared once it is available, also after the review.</p>
       )}
-      {lackFirewalls.length > 0 && (
+      {heldVms.length > 0 && (
         <section class="stack">
-          <h2>VMs that do not start without their firewalls</h2>
+          <h2>VMs that cannot start yet</h2>
           <Table
-            rows={lackFirewalls}
+            rows={heldVms}
             rowKey={({ name }) => name}
             columns={[
               ["VM", ({ name }) => <a href={`/vms/${encodeURIComponent(name)}`}>{name}</a>],
-              ["Missing firewalls", ({ missingFirewalls }) => missingFirewalls.join(", "), "text"],
+              ["Waiting for", ({ reason }) => <Prose text={reason} period={false} />, "text"],
+              ["Missing firewalls", ({ missingFirewalls }) => missingFirewalls.join(", ") || "–", "text lo"],
             ]}
           />
         </section>

@@ -143,7 +143,9 @@ export function isProblem([label, text]: readonly [string, string]): boolean {
 /** The details that need attention. They are too long for a table cell. */
 export function Problems({ kind, resources }: { kind: ResourceKind; resources: readonly ResourceMessage[] }): JSX.Element[] {
   const problems = resources.flatMap((one) => (kind.details?.(one) ?? []).filter(isProblem).map(([, text]) => `${one.name}: ${text}`));
-  return problems.slice(0, MAX_NOTES).map((problem) => (
+  const more = problems.length - MAX_NOTES;
+  const shown = more > 1 ? [...problems.slice(0, MAX_NOTES), `${more} more problems are listed on the resources' own pages`] : problems;
+  return shown.map((problem) => (
     <p key={problem} class="note">
       <Prose text={problem} />
     </p>

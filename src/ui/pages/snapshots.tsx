@@ -62,7 +62,7 @@ export function SnapshotTable({ rows, error }: Listing): JSX.Element {
         ["Source", renderSource, "text"],
         ["State", renderState, "lo"],
         ["Captured", ({ capturedAtMs }) => (capturedAtMs === 0 ? "–" : <Timestamp ms={capturedAtMs} />), "lo"],
-        ["Consistency", renderConsistency, "lo"],
+        ["Consistency", renderConsistency, "text lo"],
         ["Size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
         ["Used", ({ usedBytes }) => formatOptionalBytes(usedBytes, "–"), "n lo"],
       ]}

@@ -101,7 +101,7 @@ export function Volumes(): JSX.Element {
           ["Name", ({ name }) => <span title={name}>{name.replace(/(?<=-[0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/, "…")}</span>, "text"],
           ["VM", renderUsers],
           ["State", (volume) => <StatusBadge shape={volumeBadge(volume)[0]}>{volumeBadge(volume)[1]}</StatusBadge>, "lo"],
-          ["Pool", ({ pool }) => pool, "lo"],
+          ["Pool", ({ pool, partlyThin }) => (partlyThin ? `${pool} (partly thin)` : pool), "lo"],
           ["Node", ({ node }) => node || "shared", "lo"],
           ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatBytes(sizeBytes)), "n lo"],
           ["Used", ({ usedBytes }) => formatOptionalBytes(usedBytes, "–"), "n"],

@@ -2,15 +2,16 @@
 import type { JSX } from "preact";
 import { formatBytes } from "../../../base/units.ts";
 import type { Backup__Output, ListBackupsResponse__Output } from "../../../gen/roost/v1/backup.ts";
+import type { GetClusterResponse__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { ListBackupStoresResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
-import { hasRoleAnywhere, PERIODIC, useQuery, vms } from "../../client/store.ts";
+import { canViewCluster, hasRoleAnywhere, PERIODIC, useQuery, type VmRow, vms } from "../../client/store.ts";
 import { Action, DocsLink, type Shape, StatusBadge } from "../../components/basics.tsx";
 import { DeleteButton, FormButton, showForm } from "../../components/form/button.tsx";
 import { Menu } from "../../components/menu.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
-import { formatNames, formatNumber } from "../../format/text.ts";
+import { formatNames, formatNumber, formatTime } from "../../format/text.ts";
 import { navigate } from "../../router.ts";
 import { HoldNotice } from "../retention/hold-notice.tsx";
 import { FreezeFailure } from "../../components/freeze-failure.tsx";
@@ -39,19 +40,11 @@ const BADGES: Readonly<Record<Backup__Output["state"], readonly [Shape, string]>
 
 export function Backups(): JSX.Element {
   const stores = useQuery<ListBackupStoresResponse__Output>("/backup-stores", ["backup-store"]).value.value?.backupStores;
-  const all = [...vms.value.values()];
-  const missing = all.filter(({ lastBackupAtMs }) => lastBackupAtMs === 0).map(({ name }) => name);
   return (
     <>
       <div class="head">
         <div>
-          <h1>
-            {all.length === 0
-              ? "Backups"
-              : missing.length === 0
-                ? "Every VM has a backup."
-                : `There is no backup of ${formatNames(missing)}.`}
-          </h1>
+          <h1>{summarizeCoverage([...vms.value.values()])}</h1>
           <p class="soft">
             Each backup is complete by itself, and outlives its VM. Deleted and expired backups are in the <a href="/trash">trash</a>.{" "}
             <DocsLink page="how-to/backups" />
@@ -70,9 +63,32 @@ export function Backups(): JSX.Element {
         )}
       </div>
       <HoldNotice />
+      <StateBackup />
       <OpenTasks query="" />
       <BackupTable />
     </>
+  );
+}
+
+function summarizeCoverage(all: readonly VmRow[]): string {
+  const wanted = all.filter(({ definition }) => definition?.backup !== "off");
+  const missing = wanted.filter(({ lastBackupAtMs }) => lastBackupAtMs === 0).map(({ name }) => name);
+  if (missing.length > 0) return `There is no backup of ${formatNames(missing)}.`;
+  if (wanted.length === 0) return "Backups";
+  return wanted.length === all.length ? "Every VM has a backup." : `Every VM has a backup, except ${all.length - wanted.length} left out on purpose.`;
+}
+
+function StateBackup(): JSX.Element | null {
+  const { value } = useQuery<GetClusterResponse__Output>(canViewCluster() ? "/cluster" : "", ["cluster.backup"]).value;
+  if (value === null) return null;
+  const { stateBackup: backup } = value;
+  return (
+    <p>
+      {backup === null
+        ? "The cluster state has no backup."
+        : `The cluster state was backed up ${formatTime(backup.atMs)} by ${backup.node} to ${backup.destination} (${formatBytes(backup.bytes)}).`}{" "}
+      <DocsLink page="how-to/state-backups">About state backups</DocsLink>
+    </p>
   );
 }
 
@@ -103,7 +119,8 @@ function BackupTable(): JSX.Element {
         columns={[
           ["VM", renderVm, "clip"],
           ["Created", ({ createdAtMs }) => <Timestamp ms={createdAtMs} />],
-          ["State", renderState],
+          ["State", renderState, "text words"],
+          ["Checked", ({ checkedAtMs }) => (checkedAtMs === 0 ? "not yet" : <Timestamp ms={checkedAtMs} />), "lo"],
           ["Restore test", renderTest, "lo"],
           ["Store", ({ store, lockedUntilMs }) => (lockedUntilMs > Date.now() ? `${store} (locked)` : store), "lo"],
           ["Source", ({ schedule, description }) => (schedule === "" ? description || "manual" : `schedule ${schedule}`), "text lo"],

@@ -6,6 +6,7 @@ import type { ListRecoveryPointsResponse__Output, RecoveryPoint__Output } from "
 import { getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
 import { Since, StatusBadge } from "../../components/basics.tsx";
 import { FormButton } from "../../components/form/button.tsx";
+import { FreezeFailure } from "../../components/freeze-failure.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { formatTime } from "../../format/text.ts";
 import { BackupActions, OpenTasks } from "../backup/list.tsx";
@@ -78,6 +79,8 @@ function renderPoint({ kind, description, state, snapshot, backup, deletedVm, re
         {expiresAtMs !== 0 && `, until ${formatTime(expiresAtMs)}`}
       </span>{" "}
       {state !== "ready" && <StatusBadge shape={state === "damaged" || state === "missing" ? "bad" : "go"}>{state}</StatusBadge>}
+      {backup !== null && backup.checkedAtMs !== 0 && <div class="soft">Checked {formatTime(backup.checkedAtMs)}</div>}
+      <FreezeFailure freezeError={(snapshot ?? backup)?.freezeError ?? ""} />
     </>
   );
 }

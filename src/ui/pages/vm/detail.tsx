@@ -170,7 +170,7 @@ function Header({ vm }: { vm: Vm }): JSX.Element {
 }
 
 function Summary({ vm }: { vm: Vm }): JSX.Element {
-  const { memoryMib, disks, labels, ha, restart, description, protected: isProtected } = vm.definition!;
+  const { memoryMib, disks, labels, ha, restart, description, backup, quiesceTimeout, protected: isProtected } = vm.definition!;
   const startOrder = formatStartOrder(vm.definition!);
   const diskSizes = disks
     .filter((disk) => !isCd(disk))
@@ -207,6 +207,8 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             />
             {vm.replica !== null && <ReplicaRow vm={vm} />}
             <DetailRow name="Last backup" value={vm.lastBackupAtMs === 0 ? "None" : formatTime(vm.lastBackupAtMs)} />
+            {backup === "off" && <DetailRow name="Scheduled backups" value="Off, on purpose" />}
+            {quiesceTimeout !== "" && <DetailRow name="Quiesce timeout" value={quiesceTimeout} />}
             <DetailRow name="Automatic restart" value={RESTART_POLICIES[restart || "on-failure"]} />
             {startOrder !== "" && <DetailRow name="Start order" value={startOrder} />}
             {isProtected && <DetailRow name="Deletion protection" value="Enabled" />}
