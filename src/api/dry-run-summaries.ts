@@ -133,7 +133,8 @@ const SUMMARIES: Summaries = {
   FailOverVm: ({ vm }, response) => `fail over VM ${vm}${response?.vm?.replica ? " to its replica" : ""}`,
   DeleteVm: ({ vm, now }) => `delete VM ${vm}${now ? " permanently" : ""}`,
   UndeleteVm: ({ vm, name }) => `restore VM ${vm} from the trash${clause("as", name)}`,
-  EmptyTrash: ({ vms, volumes, snapshots, backups }) => `delete ${formatList([...vms, ...volumes, ...snapshots, ...backups]) || "the VMs and snapshots that would expire"} from the trash`,
+  EmptyTrash: ({ vms, volumes, snapshots, backups }) =>
+    `delete ${formatList([...vms, ...volumes, ...snapshots, ...backups]) || "the VMs and snapshots that would expire"} from the trash`,
   SetGuestPassword: ({ vm, user }) => `set the password${clause("of", user)} in VM ${vm}`,
   ChangeGuestKeys: ({ vm, sshKeys, remove }) => `${remove ? "remove" : "add"} ${formatCount(sshKeys.length, "SSH key")} in VM ${vm}`,
   QuiesceVm: ({ vm }) => `freeze the file systems of VM ${vm}`,

@@ -12,7 +12,12 @@ import type { CallContext } from "./context.ts";
 const CREDENTIAL_PATTERN = /key|password|secret|token/i;
 
 /** Undefined if there is nothing to show. @param spec with its secrets encrypted */
-export function listResourceChanges(kind: ResourceKind, before: ResourceRow, spec: ResourceSpec, context: CallContext): ChangeList | undefined {
+export function listResourceChanges(
+  kind: ResourceKind,
+  before: ResourceRow,
+  spec: ResourceSpec,
+  context: CallContext,
+): ChangeList | undefined {
   // More users see the event than the resource.
   if (kind.scope === "owner") return undefined;
   const view = getReadersView(getResourceVdc(kind, before), context);
@@ -25,5 +30,5 @@ export function listResourceChanges(kind: ResourceKind, before: ResourceRow, spe
 /** The vdc's viewers read the event, and may see less than the caller. */
 function getReadersView(vdc: string | null, { store, identity }: CallContext): View {
   if (vdc === null || identity.kind !== "user") return store.view();
-  return scopeStore(store, { ...identity, grants: { role: "", vdcs: { [vdc]: "viewer" } } }, "").view();
+  return scopeStore(store, { ...identity, grants: { vdcs: { [vdc]: "viewer" } } }, "").view();
 }

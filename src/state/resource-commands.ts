@@ -19,7 +19,10 @@ interface Write {
 
 const ifRevision = optional(wholeNumber);
 const members = new Map(
-  RESOURCE_KINDS.map(({ name, schema }) => [name, object({ spec: schema, ifRevision, allocate: optional(list(text)), values: optional(changeListSchema) })]),
+  RESOURCE_KINDS.map(({ name, schema }) => [
+    name,
+    object({ spec: schema, ifRevision, allocate: optional(list(text)), values: optional(changeListSchema) }),
+  ]),
 );
 const write: CommandSpec<Write> = {
   ...command({}),

@@ -115,7 +115,13 @@ function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, befor
   for (const { text } of listSecrets(kind, spec)) requireSealedText(tx, text);
 }
 
-function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted", values?: ChangeList): CommandResult {
+function write(
+  tx: Transaction,
+  kind: ResourceKind,
+  row: ResourceRow,
+  change: "created" | "changed" | "deleted",
+  values?: ChangeList,
+): CommandResult {
   const key = resourceKey(kind, row);
   tx.put(tableName(kind), key, change === "deleted" ? null : (row as never));
   syncEdge(tx, kind, row, change === "deleted");

@@ -185,7 +185,14 @@ await t.test("there is one trash, which a tenant empties of what they may delete
   t.match(left, /blue-vm[^]*blue-volume[^]*blue-snapshot[^]*b0b0b0b0b0b0/);
 
   const locked = state.backupTrash.get("b0b0b0b0b0b0")!;
-  state.write({ table: "backupTrash", key: locked.backup.id, row: { ...locked, backup: { ...locked.backup, lockedUntilMs: Date.now() * 2 } } });
-  t.match(await shell("roost trash empty --yes"), { out: "deleting 1 VM, 1 volume and 1 snapshot", err: "b0b0b0b0b0b0 is kept: it is locked" });
+  state.write({
+    table: "backupTrash",
+    key: locked.backup.id,
+    row: { ...locked, backup: { ...locked.backup, lockedUntilMs: Date.now() * 2 } },
+  });
+  t.match(await shell("roost trash empty --yes"), {
+    out: "deleting 1 VM, 1 volume and 1 snapshot",
+    err: "b0b0b0b0b0b0 is kept: it is locked",
+  });
   t.same(complaints, []);
 });

@@ -25,7 +25,9 @@ const TABLES: Readonly<Record<string, (view: View) => NamedRows>> = {
 export function findObjectFilter(view: View, text: string): ObjectFilter {
   const id = text.includes("/") ? findId(view, text) : text;
   for (const kind of RESOURCE_KINDS.filter(({ table }) => table.keyedByName === true)) {
-    const row = listResources<{ id?: string; name: string; createdAtMs?: number }>(kind, view).find((one) => (one.id ?? `${kind.name}/${one.name}`) === id);
+    const row = listResources<{ id?: string; name: string; createdAtMs?: number }>(kind, view).find(
+      (one) => (one.id ?? `${kind.name}/${one.name}`) === id,
+    );
     if (row === undefined) continue;
     // Its events carry its name, which a deleted resource may have had too.
     const isOwn = (event: Event): boolean => event.kind.startsWith(`${kind.name}.`) && event.atMs >= (row.createdAtMs ?? 0);

@@ -49,7 +49,8 @@ export const activityService: ApiHandlers<"ActivityService"> = {
       context.signal.throwIfAborted();
       const entry = { id, ...describe() };
       if ((type !== "" && entry.type !== type) || (problems && entry.severity === "info")) continue;
-      if (search !== "" && !containsWords([entry.kind, entry.title, entry.detail, entry.actor, findCurrentName(view, objectId)], search)) continue;
+      if (search !== "" && !containsWords([entry.kind, entry.title, entry.detail, entry.actor, findCurrentName(view, objectId)], search))
+        continue;
       if (entries.length === pageSize) return { entries, gaps, nextPageToken: entries.at(-1)!.id };
       entries.push(entry);
     }
@@ -66,8 +67,20 @@ function readTimeline(view: View, request: Request, { identity }: CallContext): 
   const { events, tasks, gaps } = readActivity(asState(unfiltered(view)), request, visibleVdcs(identity));
   const object = request.object === "" ? null : findObjectFilter(view, request.object);
   const rows = [
-    ...events.filter((event) => object?.matches(event) !== false).map((event) => ({ id: toId(event.atMs, event.revision, event.position), objectId: event.objectId ?? event.subjectId, describe: () => describeEvent(view, event) })),
-    ...tasks.filter((task) => object === null || task.object.id === object.id).map((task) => ({ id: toId(task.endedAtMs!, task.endedRevision!, 0, task.number), objectId: task.object.id, describe: () => describeTask(view, task) })),
+    ...events
+      .filter((event) => object?.matches(event) !== false)
+      .map((event) => ({
+        id: toId(event.atMs, event.revision, event.position),
+        objectId: event.objectId ?? event.subjectId,
+        describe: () => describeEvent(view, event),
+      })),
+    ...tasks
+      .filter((task) => object === null || task.object.id === object.id)
+      .map((task) => ({
+        id: toId(task.endedAtMs!, task.endedRevision!, 0, task.number),
+        objectId: task.object.id,
+        describe: () => describeTask(view, task),
+      })),
   ];
   return { rows, gaps };
 }

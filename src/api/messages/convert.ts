@@ -69,7 +69,10 @@ export function toHistory(view: View, entries: readonly HistoryEntry[]): History
   }));
 }
 
-function describePendingChanges(view: View, { id, definition, nextDefinition }: Vm): { restartPendingFields: string[]; hotplugDevices: string[] } {
+function describePendingChanges(
+  view: View,
+  { id, definition, nextDefinition }: Vm,
+): { restartPendingFields: string[]; hotplugDevices: string[] } {
   if (nextDefinition === undefined) return { restartPendingFields: [], hotplugDevices: [] };
   const isPlugging = listOpenTasks(view, id).some(({ action }) => action === "reconfigure");
   const plugged = isPlugging ? predictHotplug(definition, nextDefinition) : definition;

@@ -38,7 +38,8 @@ export function planBackupPurge({ nowMs }: CallContext, view: View, ids: readonl
     const row = view.backupTrash.get(id);
     if (view.vmBackups.has(id)) purge.kept.push({ id, warning: `backup ${id} is kept: it is not in the trash` });
     else if (row === undefined || row.isPurging === true) continue;
-    else if (isLocked(row.backup, nowMs()) && row.backup.missing !== true) purge.kept.push({ id, warning: `backup ${id} is kept: it is locked` });
+    else if (isLocked(row.backup, nowMs()) && row.backup.missing !== true)
+      purge.kept.push({ id, warning: `backup ${id} is kept: it is locked` });
     else due.push(id);
   }
   while (due.length > 0) purge.commands.push({ type: "backup.delete", backupIds: due.splice(0, MAX_BATCH), now: true, ifInTrash: true });

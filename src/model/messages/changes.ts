@@ -16,9 +16,10 @@ export const changeListSchema = object({ changes: list(valueChangeSchema), more:
 /** @param isPublic whether everyone who sees the event may see the values at this path */
 export function toChangeList(all: readonly ValueChange[], isPublic: (path: string) => boolean): ChangeList {
   const cut = (value: string): string => (value.length > MAX_LENGTH ? `${value.slice(0, MAX_LENGTH).toWellFormed()}…` : value);
-  const changes = all
-    .slice(0, MAX_CHANGES)
-    .map(({ path, from, to }) => ({ path: cut(path), ...(isPublic(path) && from !== undefined && to !== undefined && { from: cut(from), to: cut(to) }) }));
+  const changes = all.slice(0, MAX_CHANGES).map(({ path, from, to }) => ({
+    path: cut(path),
+    ...(isPublic(path) && from !== undefined && to !== undefined && { from: cut(from), to: cut(to) }),
+  }));
   return { changes, more: all.length - changes.length };
 }
 

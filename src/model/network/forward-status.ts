@@ -30,7 +30,8 @@ export function judgePortForward(view: View, { ip, vmId, vmPort }: PortForward):
   if (serving.length === 0) return { state: "unknown", reason: "no node has reported that its network is working" };
   if (vmNode !== undefined && !isServing(vmNode))
     return { state: "unknown", reason: `its VM is on ${vmNode.name}, which has not reported that its network is working` };
-  if (refusing.length > 0) return { state: "limited", reason: `it does not work through ${formatNames(refusing)}, where inbound connections are not accepted` };
+  if (refusing.length > 0)
+    return { state: "limited", reason: `it does not work through ${formatNames(refusing)}, where inbound connections are not accepted` };
   const who = serving.length === hosts.length ? "every node" : formatNames(serving);
   return { state: "open", reason: `it is forwarded to port ${vmPort} by ${who}` };
 }

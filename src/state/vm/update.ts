@@ -98,7 +98,11 @@ function redefine(tx: Transaction, vm: Vm, requested: VmDefinition, isMove = fal
   const later = diffDefinitions(taskIds.length === 0 ? now : predictHotplug(now, wanted), wanted);
   // The new vdc must not learn the names of the old one's networks.
   const values = isMove ? undefined : listChangedValues(vm.nextDefinition ?? vm.definition, wanted);
-  const message = msg("vm-changed", { fields: changed, pending: later, ...(values !== undefined && values.changes.length > 0 && { values }) });
+  const message = msg("vm-changed", {
+    fields: changed,
+    pending: later,
+    ...(values !== undefined && values.changes.length > 0 && { values }),
+  });
   tx.emit("vm.changed", vm.id, wanted.name, message, vm.claim?.nodeId ?? "");
   return { ids: [vm.id], taskIds: [...taskIds, ...requestDeviceUpdate(tx, vm, row)] };
 }

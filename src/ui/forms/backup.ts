@@ -1,5 +1,4 @@
 /** Forms for backups and the tasks of their stores. Stores and schedules are resource kinds. */
-import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
 import type { ListBackupStoresResponse__Output } from "../../gen/roost/v1/resource.ts";

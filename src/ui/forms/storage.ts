@@ -8,7 +8,13 @@ import { choices, form, type Form, type FormField, listHostNames, matchField, po
 
 /** @param node empty for a shared pool that is available */
 export function takeOverPool({ name, driver }: Pool__Output, node: string): Form {
-  const fromPool: FormField = { label: "Source pool ID (optional)", help: "only if several pools have left volumes in the Ceph pool", isWide: true, faults: matchField("fromPool"), flags: ["from-pool"] };
+  const fromPool: FormField = {
+    label: "Source pool ID (optional)",
+    help: "only if several pools have left volumes in the Ceph pool",
+    isWide: true,
+    faults: matchField("fromPool"),
+    flags: ["from-pool"],
+  };
   return {
     title: `Take over pool ${name}${node && ` on ${node}`}`,
     about:

@@ -2,7 +2,14 @@
 import { precondition } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
-import { countTrash, filterTrash, formatTrash, isExpiring, toEmptyTrashRequest, type TrashContents } from "../../model/retention/trash-contents.ts";
+import {
+  countTrash,
+  filterTrash,
+  formatTrash,
+  isExpiring,
+  toEmptyTrashRequest,
+  type TrashContents,
+} from "../../model/retention/trash-contents.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { freeMemoryMib } from "../view-models/sizes.ts";
 import { nodes, type Vm } from "../client/store.ts";

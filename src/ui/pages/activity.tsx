@@ -60,7 +60,12 @@ export function Activity(): JSX.Element {
           <Filter by="name, user or text" />
         </div>
         {/* The audit log queries every node, so it is not refreshed. */}
-        <Timeline key={query.value.toString()} getFilters={getFilters} triggers={getParam("type") === "audit" ? [] : ACTIVITY_EVENTS} empty="Nothing in this time range matches." />
+        <Timeline
+          key={query.value.toString()}
+          getFilters={getFilters}
+          triggers={getParam("type") === "audit" ? [] : ACTIVITY_EVENTS}
+          empty="Nothing in this time range matches."
+        />
       </section>
     </>
   );

@@ -3,8 +3,7 @@ import t from "tap";
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
 import { toDefinition } from "../../../src/model/vm/definition-message.ts";
 import { GUEST_SECRET, openTwoTenants, OURS, THEIRS } from "../../support/api/two-tenants.ts";
-import { LIMITS } from "../../support/api/users.ts";
-import { catchError } from "../../support/errors.ts";
+import { catchError, LIMITS } from "../../support/api/users.ts";
 
 const { root, tenant, run, certified, cluster } = await openTwoTenants(t);
 const { store } = cluster;
@@ -34,7 +33,13 @@ await t.test("a VM's history has the values of its changes, under all its names"
 
 await t.test("no event stores a password, a key or user data", async (t) => {
   const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl";
-  const context = { hostname: "www", password: "$6$salt$hunter3", userData: "#!/bin/sh\n# hunter3", files: { "/etc/x": "hunter3" }, sshKeys: [key] };
+  const context = {
+    hostname: "www",
+    password: "$6$salt$hunter3",
+    userData: "#!/bin/sh\n# hunter3",
+    files: { "/etc/x": "hunter3" },
+    sshKeys: [key],
+  };
   await setVm("shop", { context });
   t.match(
     (await list(root, { object: "vm/shop" }))[0],

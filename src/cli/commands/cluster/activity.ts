@@ -24,8 +24,13 @@ export function addActivityCommand(program: RoostCommand): void {
       "Show changes, events, finished tasks and alerts that contain all the words, newest first. By default, it covers 24 hours.",
     )
     .addOptions(OPTIONS)
-    .addOption(new Option("--summary", "Count all backups, failovers, failed tasks, alerts and changes").conflicts(["type", "problems", "object"]))
-    .addHelpText("after", "\nExamples:\n  roost activity --summary\n  roost activity web1 --since 7d --problems\n  roost activity --object vm/web1")
+    .addOption(
+      new Option("--summary", "Count all backups, failovers, failed tasks, alerts and changes").conflicts(["type", "problems", "object"]),
+    )
+    .addHelpText(
+      "after",
+      "\nExamples:\n  roost activity --summary\n  roost activity web1 --since 7d --problems\n  roost activity --object vm/web1",
+    )
     .sessionAction(
       async (
         { io, call, consistency, printList, printResult },

@@ -18,7 +18,16 @@ import type { Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
 import { describeSnapshot, formatSnapshotSource } from "../snapshot/snapshot.ts";
 import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
 import { includesRole } from "../../../model/access/rbac.ts";
-import { countTrash, EMPTY_TRASH, filterTrash, formatTrash, isExpiring, selectTrash, toEmptyTrashRequest, type TrashContents } from "../../../model/retention/trash-contents.ts";
+import {
+  countTrash,
+  EMPTY_TRASH,
+  filterTrash,
+  formatTrash,
+  isExpiring,
+  selectTrash,
+  toEmptyTrashRequest,
+  type TrashContents,
+} from "../../../model/retention/trash-contents.ts";
 
 function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
   return text === name || id.startsWith(text);
@@ -43,7 +52,8 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
     .sessionAction(async (session, range: TimeRangeOptions) => {
       const inRange = <Row extends Record<Key, number>, Key extends string>(rows: readonly Row[], key: Key): Row[] =>
         filterByTime([...rows], key, range, io.nowMs());
-      const printVms = (rows: readonly TrashedVm__Output[]) => session.printList("TrashedVm", inRange(rows, "deletedAtMs"), trashColumns(io));
+      const printVms = (rows: readonly TrashedVm__Output[]) =>
+        session.printList("TrashedVm", inRange(rows, "deletedAtMs"), trashColumns(io));
       // Scripts get one type of row. They find the others with `roost volume list`, `roost snapshot list` and `roost backup list --trash`.
       if (session.isStructured) return await printVms(await listTrashedVms(session));
       const { vms, ...others } = await loadTrash(session);
@@ -107,7 +117,8 @@ interface PurgeOptions {
 /** Without names, purges everything. */
 async function purge(session: Session, names: string[], { yes = false, wait = false, includeHeld = false }: PurgeOptions): Promise<void> {
   const { io, call } = session;
-  const all = names.length === 0 ? await loadDeletable(session) : { ...EMPTY_TRASH, vms: selectByName(await listTrashedVms(session), names) };
+  const all =
+    names.length === 0 ? await loadDeletable(session) : { ...EMPTY_TRASH, vms: selectByName(await listTrashedVms(session), names) };
   const due = includeHeld || names.length > 0 ? all : filterTrash(all, isExpiring);
   const held = countTrash(all) - countTrash(due);
   if (held > 0)

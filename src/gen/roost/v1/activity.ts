@@ -20,10 +20,12 @@ export interface ListActivityRequest__Output {
   untilMs: number;
   /** The audit log is only for admins, and is listed only on request, because it queries every node. One of: change, event, task, alert, audit, or empty. */
   type: string;
-  /** Words that must all occur in an entry's kind, title, detail or actor, in any case. */
+  /** Words that must all occur in an entry's kind, title, detail or actor, or in the current name of its object, in any case. */
   search: string;
   /** Only warnings and errors. */
   problems: boolean;
+  /** Only the history of this object, under all its names: its ID, or KIND/NAME such as `vm/web1`. Not for the audit log. */
+  object: string;
 }
 export type ListActivityRequest = Sent<ListActivityRequest__Output>;
 

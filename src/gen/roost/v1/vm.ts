@@ -26,7 +26,7 @@ export interface VmService {
   UndeleteVm: Rpc<UndeleteVmRequest__Output, UndeleteVmResponse__Output>;
   /** Lists deleted VMs whose disks are still in the trash (see the setting trash.keepMs). */
   ListTrash: Rpc<ListTrashRequest__Output, ListTrashResponse__Output>;
-  /** Permanently deletes VMs in the trash. */
+  /** Permanently deletes VMs, volumes, snapshots and backups in the trash. */
   EmptyTrash: Rpc<EmptyTrashRequest__Output, EmptyTrashResponse__Output>;
   /** Turns deletion protection on or off. */
   ProtectVm: Rpc<ProtectVmRequest__Output, ProtectVmResponse__Output>;
@@ -367,8 +367,10 @@ export interface Vm__Output {
   holdReason: string;
   /** The definition that takes effect when you restart or stop the VM. Unset if no restart is pending. */
   nextDefinition: VmDefinition__Output | null;
-  /** The fields in which `next_definition` differs, by their YAML names. */
+  /** The fields in which `next_definition` differs, by their YAML names, except those that a hot plug is about to apply. */
   restartPendingFields: string[];
+  /** The targets of the disks and the MAC addresses of the NICs that a hot plug is about to change. */
+  hotplugDevices: string[];
   /** The machine type that it last ran with, such as pc-i440fx-7.2; empty if none has been recorded. */
   machineType: string;
   /** The CPU model that it is running with, such as `EPYC-Rome (x86-64-v3)` or `qemu64, emulated`. Empty until its node has reported it. */
@@ -702,7 +704,7 @@ export interface DeleteVmRequest__Output {
   revision: number;
   /** Delete the disks immediately instead of moving them to the trash. */
   now: boolean;
-  /** Detach the VM's volumes and keep them. The VM itself does not go into the trash, and its UEFI and TPM state is deleted. */
+  /** Detach the VM's volumes and keep them. The VM itself does not go into the trash. Its TPM state is kept too, but not its UEFI variables. */
   keepVolumes: boolean;
 }
 export type DeleteVmRequest = Sent<DeleteVmRequest__Output>;
@@ -755,17 +757,25 @@ export interface TrashedVm__Output {
 export type TrashedVm = Sent<TrashedVm__Output>;
 
 export interface EmptyTrashRequest__Output {
-  /** Names or ids. If both lists are empty, everything in the trash that would expire is deleted. */
+  /** Names or ids. If all lists are empty, the VMs and snapshots in the trash that would expire are deleted. */
   vms: string[];
   requestId: string;
   /** Snapshots in the trash, each as an id or VM/NAME. */
   snapshots: string[];
+  /** The ids of volumes in the trash. */
+  volumes: string[];
+  /** The ids of backups in the trash. */
+  backups: string[];
 }
 export type EmptyTrashRequest = Sent<EmptyTrashRequest__Output>;
 
 export interface EmptyTrashResponse__Output {
   /** The tasks that delete the disks. */
   tasks: string[];
+  /** The ids of the volumes and backups that cannot be deleted now, such as a volume on a failed node. They do not block the others. */
+  kept: string[];
+  /** Why they are kept. */
+  warnings: string[];
 }
 export type EmptyTrashResponse = Sent<EmptyTrashResponse__Output>;
 

@@ -75,7 +75,9 @@ function summarizeCoverage(all: readonly VmRow[]): string {
   const missing = wanted.filter(({ lastBackupAtMs }) => lastBackupAtMs === 0).map(({ name }) => name);
   if (missing.length > 0) return `There is no backup of ${formatNames(missing)}.`;
   if (wanted.length === 0) return "Backups";
-  return wanted.length === all.length ? "Every VM has a backup." : `Every VM has a backup, except ${all.length - wanted.length} left out on purpose.`;
+  return wanted.length === all.length
+    ? "Every VM has a backup."
+    : `Every VM has a backup, except ${all.length - wanted.length} left out on purpose.`;
 }
 
 function StateBackup(): JSX.Element | null {

@@ -6,7 +6,14 @@ import type { ListBackupsResponse__Output } from "../../../gen/roost/v1/backup.t
 import type { ListSnapshotsResponse__Output } from "../../../gen/roost/v1/snapshot.ts";
 import type { ListTrashResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
-import { countTrash, filterTrash, formatTrash, isExpiring, selectTrash, type TrashContents } from "../../../model/retention/trash-contents.ts";
+import {
+  countTrash,
+  filterTrash,
+  formatTrash,
+  isExpiring,
+  selectTrash,
+  type TrashContents,
+} from "../../../model/retention/trash-contents.ts";
 import { read } from "../../client/api.ts";
 import { findOperatedVdc, hasRole, useLoader } from "../../client/store.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
