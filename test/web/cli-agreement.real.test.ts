@@ -17,8 +17,10 @@ const { state } = store;
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 const { page, complaints } = await web.open({ width: 1366, dark: false });
+page.setDefaultTimeout(8000); //TMP
 
 async function roost(line: string): Promise<string> {
+  console.error(Date.now()%1e6, line); //TMP
   const { code, out, err } = await shell(`roost ${line}`, "");
   if (code !== 0) throw new Error(`${line}: ${err}`);
   await cluster.settle();
@@ -55,7 +57,7 @@ await t.test("a new VM starts on the node that its dry run names, also among equ
 });
 
 await t.test("a what-if says that quorum would be lost", async (t) => {
-  t.match(await roost("what-if 'fail n1' 'fail n2'"), "lose quorum");
+  t.match(await roost("what-if 'fail n1; fail n2'"), "lose quorum");
   t.match(await readPage("/what-if?do=fail n1; fail n2"), "The cluster would lose quorum");
 });
 
@@ -66,7 +68,9 @@ await t.test("a violated policy is marked in the list, on its own page and on th
     state.write({ table: "vms", key: vm.id, row: { ...vm, definition: { ...vm.definition, labels: { app: "web" } } } });
   t.match(await readPage("/resources/policy/together"), /needs attention[^]*does not allow web\d on n\d[^]*Violation/i);
   t.match(await readPage("/policies"), /together.*needs attention/is);
-  t.match(await readPage("/"), /together[^]*does not allow/i);
+  await readPage("/");
+  await page.getByRole("link", { name: /^View \d+ more/ }).click();
+  await t.resolves(page.getByText(/does not allow web\d/).waitFor());
   await roost("policy delete together --yes");
 });
 
@@ -147,14 +151,18 @@ await t.test("Delete VM can keep the volumes", async (t) => {
 
 /** One item of each kind. */
 async function fillTrash(vdc: string, backupId: string): Promise<void> {
-  await roost(`vm create ${vdc}-vm --vdc ${vdc} --memory 128MiB --disk 1GiB --no-network`);
+  await roost(`vm create ${vdc}-vm --vdc ${vdc} --memory 128MiB --disk 1GiB --network none`);
   await roost(`snapshot create ${vdc}-vm ${vdc}-snapshot`);
   const snapshot = [...state.snapshots.values()].find(({ name }) => name === `${vdc}-snapshot`)!;
   state.write({ table: "snapshots", key: snapshot.id, row: { ...snapshot, inTrash: true, expiredAtMs: snapshot.createdAtMs } });
   storeBackup(state, getVm(`${vdc}-vm`), { id: backupId, atMs: store.nowMs });
   await roost(`backup delete ${backupId} --yes`);
   await roost(`vm delete ${vdc}-vm --yes`);
-  await roost(`volume create ${vdc}-volume --vdc ${vdc} --size 1GiB`);
+  // The command waits for its task, which the cluster runs only when it settles.
+  const proposed = Promise.withResolvers<unknown>();
+  const unsubscribe = store.subscribe(proposed.resolve);
+  await Promise.all([roost(`volume create ${vdc}-volume --vdc ${vdc} --size 1GiB`), proposed.promise.then(cluster.settle)]);
+  unsubscribe();
   await roost(`volume delete ${vdc}-volume --yes`);
 }
 

@@ -251,10 +251,7 @@ export function listFormCases(
     deleteVm: { at: "/vms/again", press: ["More", "Delete"], would: /again would be deleted/ },
     purgeVms: { at: "/trash", press: ["Delete again"], would: /again/, shows: "The trash is empty." },
     emptyTrash: {
-      async before() {
-        await must("roost volume create scrap --size 1GiB");
-        await must("roost volume delete scrap --yes");
-      },
+      before: () => must("roost vm create scrap --memory 128MiB --disk 1GiB", "roost vm delete scrap --yes"),
       at: "/trash",
       press: ["Empty trash"],
       would: /delet/,

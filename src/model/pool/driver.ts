@@ -17,6 +17,8 @@ export interface PoolDriver {
   isRemote: boolean;
   /** The hypervisor connects to the storage itself, without a file or device on the node. */
   hasNetworkDisks?: true;
+  /** Its storage may hold the volumes of other pools, which a pool can take over (./other-pools.ts). */
+  findsOtherPools?: true;
   /** The storage itself rejects a fenced client's writes, even those in flight (docs/explanation/never-twice.md, rule 29). */
   fencesWrites: boolean;
   /**

@@ -2,6 +2,7 @@
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
+import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { read } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { choices, form, type Form, type FormField, listHostNames, matchField, post } from "./form.ts";
@@ -21,7 +22,7 @@ export function takeOverPool({ name, driver }: Pool__Output, node: string): Form
       "The pool's storage is used as it is, without deleting anything. An empty disk is formatted. Use this after replacing a disk or reinstalling a host, for the volumes of a deleted pool or a lost cluster, or for a copy of a LUN, which gets a new identity. If the storage is only unmounted or disconnected, bring it back instead.",
     verb: "Take over pool",
     isFinal: true,
-    fields: driver === "rbd" ? { fromPool } : {},
+    fields: getPoolDriver({ kind: driver }).findsOtherPools ? { fromPool } : {},
     call: (values) => post(`/pools/${name}/take-over`, { node, ...values }),
     command: (values) => formatCommand(["pool", "take-over", name], { node: node || false, fromPool: values["fromPool"] || false }),
   };

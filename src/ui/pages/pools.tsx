@@ -4,6 +4,7 @@ import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
+import { getPoolDriver } from "../../model/pool/drivers.ts";
 import { getPoolSource } from "../../model/pool/pool.ts";
 import { isNodeDown } from "../view-models/node-state.ts";
 import { FormButton, DeleteButton } from "../components/form/button.tsx";
@@ -87,7 +88,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
         </div>
         {!pool.managed && (
           <div class="acts">
-            {pool.driver === "rbd" && (
+            {getPoolDriver({ kind: pool.driver }).findsOtherPools && pool.findings.length > 0 && (
               <FormButton role="admin" form={(forms) => forms.takeOverPool(pool, "")}>
                 Take over<span class="hear"> pool {pool.name}</span>
               </FormButton>

@@ -125,6 +125,6 @@ await t.test("the trash is emptied in batches", async (t) => {
   const { tasks } = await empty(request);
   t.equal(state.trash.size, 0, "a retry does the rest");
   t.equal(tasks.length, 60);
-  t.same(await empty(request), { tasks });
+  t.same(await empty(request), { tasks, kept: [], warnings: [] });
   t.match(await catchError(empty({ vms })), { kind: "not-found" }, "another request is not a retry");
 });

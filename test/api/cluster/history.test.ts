@@ -25,7 +25,7 @@ await t.test("a VM's history has the values of its changes, under all its names"
   const resize = "VM ours was updated: changed memory (64MiB → 128MiB)";
   const history = await list(tenant, { object: "vm/shop" });
   t.same(history.slice(0, 2), ["VM shop was updated: changed name (ours → shop)", resize]);
-  t.match(history.join("\n"), /Stopped ours[^]*VM ours was created/, "with its tasks");
+  t.match(history.join("\n"), /Started ours[^]*VM ours was created/, "with its tasks");
   t.notMatch(history.join("\n"), /ours-old|Firewall/);
   t.same(await list(tenant, { object: state.vmIdByName.get("shop") }), history);
   t.same(await list(tenant, { search: "shop memory" }), [resize]);

@@ -19,7 +19,7 @@ async function setUp(t: Test) {
   host.files.set("vms.yaml", "vms: [{name: web, cpus: 1, memory: 64}, {name: cart, cpus: 1, memory: 64, vdc: shop}]");
   await run("vdc create shop");
   await run("vm create -f vms.yaml --wait");
-  const empty = { pageSize: 0, pageToken: "", sinceMs: 0, untilMs: 0, type: "", search: "", problems: false } as const;
+  const empty = { pageSize: 0, pageToken: "", sinceMs: 0, untilMs: 0, type: "", search: "", object: "", problems: false } as const;
   const list = (request: Partial<ListActivityRequest__Output>, context = host.cluster.as()) =>
     activityService.ListActivity({ ...empty, consistency: "CONSISTENCY_STALE", ...request }, context);
   return { cluster: host.cluster, run, list };

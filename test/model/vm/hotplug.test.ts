@@ -17,7 +17,7 @@ function listLeft(changes: Partial<VmDefinition>, before = running): string[] {
 t.test("disks", async (t) => {
   t.same(listLeft({ disks: [{ ...vda, sizeBytes: 2 ** 31 }, vdb] }), []);
   t.same(listLeft({ disks: [] }), []);
-  for (const change of [{ bus: "scsi" }, { serial: "x" }, { cache: "none" }] as const)
+  for (const change of [{ bus: "scsi" }, { serial: "x" }, { cache: "writethrough" }] as const)
     t.same(listLeft({ disks: [{ ...vda, ...change }, vdb] }), ["vda"]);
   t.same(listLeft({ disks: [vda, { ...vdb, bus: "sata" }] }), ["vdb"]);
   const nvme = { ...vda, bus: "nvme" } as const;

@@ -6,7 +6,7 @@ import type { Node } from "../../../src/model/node/node.ts";
 import { checkPlacement } from "../../../src/model/placement/constraints.ts";
 import { sumHolds, nodeUsage, computeUsage } from "../../../src/model/placement/capacity.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
-import { msg } from "../../../src/model/messages/message.ts";
+import { formatText } from "../../../src/model/messages/format.ts";
 import { mentions } from "../../support/messages.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, pool } from "../log.ts";
@@ -390,7 +390,8 @@ t.test("vCPUs and memory are added to a running VM if its node has the capacity"
   const reserved = (): number => nodeUsage(log.state.usage, "n1").memoryMib;
   log.running("v", "n1", { cpus: 1, maxCpus: 4, memoryMib: 128, maxMemoryMib: total });
   log.ok(to(log, "v", { cpus: 2, memoryMib: 256 }));
-  t.same(log.events.findLast(({ kind }) => kind === "vm.changed")?.message, msg("vm-changed", { fields: ["cpus", "memory"], pending: [] }));
+  const event = log.events.findLast(({ kind }) => kind === "vm.changed");
+  t.match(formatText(event?.message), /^changed cpus \(\d+ → \d+\), memory \(\w+ → \w+\)$/, "no restart is pending");
   log.sent("v");
   t.equal(reserved(), 256);
   plug(log, "v", ["cpus"]);

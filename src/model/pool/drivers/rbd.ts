@@ -35,6 +35,7 @@ export const RBD_DRIVER: PoolDriver = {
   hasQcow2: false,
   isRemote: true,
   hasNetworkDisks: true,
+  findsOtherPools: true,
   fencesWrites: true,
   hasForeignVolumes: false,
   hasLunId: false,
