@@ -17,10 +17,8 @@ const { state } = store;
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 const { page, complaints } = await web.open({ width: 1366, dark: false });
-page.setDefaultTimeout(8000); //TMP
 
 async function roost(line: string): Promise<string> {
-  console.error(Date.now()%1e6, line); //TMP
   const { code, out, err } = await shell(`roost ${line}`, "");
   if (code !== 0) throw new Error(`${line}: ${err}`);
   await cluster.settle();
@@ -174,6 +172,7 @@ await t.test("there is one trash, which a tenant empties of what they may delete
   t.same(await findA11yProblems(page), []);
   t.match(await roost("trash list"), /red-vm[^]*red-volume[^]*red-snapshot[^]*a0a0a0a0a0a0/);
 
+  await roost("user create ann --role admin");
   const password = "a long enough password";
   const grants = { role: "", vdcs: { red: "operator", blue: "viewer" }, vms: {} } as const;
   await userService.CreateUser({ name: "rita", description: "", grants, password, requestId: "" }, cluster.as());

@@ -130,7 +130,8 @@ t.test("a port forward that a firewall blocks is not healthy", async (t) => {
   put(log.state, "firewalls", { vms: ["vm0"], labels: {}, allow: ["tcp/80"] });
   put(log.state, "leases", { networkId: "net", vmId: "vm0" }, "10.200.0.9");
   reportOnN1(log.state, { networks: [{ networkId: "net", mode: "bridged", problem: "" }] });
-  for (const vmPort of [22, 80]) put(log.state, "portForwards", { vmId: "vm0", ip: "10.200.0.9", protocol: "tcp", port: vmPort, vmPort }, `to${vmPort}`);
+  for (const vmPort of [22, 80])
+    put(log.state, "portForwards", { vmId: "vm0", ip: "10.200.0.9", protocol: "tcp", port: vmPort, vmPort }, `to${vmPort}`);
   t.match(
     finishSteps(listResourceHealth(log.state, NOW_MS)).filter(({ kind }) => kind === "port-forward"),
     [{ findings: [{ what: "a firewall of vm0 blocks tcp/22" }] }, { health: "ok" }],
