@@ -1,5 +1,5 @@
 /** Forms that start, stop, migrate and delete a VM. */
-import { precondition } from "../../base/errors.ts";
+import { invalid } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
 import {
@@ -93,7 +93,7 @@ export function purgeVms(vms: readonly TrashedVm__Output[]): Form {
 /** @param all what the user may delete */
 export function emptyTrash(all: TrashContents): Form {
   const due = filterTrash(all, isExpiring);
-  if (countTrash(due) === 0) throw precondition("not-in-trash", "the trash has nothing that expires");
+  if (countTrash(due) === 0) throw invalid("", "the trash has nothing that expires");
   const held = countTrash(all) - countTrash(due);
   const kept = held === 0 ? "" : ` It keeps ${formatCount(held, "item")} that may hold newer data.`;
   const about = `This permanently deletes ${formatTrash(due)}. It cannot be undone.${kept}`;
