@@ -183,8 +183,13 @@ await t.test("there is one trash, which a tenant empties of what they may delete
   await tab.waitForSelector("nav.side");
   await openForm(tab, { at: "/trash", press: ["Empty trash"], would: null });
   t.match(await tab.locator("dialog[open]").innerText(), "deletes 1 VM, 1 volume, 1 snapshot and 1 backup.");
-  await tab.locator("dialog [role=status]", { hasText: "would" }).waitFor();
+  await tab.getByText("a0a0a0a0a0a0 is kept: you may not delete it from its store").waitFor();
   await screenshot("empty-trash", tab);
+  await tab.keyboard.press("Escape");
+  const [nas] = state.backupStores.values();
+  state.write({ table: "backupStores", key: nas!.id, row: { ...nas!, vdcs: ["red"] } });
+  await openForm(tab, { at: "/trash", press: ["Empty trash"], would: null });
+  await tab.locator("dialog [role=status]", { hasText: "would" }).waitFor();
   await submitForm(tab);
   await cluster.settle();
   const left = await roost("trash list");

@@ -1,9 +1,11 @@
 /** The commands that delete volumes and backups from the trash. One that has to stay does not keep the rest from being deleted. */
 import { mapSliced } from "../../base/async/time-slicing.ts";
-import { isLocked, MAX_BATCH } from "../../model/backup/backup.ts";
+import { RoostError } from "../../base/errors.ts";
+import { isLocked, MAX_BATCH, type VmBackup } from "../../model/backup/backup.ts";
 import type { View } from "../../model/view.ts";
 import { volumeName } from "../../model/volume/volume.ts";
 import type { Command } from "../../state/commands.ts";
+import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { findRefusal } from "../batches.ts";
 import type { CallContext } from "../context.ts";
 
@@ -31,17 +33,32 @@ export async function planVolumePurge(context: CallContext, view: View, ids: rea
   return purge;
 }
 
-export function planBackupPurge({ nowMs }: CallContext, view: View, ids: readonly string[]): StoragePurge {
+export async function planBackupPurge(context: CallContext, view: View, ids: readonly string[]): Promise<StoragePurge> {
   const purge: StoragePurge = { commands: [], kept: [] };
   const due: string[] = [];
-  for (const id of new Set(ids)) {
+  await mapSliced(context, [...new Set(ids)], (id) => {
     const row = view.backupTrash.get(id);
-    if (view.vmBackups.has(id)) purge.kept.push({ id, warning: `backup ${id} is kept: it is not in the trash` });
-    else if (row === undefined || row.isPurging === true) continue;
-    else if (isLocked(row.backup, nowMs()) && row.backup.missing !== true)
-      purge.kept.push({ id, warning: `backup ${id} is kept: it is locked` });
-    else due.push(id);
-  }
-  while (due.length > 0) purge.commands.push({ type: "backup.delete", backupIds: due.splice(0, MAX_BATCH), now: true, ifInTrash: true });
+    if (row === undefined ? !view.vmBackups.has(id) : row.isPurging === true) return;
+    const reason = row === undefined ? "it is not in the trash" : findReasonToKeep(context, view, row.backup);
+    if (reason === null) due.push(id);
+    else purge.kept.push({ id, warning: `backup ${id} is kept: ${reason}` });
+  });
+  while (due.length > 0) purge.commands.push(toBackupPurge(due.splice(0, MAX_BATCH)));
   return purge;
+}
+
+function toBackupPurge(backupIds: string[]): Command {
+  return { type: "backup.delete", backupIds, now: true, ifInTrash: true };
+}
+
+function findReasonToKeep({ identity, nowMs }: CallContext, view: View, backup: VmBackup): string | null {
+  if (isLocked(backup, nowMs()) && backup.missing !== true) return "it is locked";
+  try {
+    requireInVdcs(identity, view, { command: toBackupPurge([backup.id]), what: "backup.delete" });
+    return null;
+  } catch (error) {
+    // A tenant also sees the backups of their VMs in a store that is not shared with them.
+    if (error instanceof RoostError && error.fault.kind === "denied") return "you may not delete it from its store";
+    throw error;
+  }
 }

@@ -86,7 +86,7 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
   async EmptyTrash(request, context) {
     let kept: Kept[] = [];
     const results = await proposeInBatches(context, request.requestId, async (view, isResumed) => {
-      const purges = [await planVolumePurge(context, view, request.volumes), planBackupPurge(context, view, request.backups)];
+      const purges = [await planVolumePurge(context, view, request.volumes), await planBackupPurge(context, view, request.backups)];
       kept = purges.flatMap((purge) => purge.kept);
       return [...splitPurge(await findPurged(context, view, request, isResumed)), ...purges.flatMap(({ commands }) => commands)];
     });
