@@ -79,7 +79,7 @@ export function Trash(): JSX.Element {
         rowKey={({ id }) => id}
         searchTerms={({ name, deletedBy }) => [name, deletedBy]}
         columns={[
-          ["Name", ({ name }) => <a href={`/vms/${encodeURIComponent(name)}?tab=recovery`}>{name}</a>],
+          ["VM", ({ name }) => <a href={`/vms/${encodeURIComponent(name)}?tab=recovery`}>{name}</a>],
           ["Deleted", ({ deletedAtMs }) => <Timestamp ms={deletedAtMs} />, "lo"],
           ["Deleted by", ({ deletedBy }) => deletedBy.replace(/^user:/, ""), "lo"],
           ["Disk size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
