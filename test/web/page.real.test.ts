@@ -302,6 +302,7 @@ t.test("the create form sets the user, password, user data, IP address, labels a
     await page.waitForSelector(`[aria-current]:text-is('${name}')`);
     t.match(await codeBlocks(page, "main"), [/^(?!.*hunter2).*password/s], `${name} hides the password`);
   }
+  await page.fill("#password-repeated", "hunter2");
   await page.click("text=Create full");
   await page.waitForSelector("h1:text-is('full')");
   const { vms, vmIdByName, nodeIdByName } = cluster.store.state;
