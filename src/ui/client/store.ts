@@ -154,8 +154,8 @@ function followRoles(): () => void {
   let loaded = JSON.stringify(caller.value?.grants);
   const ask = coalesce(async () => {
     const fresh = await read<GetCallerResponse__Output>("/caller");
+    if (JSON.stringify(fresh) !== JSON.stringify(caller.value)) caller.value = fresh;
     if (JSON.stringify(fresh.grants) === loaded) return;
-    caller.value = fresh;
     if (!canViewCluster()) [nodes.value, cluster.value] = [[], null];
     await resync();
     loaded = JSON.stringify(fresh.grants);

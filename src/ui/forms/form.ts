@@ -56,6 +56,8 @@ export interface EmptyChoice {
   noun: string;
   /** The resource kind whose create form helps. */
   kind?: string | undefined;
+  /** Only an admin of the cluster can create it, although tenants can create others of its kind. */
+  isForAdmins?: true | undefined;
   /** The vdc that lacks it. */
   vdc?: string;
 }

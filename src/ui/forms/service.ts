@@ -65,7 +65,8 @@ export async function createService(): Promise<Form> {
   const listSources = await loadSources();
   const isShown = ({ type }: Texts): boolean => type === "simple";
   const isFromImage = (texts: Texts): boolean => isShown(texts) && texts["source"]?.startsWith("image") === true;
-  const ownVdcs = hasRole("operator", null) ? [] : listOwnVdcs("operator");
+  const ownVdcs = listOwnVdcs("operator");
+  const initialVdc = ownVdcs.length === 1 || ownVdcs[0] === "default" ? ownVdcs[0]! : "";
   const adaptSource = ({ vdc = "", source = "" }: Texts): Partial<FormField> => {
     const sources = [...listSources(vdc || "default"), ...(source === "" ? [] : [source])];
     return sources.length === 0
@@ -82,14 +83,7 @@ export async function createService(): Promise<Form> {
         fills: (texts) => (!isShown(texts) && texts["file"] === EXAMPLE && texts["name"] !== "" ? { file: toServiceFile(texts) } : {}),
       },
       name: { label: "Name", isNeeded: true, isShown },
-      vdc: {
-        label: "Virtual datacenter",
-        picks: "vdcs",
-        placeholder: "default",
-        value: ownVdcs.length === 1 ? ownVdcs[0]! : "",
-        isShown,
-        ...(ownVdcs.length > 0 && { isNeeded: true }),
-      },
+      vdc: { label: "Virtual datacenter", picks: "vdcs", value: initialVdc, isNeeded: true, isShown },
       source: { label: "Template or image", adapt: adaptSource, isNeeded: true, faults: /template|image/, isShown },
       cpus: { label: "CPUs", value: "1", isNeeded: true, isShown: isFromImage },
       memory: { label: "Memory (GiB)", value: "1", isNeeded: true, isShown: isFromImage },
@@ -123,7 +117,7 @@ function toServiceFile({ name, vdc, source = "", count, max, port, ...texts }: T
     ...(max === "" ? { count: toNumber(count) } : { min: toNumber(count), max: toNumber(max), autoscale: { "cpu-percent": 60 } }),
     ...(port !== "" && { ready: { port: toNumber(port) }, "load-balancer": { port: toNumber(port) } }),
   };
-  return toYaml({ name, ...(vdc !== "" && { vdc }), roles: { app } }).trimEnd();
+  return toYaml({ name, ...(vdc !== "" && vdc !== "default" && { vdc }), roles: { app } }).trimEnd();
 }
 
 function toMember(image: string, { cpus, memory = "", disk = "", network = "", sshKeys = "" }: Texts): object {

@@ -7,16 +7,13 @@ import type { PickSource } from "../../model/resource-fields.ts";
 import { camelCase, type ResourceMessage } from "../../model/resource.ts";
 import { read } from "../client/api.ts";
 import { getVdcName, hasRole, nodes, vms } from "../client/store.ts";
-import { choices, type Form, type FormField, listHostNames } from "../forms/form.ts";
+import { choices, type EmptyChoice, type Form, type FormField, listHostNames } from "../forms/form.ts";
 import { listNodeLabels, listVmLabels } from "./labels.ts";
 
 /** A plain name is for every vdc. */
 type Item = string | { name: string; isFor: (vdc: string) => boolean };
 
-interface Picker {
-  noun: string;
-  /** The resource kind whose form creates an item. */
-  kind?: string;
+interface Picker extends Omit<EmptyChoice, "vdc"> {
   load: () => Item[] | Promise<Item[]>;
 }
 
@@ -24,10 +21,9 @@ export const PICK_SOURCES: Readonly<Record<PickSource, Picker>> = {
   vms: { noun: "VM", load: () => [...vms.value.values()].map((vm) => toOwnedItem({ name: vm.name, vdc: getVdcName(vm) })) },
   nodes: { noun: "node", load: listHostNames },
   zones: { noun: "zone", load: () => [...new Set([...nodes.value.flatMap(({ zone }) => zone || []), "primary", "secondary"])] },
-  networks: toNetworkPicker("network", () => true, "network"),
-  // Only an admin of the cluster can create one, so the tenants' form for networks is no help.
-  lans: toNetworkPicker("LAN", ({ hostBridge }) => hostBridge !== ""),
-  "virtual-networks": toNetworkPicker("virtual network", ({ hostBridge }) => hostBridge === "", "network"),
+  networks: toNetworkPicker("network", () => true),
+  lans: { ...toNetworkPicker("LAN", ({ hostBridge }) => hostBridge !== ""), isForAdmins: true },
+  "virtual-networks": toNetworkPicker("virtual network", ({ hostBridge }) => hostBridge === ""),
   vdcs: toPicker("vdc", "vdcs", "vdc"),
   pools: toPicker("pool", "pools", "pool"),
   vpns: toPicker("VPN", "vpns", "vpn"),
@@ -53,15 +49,15 @@ function toOwnedItem({ name, vdc: owner }: Pick<ResourceMessage, "name" | "vdc">
 
 function toPicker(noun: string, plural: string, kind?: string): Picker {
   const load = async () => (await read<Record<string, ResourceMessage[]>>(`/${plural}`))[camelCase(plural)]!.map(toOwnedItem);
-  return { noun, load, ...(kind !== undefined && { kind }) };
+  return { noun, load, kind };
 }
 
-function toNetworkPicker(noun: string, isWanted: (network: Network__Output) => boolean, kind?: string): Picker {
+function toNetworkPicker(noun: string, isWanted: (network: Network__Output) => boolean): Picker {
   const load = async (): Promise<Item[]> => {
     const { networks } = await read<ListNetworksResponse__Output>("/networks");
     return networks.filter(isWanted).map((network) => ({ name: network.name, isFor: (vdc) => canUseNetwork(network, vdc) }));
   };
-  return { noun, load, ...(kind !== undefined && { kind }) };
+  return { noun, load, kind: "network" };
 }
 
 /** @throws ApiError */
@@ -73,7 +69,7 @@ export async function loadPickers(form: Form): Promise<Form> {
 async function loadPicker(form: Form, key: string, field: FormField): Promise<FormField> {
   const { picks, list, value = "", placeholder, isNeeded } = field;
   if (picks === undefined) return field;
-  const { noun, kind, load } = PICK_SOURCES[picks];
+  const { noun, kind, isForAdmins, load } = PICK_SOURCES[picks];
   const items = await load();
   const adapt = (values: Record<string, string>): Partial<FormField> => {
     const vdc = values["vdc"] || form.vdc || "";
@@ -86,7 +82,10 @@ async function loadPicker(form: Form, key: string, field: FormField): Promise<Fo
     const blank = isEmpty ? "None available" : isNeeded === true ? `Select a ${noun}` : placeholder;
     return {
       options: { ...(blank !== undefined && { "": blank }), ...options },
-      empty: isEmpty && (isNeeded === true || isNeeded?.(values) === true || field.isImplied === true) ? { noun, kind, vdc } : undefined,
+      empty:
+        isEmpty && (isNeeded === true || isNeeded?.(values) === true || field.isImplied === true)
+          ? { noun, kind, isForAdmins, vdc }
+          : undefined,
     };
   };
   return { ...field, value, ...adapt(form.typed ?? {}), adapt };

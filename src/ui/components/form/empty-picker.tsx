@@ -6,10 +6,10 @@ import { findOperatedVdc, hasRole } from "../../client/store.ts";
 import type { EmptyChoice } from "../../forms/form.ts";
 import { FormButton } from "./button.tsx";
 
-export function EmptyPicker({ noun, kind: kindName = "", vdc = "" }: EmptyChoice): JSX.Element {
+export function EmptyPicker({ noun, kind: kindName = "", isForAdmins, vdc = "" }: EmptyChoice): JSX.Element {
   const kind = findKind(kindName);
-  const role = kind?.permissions.write ?? "admin";
-  const owner = kind !== undefined && isTenantKind(kind) ? vdc || findOperatedVdc() : null;
+  const role = kind === undefined || isForAdmins ? "admin" : kind.permissions.write;
+  const owner = kind !== undefined && !isForAdmins && isTenantKind(kind) ? vdc || findOperatedVdc() : null;
   const typed = owner === null || vdc === "" ? {} : { vdc };
   return (
     <div class="acts">
