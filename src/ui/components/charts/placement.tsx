@@ -30,7 +30,7 @@ export function PlacementTab({ vm }: { vm: Vm }): JSX.Element {
   return (
     <div class="stack gap">
       <section class="stack">
-        <h2>{isPending(vm) ? "Where it could run" : "Where it could migrate"}</h2>
+        <h2>{isPending(vm) || vm.state === "unknown" ? "Where it could run" : "Where it could migrate"}</h2>
         <PlacementChart vm={vm} answers={answers} verdicts={value.verdictsNow} />
         {clouds}
       </section>

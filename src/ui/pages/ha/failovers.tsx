@@ -19,6 +19,7 @@ import { byName, formatTime, formatNames, formatSeconds } from "../../format/tex
 import { FormButton } from "../../components/form/button.tsx";
 import { WaitNotice } from "../node/wait-notice.tsx";
 import { ProofSection } from "./proof.tsx";
+import { listStrandedVms, StrandedVms } from "./stranded.tsx";
 
 const PROOFS: Readonly<Record<string, string>> = {
   expiry: "Claim expired",
@@ -38,6 +39,8 @@ export function Failovers({ name }: { name: string }): JSX.Element {
   const drawn = name === "" ? unreachable.find((node) => node.vms > 0 && node.stateSinceMs > (losses[0]?.atMs ?? 0)) : undefined;
   const others = unreachable.filter((node) => node !== drawn).map((node) => node.name);
   const shown = drawn !== undefined ? undefined : name === "" ? losses[0] : losses.find(({ key }) => key === name);
+  const stranded = name === "" ? listStrandedVms() : [];
+  const hasTimeline = drawn !== undefined || shown !== undefined;
   return (
     <>
       {others.length > 0 && (
@@ -48,15 +51,11 @@ export function Failovers({ name }: { name: string }): JSX.Element {
           Affected VMs will restart on other nodes once roost has confirmed that they stopped.
         </p>
       )}
-      {drawn !== undefined ? (
-        <UnreachableNode node={drawn} />
-      ) : shown !== undefined ? (
-        <FailureDetails loss={shown} />
-      ) : (
-        <EmptyState isGone={name !== ""} />
-      )}
+      {drawn !== undefined && <UnreachableNode node={drawn} />}
+      {shown !== undefined && <FailureDetails loss={shown} />}
+      {stranded.length > 0 ? <StrandedVms vms={stranded} isTitle={!hasTimeline} /> : !hasTimeline && <EmptyState isGone={name !== ""} />}
       <PastFailures losses={losses.filter((loss) => loss !== shown)} />
-      {name === "" && drawn === undefined && shown === undefined && <ProofSection />}
+      {name === "" && !hasTimeline && <ProofSection />}
     </>
   );
 }
