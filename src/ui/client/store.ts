@@ -305,7 +305,7 @@ function createVmRefresher(): Listener {
 /** The id of the VM that an event concerns, or null. */
 export function eventVmId({ kind, subjectId, objectId }: Event): string | null {
   if (kind.startsWith("vm.")) return subjectId;
-  return vms.value.has(objectId) ? objectId : null;
+  return [subjectId, objectId].find((id) => vms.value.has(id)) ?? null;
 }
 
 function reloadOn(load: () => Promise<unknown>, concerns: (event: Event) => boolean): Listener {
