@@ -11,6 +11,7 @@ import { diffPairs, encodePairs, listPairs } from "./pairs.ts";
 import { buildVmFieldInputs, updateForm } from "./vm-update.ts";
 import { formatReplicaAge } from "../../model/replica/status.ts";
 import type { ExecGuestResponse__Output } from "../../gen/roost/v1/guest.ts";
+import { shellQuote } from "../../base/text/shell-quote.ts";
 import { parseDurationOption } from "../../base/text/option-values.ts";
 
 export function changeVm(vm: Vm): Form {
@@ -181,7 +182,7 @@ export function execGuest(vm: Vm): Form {
         timeLimitMs: parseDurationOption("timeLimit", timeLimit),
       }),
     command: ({ command, stdin, timeLimit }) =>
-      formatCommand(["vm", "exec", vm.name, command], { shell: true, timeLimit }) + (stdin === "" ? "" : " < FILE"),
+      `${formatCommand(["vm", "exec", vm.name], { shell: true, timeLimit })} -- ${shellQuote(command)}${stdin === "" ? "" : " < FILE"}`,
     plan: null,
     oneTimeResult: describeExecResult,
   });
