@@ -76,10 +76,11 @@ export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Prom
   const method = calls.methods.get(path);
   const protectionLosses: ProtectionLoss[] = [];
   const info = { ...toCallInfo(exchange, path), acceptLoss: parseAcceptLoss(exchange.request.headers), protectionLosses };
+  const omitsUnset = exchange.request.headers["roost-omit-unset"] === "true";
   try {
     const mask = method?.kind === "unary" && found.route.verb === "GET" ? takeMask(exchange.url.searchParams, types) : null;
     const bytes = await buildRequest(exchange, found, types);
-    if (isDryRun) return sendJson(exchange, 200, await callDryRun(calls, info, { method: path, request: Buffer.from(bytes) }));
+    if (isDryRun) return sendJson(exchange, 200, await callDryRun(calls, info, { method: path, request: Buffer.from(bytes) }, omitsUnset));
     const request = decodeRequest(method, bytes);
     if (method?.kind === "stream") {
       const answers = method.call(request, info);
@@ -88,20 +89,25 @@ export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Prom
         : await sendEvents(calls, exchange, { path, answers, type: types.response });
     }
     if (method?.kind !== "unary") throw new Error(`${path} cannot be called over REST`);
-    const response = toJson(types.response, (await method.call(request, info)) as object, mask);
+    const response = toJson(types.response, (await method.call(request, info)) as object, mask, omitsUnset);
     sendJson(exchange, 200, protectionLosses.length === 0 ? response : { ...response, protectionLosses });
   } catch (thrown) {
     throw calls.toCallerError(thrown, info);
   }
 }
 
-async function callDryRun(calls: ApiDispatcher, info: CallInfo, request: DryRunRequest__Output): Promise<DryRunResult> {
+async function callDryRun(
+  calls: ApiDispatcher,
+  info: CallInfo,
+  request: DryRunRequest__Output,
+  omitsUnset: boolean,
+): Promise<DryRunResult> {
   const method = calls.methods.get(DRY_RUN_METHOD);
   if (method?.kind !== "unary") throw new Error(`${DRY_RUN_METHOD} is not served`);
   const { response, ...result } = (await method.call(request, { ...info, path: DRY_RUN_METHOD })) as DryRunResponse__Output;
   const type = getMethodTypes(request.method).response;
   return {
-    response: response === undefined ? null : toJson(type, type.toObject(type.decode(response), { longs: Number })),
+    response: response === undefined ? null : toJson(type, type.toObject(type.decode(response), { longs: Number }), null, omitsUnset),
     ...result,
   } as DryRunResult;
 }

@@ -52,24 +52,30 @@ function addMaskPath(mask: FieldMask, type: unknown, [name = "", ...rest]: reado
   mask.set(field, rest.length === 0 || mask.get(field) === null ? null : inner);
 }
 
-/** @param message as a service returns it, with fields left out */
-export function toJson(type: protobuf.Type, message: object, mask: FieldMask | null = null): Record<string, unknown> {
+/**
+ * @param message as a service returns it, with fields left out
+ * @param omitsUnset an optional number, text or flag that is not set is undefined, as in a decoded message, instead of null
+ */
+export function toJson(type: protobuf.Type, message: object, mask: FieldMask | null = null, omitsUnset = false): Record<string, unknown> {
   const given = message as Record<string, unknown>;
   const json: Record<string, unknown> = {};
   for (const field of mask?.keys() ?? type.fieldsArray)
-    json[field.name] = fieldToJson(field, given[field.name] ?? null, mask?.get(field) ?? null);
+    json[field.name] = fieldToJson(field, given[field.name] ?? null, mask?.get(field) ?? null, omitsUnset);
   return json;
 }
 
-function fieldToJson(field: protobuf.Field, value: unknown, mask: FieldMask | null): unknown {
-  if (field.repeated) return ((value ?? []) as unknown[]).map((one) => valueToJson(field, one, mask));
-  if (field.map) return Object.fromEntries(Object.entries(value ?? {}).map(([key, one]) => [key, valueToJson(field, one, mask)]));
-  if (value !== null) return valueToJson(field, value, mask);
-  return field.resolvedType instanceof protobuf.Type || field.partOf !== null ? null : EMPTY[scalarKind(field)];
+function fieldToJson(field: protobuf.Field, value: unknown, mask: FieldMask | null, omitsUnset: boolean): unknown {
+  if (field.repeated) return ((value ?? []) as unknown[]).map((one) => valueToJson(field, one, mask, omitsUnset));
+  if (field.map)
+    return Object.fromEntries(Object.entries(value ?? {}).map(([key, one]) => [key, valueToJson(field, one, mask, omitsUnset)]));
+  if (value !== null) return valueToJson(field, value, mask, omitsUnset);
+  if (field.resolvedType instanceof protobuf.Type) return null;
+  if (field.partOf === null) return EMPTY[scalarKind(field)];
+  return omitsUnset ? undefined : null;
 }
 
-function valueToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask: FieldMask | null): unknown {
-  if (resolvedType instanceof protobuf.Type) return toJson(resolvedType, value as object, mask);
+function valueToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask: FieldMask | null, omitsUnset: boolean): unknown {
+  if (resolvedType instanceof protobuf.Type) return toJson(resolvedType, value as object, mask, omitsUnset);
   if (type === "bytes") return Buffer.from(value as Uint8Array).toString("base64");
   // Truncate integer fields, as protobuf does.
   return typeof value === "number" && type !== "double" && type !== "float" ? Math.trunc(value) : value;

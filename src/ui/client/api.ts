@@ -104,6 +104,8 @@ function readPage<T>(path: string, query: Record<string, string>, signal: AbortS
 export async function send<T>(method: string, path: string, body?: object, signal: AbortSignal | null = null, acceptLoss = ""): Promise<T> {
   const headers = {
     ...SUGGESTIONS_HEADER,
+    // The generated types, and the code that is shared with the CLI, know no null in an optional field.
+    "roost-omit-unset": "true",
     ...(body !== undefined && { "content-type": "application/json" }),
     ...(acceptLoss !== "" && { "roost-accept-loss": acceptLoss }),
   };
