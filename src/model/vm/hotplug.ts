@@ -34,11 +34,14 @@ export function predictHotplug(running: VmDefinition, wanted: VmDefinition): VmD
 }
 
 function listColdDisks(running: Devices, wanted: Devices): string[] {
-  const removed = running.disks.filter(({ target, bus }) => bus === "nvme" && !wanted.disks.some((disk) => disk.target === target));
+  const isFixed = ({ device, bus }: DiskDefinition): boolean => device === "disk" && ["sata", "ide", "nvme"].includes(bus);
+  const lacksController = ({ bus }: DiskDefinition): boolean =>
+    (bus === "scsi" || bus === "pvscsi") && !running.disks.some((disk) => disk.bus === bus || disk.bus === "pvscsi");
+  const removed = running.disks.filter((before) => isFixed(before) && !wanted.disks.some(({ target }) => target === before.target));
   const changed = wanted.disks.filter((after) => {
     const before = running.disks.find(({ target }) => target === after.target);
     // A CD may go into a drive that was emptied, which only the node knows.
-    if (before === undefined) return after.device === "disk" && ["sata", "ide", "nvme"].includes(after.bus);
+    if (before === undefined) return isFixed(after) || (after.device === "disk" && lacksController(after));
     const change = classifyDiskChange(before, after);
     return change === "restart" || (change === "grow" && after.bus === "nvme");
   });

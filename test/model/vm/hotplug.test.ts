@@ -20,6 +20,10 @@ t.test("disks", async (t) => {
   for (const change of [{ bus: "scsi" }, { serial: "x" }, { cache: "writethrough" }] as const)
     t.same(listLeft({ disks: [{ ...vda, ...change }, vdb] }), ["vda"]);
   t.same(listLeft({ disks: [vda, { ...vdb, bus: "sata" }] }), ["vdb"]);
+  t.same(listLeft({ disks: [vda] }, { ...running, disks: [vda, { ...vdb, bus: "sata" }] }), ["vdb"]);
+  const sda = { ...vda, target: "sda", bus: "scsi" } as const;
+  t.same(listLeft({ disks: [vda, sda] }), ["sda"]);
+  t.same(listLeft({ disks: [sda, { ...sda, target: "sdb" }] }, { ...running, disks: [sda] }), []);
   const nvme = { ...vda, bus: "nvme" } as const;
   for (const disks of [[], [{ ...nvme, sizeBytes: 2 ** 31 }]]) t.same(listLeft({ disks }, { ...running, disks: [nvme] }), ["vda"]);
 });
