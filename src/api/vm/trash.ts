@@ -19,7 +19,7 @@ import { proposeInBatches } from "../batches.ts";
 import { findUsedDisk } from "../../model/snapshot/snapshot.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { describeWithheld } from "../../model/vm/inheritance.ts";
-import { type Kept, planBackupPurge, planVolumePurge } from "./trash-storage.ts";
+import { type StoragePurge, planBackupPurge, planVolumePurge } from "./trash-storage.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -84,12 +84,17 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
   }),
 
   async EmptyTrash(request, context) {
-    let kept: Kept[] = [];
+    const planPurges = async (view: View): Promise<StoragePurge[]> => [
+      await planVolumePurge(context, view, request.volumes),
+      await planBackupPurge(context, view, request.backups),
+    ];
+    let purges: StoragePurge[] | undefined;
     const results = await proposeInBatches(context, request.requestId, async (view, isResumed) => {
-      const purges = [await planVolumePurge(context, view, request.volumes), await planBackupPurge(context, view, request.backups)];
-      kept = purges.flatMap((purge) => purge.kept);
+      purges = await planPurges(view);
       return [...splitPurge(await findPurged(context, view, request, isResumed)), ...purges.flatMap(({ commands }) => commands)];
     });
+    // The retry of a request that has ended plans nothing, but must name what it has kept.
+    const kept = (purges ?? (await planPurges(context.store.view()))).flatMap((purge) => purge.kept);
     const taskIds = new Set(results.flatMap((result) => result.taskIds ?? []));
     // The garbage collection of a backup store belongs to no tenant.
     const visible = visibleVdcs(context.identity) === null ? null : context.store.view().tasks;

@@ -35,7 +35,8 @@ function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
 
 /** Unknown names are ignored here; the API reports them. */
 function selectByName(vms: readonly TrashedVm__Output[], names: readonly string[]): TrashedVm__Output[] {
-  return vms.filter((vm) => names.some((text) => isMatch(vm, text)));
+  const known = new Set(vms.map(({ name }) => name));
+  return vms.filter((vm) => names.some((text) => (known.has(text) ? vm.name === text : vm.id.startsWith(text))));
 }
 
 export function addTrashCommands(program: RoostCommand, io: Io): void {
