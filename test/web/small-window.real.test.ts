@@ -30,6 +30,14 @@ t.test("each page's main button is in view", async (t) => {
   t.ok(await isInView(page.getByRole("button", { name: "Drain n1" })));
 });
 
+t.test("the VM list has space for names, and a VM's hardware says nothing of options that are not set", async (t) => {
+  await navigate(page, "/vms");
+  t.ok((await page.locator("th.name").boundingBox())!.width >= 160);
+  await navigate(page, "/vms/web1?tab=hardware");
+  t.match(await page.innerText("tr:has-text('Disk vda')"), /8 GiB/);
+  t.notMatch(await page.innerText("tr:has-text('Disk vda')"), /backups/);
+});
+
 t.test("Edit details begins with the description and labels, and no field is covered while it has the focus", async (t) => {
   await navigate(page, "/vms/web1");
   await page.getByRole("button", { name: "Edit details" }).first().click();
