@@ -6,6 +6,7 @@ import { guardLinks } from "./layout/link-guard.ts";
 import { interceptHints } from "./components/form/button.tsx";
 import { Login } from "./layout/login.tsx";
 import { AllDatacentersLink, Skeleton, ErrorMessage } from "./components/basics.tsx";
+import { reportRefusal } from "./components/late-refusals.ts";
 import { interceptLinks } from "./router.ts";
 import { phase, problem, start } from "./client/store.ts";
 import { datacenter } from "./client/datacenter.ts";
@@ -23,7 +24,7 @@ function App(): JSX.Element {
 }
 
 interceptLinks();
-interceptDownloads();
+interceptDownloads((error) => reportRefusal({ what: "Could not start the download.", error }));
 interceptHints();
 guardLinks();
 render(<App />, document.body);

@@ -138,6 +138,18 @@ t.test("a VM that lacks memory leads to the form that has the memory", async (t)
   t.equal(state.vms.get(state.vmIdByName.get("big")!)?.state, "running");
 });
 
+t.test("a tenant who has just lost a role is told to ask for it in their own vdc", async (t) => {
+  await openForm(tenant, { at: "/firewalls", press: ["Create firewall"], would: null });
+  await must("user set tom --vdc shop=viewer");
+  await fillForm(tenant, { name: "late" });
+  const advice = await tenant.locator("dialog [role=alert]", { hasText: "requires" }).innerText();
+  t.match(advice, "(vdc: shop=operator)");
+  t.notMatch(advice, "role:");
+  await must("user set tom --vdc shop=admin");
+  await tenant.reload();
+  await tenant.waitForSelector("button:has-text('Create firewall')");
+});
+
 t.test("buttons follow a change of role", async (t) => {
   await navigate(tenant, "/firewalls");
   await must("user set tom --vdc shop=viewer");

@@ -65,6 +65,18 @@ t.test("a migration counts only the VMs that move", async (t) => {
   t.match(await bar.innerText(), new RegExp(`^Migrating ${join(moving)}\\. ${join(staying)} did not need to migrate`));
 });
 
+t.test("the refusals of an action get the focus, with their advice", async (t) => {
+  await cluster.settle();
+  await navigate(page, "/vms?q=job");
+  await page.getByLabel("Select all").check();
+  await bar.getByRole("button", { name: "Delete" }).click();
+  await page.waitForSelector("dialog [role=status]:has-text('This would delete 2 VMs')");
+  await shell("roost vm protect job1");
+  await page.getByLabel(/^Type/).fill("delete");
+  await submitForm(page);
+  t.match(await page.innerText(".float [role=alert]:focus"), /^Could not delete job1\..*deletion protection.*turn it off/is);
+});
+
 t.test("a fraction of a CPU, and a date in another year, are shown as the CLI shows them", async (t) => {
   t.match(await shell("roost vm create half --cpus 0.5 --memory 128MiB --disk 1GiB"), { code: 0 });
   await navigate(page, "/vms?q=half");

@@ -198,3 +198,10 @@ t.test("a task that waits for a slot is counted as queued", async (t) => {
   await t.resolves(panel.getByText("1 in progress, 1 queued").waitFor());
   await page.unrouteAll({ behavior: "wait" });
 });
+
+t.test("a download that cannot start says so", async (t) => {
+  await navigate(page, "/vms/web1");
+  await page.route("**/v1/session/tickets", (route) => route.abort());
+  await page.evaluate(`document.body.appendChild(Object.assign(document.createElement("a"), { href: "/v1/vms/web1/ova" })).click()`);
+  t.match(await readAlert("Could not start the download."), /respond|reach/);
+});

@@ -11,6 +11,10 @@ export interface Refusal {
 
 export const lateRefusals = signal<readonly Refusal[]>([]);
 
+export function reportRefusal(refusal: Refusal): void {
+  lateRefusals.value = [...lateRefusals.peek(), refusal];
+}
+
 /** Returns a function that tells whether the component has been removed. */
 export function useIsGone(): () => boolean {
   const isGone = useRef(false);
@@ -22,6 +26,6 @@ export function useIsGone(): () => boolean {
 export function useLateRefusals(): (refusal: Refusal) => void {
   const isGone = useIsGone();
   return (refusal) => {
-    if (isGone()) lateRefusals.value = [...lateRefusals.peek(), refusal];
+    if (isGone()) reportRefusal(refusal);
   };
 }

@@ -1,6 +1,7 @@
 /** The bar below the VM list that acts on the selected VMs, and reports the result. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { useEffect, useRef } from "preact/hooks";
 import { formatCount } from "../../../base/text/words.ts";
 import type { VmAction } from "../../../model/vm/lifecycle.ts";
 import { type BatchResult, sendBatch, type VmRequest } from "../../client/batch.ts";
@@ -8,9 +9,10 @@ import { type VmRow, getVdcName, vms } from "../../client/store.ts";
 import { formatNames } from "../../format/text.ts";
 import { disabledReason } from "../../view-models/vm-state.ts";
 import type { BulkVerb } from "../../forms/bulk.ts";
-import { Action, Prose } from "../basics.tsx";
+import { Action, ErrorMessage } from "../basics.tsx";
 import { showForm } from "../form/button.tsx";
-import { useLateRefusals } from "../late-refusals.ts";
+import { focusRefusal } from "../form/validity.ts";
+import { type Refusal, useLateRefusals } from "../late-refusals.ts";
 
 interface BulkAction {
   name: BulkVerb;
@@ -54,8 +56,7 @@ export function BulkActions({ selected, shown }: { selected: Signal<ReadonlySet<
   const run = async (batch: Batch): Promise<void> => {
     busy.value = true;
     result.value = { ...batch, ...(await sendBatch(batch.targets, batch.request)) };
-    for (const { vm, error } of result.value.failed)
-      reportIfGone({ what: `Could not ${batch.action.name.toLowerCase()} ${vm.name}.`, error });
+    for (const refusal of listRefusals(result.value)) reportIfGone(refusal);
     busy.value = false;
     selected.value = new Set();
   };
@@ -104,22 +105,33 @@ function nameVms(entries: readonly { vm: VmRow }[]): string {
   return entries.length > 3 ? formatCount(entries.length, "VM") : formatNames(entries.map(({ vm }) => vm.name));
 }
 
+/** VMs that are refused for the same reason share a message. */
+function listRefusals({ action, failed }: Result): Refusal[] {
+  return [...Map.groupBy(failed, ({ error }) => error.message).values()].map((same) => ({
+    what: `Could not ${action.name.toLowerCase()} ${nameVms(same)}.`,
+    error: same[0]!.error,
+  }));
+}
+
 function Outcome({ result, retry, close }: { result: Result; retry: (batch: Batch) => Promise<void>; close: () => void }): JSX.Element {
   const { action, failed } = result;
   const { changed = [], unchanged = [] } = Object.groupBy(result.accepted, ({ result: { task } }) =>
     task === "" && action.withoutTask !== undefined ? "unchanged" : "changed",
   );
   const targets = failed.map(({ vm }) => vm);
+  const refusals = useRef<HTMLDivElement>(null);
+  useEffect(() => focusRefusal(refusals.current), [result]);
   return (
     <div class="float" role="status">
       <span>
         {changed.length > 0 && `${action.progress} ${nameVms(changed)}. `}
         {unchanged.length > 0 && `${nameVms(unchanged)} ${action.withoutTask}. `}
-        {failed.slice(0, 3).map(({ vm, error }) => (
-          <Prose key={vm.id} text={`Could not ${action.name.toLowerCase()} ${vm.name}: ${error.message}. `} period={false} />
-        ))}
-        {failed.length > 3 && `${failed.length - 3} more failed. `}
       </span>
+      <div ref={refusals} class="refusals" tabIndex={0} hidden={failed.length === 0}>
+        {listRefusals(result).map((refusal) => (
+          <ErrorMessage key={refusal.error.message} {...refusal} />
+        ))}
+      </div>
       {failed.length > 0 && (
         <Action vdc={findCommonVdc(targets)} uses={action.isPower && targets} onClick={() => void retry({ ...result, targets })}>
           Retry {targets.length === 1 ? targets[0]?.name : formatCount(targets.length, "VM")}
