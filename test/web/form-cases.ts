@@ -538,7 +538,7 @@ export function listFormCases(
     "actionForm RenameNode": {
       at: "/nodes/n2",
       press: ["More", "Rename node"],
-      fill: { "new-name": "second" },
+      fill: { newName: "second" },
       would: /n2 to second/,
       shows: "second",
     },
@@ -553,7 +553,7 @@ export function listFormCases(
         must(
           "roost vdc create lab --pools '*'",
           "roost network create lab --vdc lab",
-          "roost vm create handed --disk 1GiB --memory 128MiB --stopped",
+          "roost vm create handed --disk 1GiB --pool far --memory 128MiB --stopped",
         ),
       at: "/vms/handed",
       press: ["More", "Move to another vdc"],

@@ -35,7 +35,8 @@ function note(what: unknown): void {
   if (asked.holds) throw precondition("injected", "it is only noted");
 }
 const propose = store.propose.bind(store);
-store.propose = async (command, options) => (note(command), await propose(command, options));
+// The web UI has a task for a bulk action on a single VM too, and the CLI has none.
+store.propose = async (command, options) => (command.type.startsWith("bulk.") || note(command), await propose(command, options));
 const runInGuest = createAgentRunner();
 const guest = {
   setPassword: async (...all: unknown[]) => note(all.slice(0, 2)),

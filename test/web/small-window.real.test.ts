@@ -30,6 +30,21 @@ t.test("each page's main button is in view", async (t) => {
   t.ok(await isInView(page.getByRole("button", { name: "Drain n1" })));
 });
 
+t.test("the form that creates each kind of resource opens, with its button in view", async (t) => {
+  await navigate(page, "/resources");
+  const links = await page.locator("main li a").evaluateAll((all) => all.map((link) => link.getAttribute("href") ?? ""));
+  t.ok(links.length > 10);
+  for (const path of links) {
+    await navigate(page, path);
+    await page
+      .getByRole("button", { name: /^Create / })
+      .first()
+      .click();
+    t.ok(await isInView(page.locator("dialog[open] button.main")), path);
+    await page.keyboard.press("Escape");
+  }
+});
+
 t.test("the VM list has space for names, and a VM's hardware says nothing of options that are not set", async (t) => {
   await navigate(page, "/vms");
   t.ok((await page.locator("th.name").boundingBox())!.width >= 160);

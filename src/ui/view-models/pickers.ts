@@ -8,6 +8,7 @@ import { camelCase, type ResourceMessage } from "../../model/resource.ts";
 import { read } from "../client/api.ts";
 import { getVdcName, hasRole, nodes, vms } from "../client/store.ts";
 import { choices, type EmptyChoice, type Form, type FormField, listHostNames } from "../forms/form.ts";
+import { getInitialValues } from "../forms/values.ts";
 import { listNodeLabels, listVmLabels } from "./labels.ts";
 
 /** A plain name is for every vdc. */
@@ -88,5 +89,5 @@ async function loadPicker(form: Form, key: string, field: FormField): Promise<Fo
           : undefined,
     };
   };
-  return { ...field, value, ...adapt(form.typed ?? {}), adapt };
+  return { ...field, value, ...adapt({ ...getInitialValues(form), ...form.typed }), adapt };
 }
