@@ -1275,6 +1275,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Image.checksum": "The SHA-256 or SHA-512 of its file, in hex. Empty until it is known.",
   "Image.format": "One of: raw, qcow2, or empty. Empty until it is known.",
   "Image.id": "Never reused, unlike the name. To update or delete exactly this one, send it in place of the name.",
+  "Image.isIso": "The import found an ISO 9660 file system, so this is probably an installer. A hybrid ISO also boots as a disk. False if the content is\nunknown, as for an image that release 0.1.0 imported.",
   "Image.nodes": "For a local pool, the nodes that have a copy.",
   "Image.sizeBytes": "The virtual size, or 0 if it is not known yet.",
   "Image.source": "The URL or path that it was imported from.",

@@ -23,6 +23,11 @@ state.write({
   key: "setup",
   row: { ...image, id: "setup", file: "image-setup", image: "setup", source: "https://example.org/setup.iso" },
 });
+state.write({
+  table: "volumes",
+  key: "live",
+  row: { ...image, id: "live", file: "image-a-live", image: "a-live", source: "upload:one/512", isIso: true },
+});
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 
@@ -64,6 +69,51 @@ t.test("several VMs are created from a template", async (t) => {
   t.ok(getDefinition("app-2"));
 });
 
+async function createFromForm(name: string): Promise<void> {
+  await page.fill("#name", name);
+  await page.click(`button:has-text('Create ${name}')`);
+  await page.waitForURL(new RegExp(`vms/${name}$`));
+}
+
+t.test("a template's other NICs are kept when the first one is changed", async (t) => {
+  await must("vm create dual --image debian-13 --memory 128MiB --network default --network default");
+  await must("vm stop dual --force --yes");
+  await must("template create dual --from-vm dual");
+  const listNetworks = (name: string) => getDefinition(name)?.nics.map(({ network, bridge }) => network ?? bridge);
+  await navigate(page, "/create?template=dual");
+  await page.click("text=More options");
+  await page.fill("#ip", "10.200.0.60");
+  await createFromForm("addressed");
+  t.same(listNetworks("addressed"), ["default", "default"]);
+  t.equal(getDefinition("addressed")?.nics[0]?.ip, "10.200.0.60");
+
+  await navigate(page, "/create?name=scripted&template=dual&tab=command");
+  await page.selectOption("#network", "Host bridge br0");
+  await page.waitForSelector("main :text('br0'):not(option)");
+  await must((await codeBlocks(page, "main"))[0]!.replace(/^roost /, ""));
+  await createFromForm("bridged");
+  t.same(listNetworks("bridged"), ["br0", "default"]);
+  t.same(listNetworks("scripted"), ["br0", "default"], "the equivalent command");
+});
+
+t.test("the form shows a template's HA settings, and can turn HA on", async (t) => {
+  const definition = { name: "lax", cpus: 1, memory: "128MiB", disks: [{ image: "debian-13" }], ha: { enabled: false, "max-loss": "7m" } };
+  await must(`vm create --file - <<'EOF'\n${JSON.stringify(definition)}\nEOF`);
+  await must("vm stop lax --force --yes");
+  await must("template create lax --from-vm lax");
+  const ha = page.getByRole("checkbox", { name: "(HA)" });
+  await navigate(page, "/create?template=lax");
+  await page.getByRole("radio", { name: "lax", checked: true }).waitFor();
+  t.notOk(await ha.isChecked());
+  t.match(await page.getAttribute("#maxLoss", "placeholder"), "7m");
+  await page.getByRole("radio", { name: "debian-13" }).check();
+  t.equal(await page.getAttribute("#maxLoss", "placeholder"), "Not replicated", "an image inherits nothing");
+  await page.getByRole("radio", { name: "lax" }).check();
+  await ha.check();
+  await createFromForm("strict");
+  t.has(getDefinition("strict")?.ha, { enabled: true, maxLoss: "7m" });
+});
+
 t.test("a VM is created on a VLAN of a host bridge, without backups", async (t) => {
   await navigate(page, "/create?name=router");
   await page.click("text=More options");
@@ -76,7 +126,7 @@ t.test("a VM is created on a VLAN of a host bridge, without backups", async (t) 
   t.has(getDefinition("router"), { nics: [{ bridge: "br0", vlan: 20, trunks: [30, 31] }], backup: "off", quiesceTimeout: "10m" });
 });
 
-t.test("an ISO is offered as a CD, and never as a disk image", async (t) => {
+t.test("an ISO is offered as a CD, and not as a disk image", async (t) => {
   await navigate(page, "/create");
   t.equal(await page.getByRole("radio", { name: "setup" }).count(), 0);
   await page.getByRole("radio", { name: "None" }).check();
@@ -84,6 +134,17 @@ t.test("an ISO is offered as a CD, and never as a disk image", async (t) => {
   await openForm(page, { at: "/services", press: ["Create service"], would: null });
   t.notMatch(await page.innerText("#form-source"), "setup");
   t.equal(await page.inputValue("#form-source"), "", "nothing is preselected");
+});
+
+t.test("an uploaded ISO with any name is a CD, unless the user chooses a disk", async (t) => {
+  await navigate(page, "/create?image=a-live");
+  await page.getByRole("radio", { name: "None", checked: true }).waitFor();
+  await page.getByRole("button", { name: "Use a-live as a disk image" }).waitFor({ timeout: 5_000 });
+  t.equal(await page.inputValue("#cd0"), "a-live");
+  await page.getByRole("button", { name: "Use a-live as a disk image" }).click();
+  t.ok(await page.getByRole("radio", { name: "a-live" }).isChecked());
+  await createFromForm("hybrid");
+  t.match(getDefinition("hybrid")?.disks, { length: 1, 0: { source: /image-a-live$/, clone: true } });
 });
 
 t.test("the simple form of a service has its vdc, network, disk and keys, and its YAML keeps them", async (t) => {

@@ -135,6 +135,34 @@ t.test("an import sends only what it shows, and its cancellation deletes all its
   t.same(listPartialFiles(), []);
 });
 
+t.test("an import is not blocked by a dry run that could not reach the node", async (t) => {
+  await page.route("**/v1/vms/import", (route) => route.abort());
+  await navigate(page, "/import");
+  await page.fill("#url", "http://127.0.0.1/appliance.ova");
+  await page.waitForSelector("text=The dry run failed.");
+  t.ok(await page.isEnabled("button.main"));
+  const refusal = { code: 3, message: "the appliance is damaged" };
+  await page.route("**/v1/vms/import", (route) => route.fulfill({ status: 400, json: refusal }));
+  await page.press("#url", "Enter");
+  await t.resolves(page.waitForSelector("main [role=alert]:has-text('Could not import')", { timeout: 5_000 }), "its own result is shown");
+});
+
+t.test("an image's suggested name follows its source, and a typed name stays", async (t) => {
+  await navigate(page, "/images");
+  const expectName = async (name: string) => t.equal(await page.inputValue("#name"), name);
+  await page.fill("#source", "debian-13");
+  await expectName("debian-13");
+  await page.fill("#source", "ubuntu-24.04");
+  await expectName("ubuntu-24.04");
+  await drop({ "disk.img": 1 });
+  await expectName("disk");
+  await page.fill("#source", "http://127.0.0.1/other.qcow2");
+  await expectName("other");
+  await page.fill("#name", "mine");
+  await drop({ "disk.img": 1 });
+  await expectName("mine");
+});
+
 t.test("an upload that fails after its page was left", async (t) => {
   const chunk = await startImageUpload("large");
   await page.click("a[href='/volumes']");

@@ -23,6 +23,7 @@ import {
 } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";
+import { isIsoFile } from "../../storage/images/header.ts";
 import {
   type ForeignFile,
   type StoragePool,
@@ -129,8 +130,10 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
   if (from.kind === "foreign") return await readMetadata(volume, pool, await convertImage(writer, volume, pool, from, what), call, false);
   const format = chooseFormat(pool.pool, formatFromName(volume.file) ?? from.format);
   const keepBitmaps = volume.image !== undefined && volume.checksum !== undefined;
+  // The source is a file even if the pool has none.
+  const content = await identifyContent(volume, from);
   const made = await copyIntoFile(writer, pool, { ...volume, format }, from, { what, keepBitmaps });
-  return await readMetadata(volume, pool, made, call, true);
+  return { ...(await readMetadata(volume, pool, made, call, true)), ...content };
 }
 
 async function convertImage(
@@ -257,5 +260,11 @@ async function readMetadata(
   const { location: at } = await openVolume(pool, expectNewFile(volume.file, format), { exclusive: false }, call);
   if (at.kind !== "file") return { format, sizeBytes };
   const checksum = await computeChecksum(at.path, "sha256", `computing the checksum of ${volumeReference(volume)}`, call);
-  return { format, sizeBytes, checksum };
+  return { format, sizeBytes, checksum, ...(await identifyContent(volume, at)) };
+}
+
+/** A copy inherits this from its original, and an image of a VM's disk is a disk whatever the guest wrote to it. */
+async function identifyContent({ image, copy, source }: Volume, at: VolumeLocation): Promise<Pick<VolumeMetadata, "isIso">> {
+  const isImport = image !== undefined && copy !== true && parseCaptureSource(source) === null;
+  return isImport && (await isIsoFile(at)) ? { isIso: true } : {};
 }

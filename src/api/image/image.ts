@@ -65,6 +65,7 @@ function toImage(view: View, name: string, copies: readonly Volume[], ownership 
     checksum: hasFiles(findPoolByName(view, first?.pool ?? "")) ? (ready[0]?.checksum ?? first?.checksum ?? "") : "",
     vdc: tenant ?? first?.vdc ?? DEFAULT_VDC,
     createdAtMs: first?.createdAtMs ?? 0,
+    isIso: ready.some(({ isIso }) => isIso === true),
   };
 }
 

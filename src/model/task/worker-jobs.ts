@@ -3,6 +3,7 @@
  * The first page of the web UI loads this file, so it imports only types from other features.
  */
 import {
+  flag,
   dropUnknownFields,
   validateSchema,
   type SchemaNode,
@@ -62,6 +63,7 @@ const volumeMetadataSchema = objectSchema<VolumeMetadata>({
   format: nullable(oneOf("raw", "qcow2")),
   sizeBytes: nullable(wholeNumber),
   checksum: optional(text),
+  isIso: optional(flag),
 });
 
 /** The jobs that an operator can run on a VM with `roost task start`. Each is a task action of its own. */

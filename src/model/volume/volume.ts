@@ -129,6 +129,8 @@ export interface Volume extends CanaryMark {
    * received, to verify the copies on other nodes.
    */
   checksum?: string;
+  /** For an image: the importing node found an ISO 9660 file system. If it is absent, the node may not have looked. */
+  isIso?: boolean;
   /** For a copy: the instant that its data was from. */
   capturedAtMs?: number;
   createdAtMs: number;
@@ -139,7 +141,7 @@ export interface Volume extends CanaryMark {
 export type VolumeRows = { volumes: Pick<View["volumes"], "get"> };
 
 /** Reported by the node that created the volume. */
-export type VolumeMetadata = Pick<Volume, "format" | "sizeBytes" | "checksum">;
+export type VolumeMetadata = Pick<Volume, "format" | "sizeBytes" | "checksum" | "isIso">;
 
 /** The name that definitions use: `POOL/FILE`. */
 export function volumeReference({ pool, file }: Pick<Volume, "pool" | "file">): string {

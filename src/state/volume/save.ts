@@ -150,6 +150,7 @@ function recordFile(tx: Transaction, task: Task, job: Job, vm: Vm, { format, siz
   const {
     copy: _copy,
     checksum: _checksum,
+    isIso: _isIso,
     measured: _measured,
     ...base
   }: Partial<Volume> & Pick<Volume, keyof typeof created> = here ?? rows[0] ?? created;

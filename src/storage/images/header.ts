@@ -9,7 +9,15 @@ import { lastOutputLine, type RunOptions } from "../../base/process/run.ts";
 import { MAX_DISK_BYTES } from "../../model/vm/validate-disks.ts";
 import { errorCode } from "../dir/errors.ts";
 import { type HostDirs, resolveAllowedFile } from "../dir/allowed-paths.ts";
-import { detectForeignFormat, findDecompressor, rejectNonImage, rejectText, rejectTruncated, SAMPLE_BYTES } from "./validate-content.ts";
+import {
+  detectForeignFormat,
+  findDecompressor,
+  hasIsoDescriptor,
+  rejectNonImage,
+  rejectText,
+  rejectTruncated,
+  SAMPLE_BYTES,
+} from "./validate-content.ts";
 import type { CallOptions, ForeignFile, VolumeFormat, VolumeLocation } from "../pool.ts";
 import { runTool } from "../confine.ts";
 
@@ -212,6 +220,13 @@ export async function inspectImage(path: string, name: string): Promise<VolumeLo
   if (!isRaw) rejectNonImage(name, buffer.subarray(0, bytesRead));
   const { format } = requireUsableImage(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
   return { kind: "file", path, format };
+}
+
+/** Whether it is a raw file with an ISO 9660 file system. Devices and network volumes are not read. */
+export async function isIsoFile(location: VolumeLocation): Promise<boolean> {
+  if (location.kind !== "file" || location.format !== "raw") return false;
+  await using file = await open(location.path, "r");
+  return hasIsoDescriptor((await file.read(Buffer.alloc(SAMPLE_BYTES), 0, SAMPLE_BYTES, 0)).buffer);
 }
 
 /** Like `inspectImage`, but it also accepts a file that an import can convert. */

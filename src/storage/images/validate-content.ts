@@ -116,10 +116,14 @@ export function rejectTruncated(name: string, sample: Buffer, fileBytes: number)
   );
 }
 
+export function hasIsoDescriptor(sample: Buffer): boolean {
+  return sample.length >= SAMPLE_BYTES && sample.toString("latin1", ISO_DESCRIPTOR, ISO_DESCRIPTOR + 6) === "\x01CD001";
+}
+
 /** Layouts: UEFI specification, 5.2 (MBR) and 5.3 (GPT). */
 function readDeclaredSize(sample: Buffer): { bytes: number; by: string } | null {
   // This comes first, because the partition table of a hybrid ISO may cover padding that the file lacks.
-  if (sample.length >= SAMPLE_BYTES && sample.toString("latin1", ISO_DESCRIPTOR, ISO_DESCRIPTOR + 6) === "\x01CD001")
+  if (hasIsoDescriptor(sample))
     return { bytes: sample.readUInt32LE(ISO_DESCRIPTOR + 80) * sample.readUInt16LE(ISO_DESCRIPTOR + 128), by: "ISO 9660 file system" };
   if (sample.length < SECTOR_BYTES || sample.readUInt16LE(510) !== 0xaa55) return null;
   const by = "partition table";

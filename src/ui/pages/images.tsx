@@ -113,10 +113,15 @@ function Download({ names }: { names: string[] }): JSX.Element | null {
   );
 }
 
-/** An upload does not keep its file's name, so the suffix is what marks an installer for Create VM. */
+/** An upload does not keep its file's name, so the suffix marks an installer that the node cannot recognize. */
 function suggestName(file: string): string {
   const name = deriveImageName(file);
   return isInstaller({ name: "", source: file }) ? `${name.slice(0, 59).replace(/-$/, "")}-iso` : name;
+}
+
+/** Empty until the text is a catalog name, or a URL that names a file. */
+function suggestSourceName(source: string): string {
+  return KNOWN_IMAGES.has(source) ? source : deriveImageName(URL.parse(source)?.pathname.split("/").at(-1) ?? "");
 }
 
 function Import(): JSX.Element {
@@ -147,6 +152,13 @@ function Import(): JSX.Element {
     name.value = source.value = checksum.value = "";
     file.value = null;
   };
+  const suggest = (): string => (file.value === null ? suggestSourceName(source.value.trim()) : suggestName(file.value.name));
+  const chooseSource = (chosen: File | null, text: string): void => {
+    const isTyped = name.value !== "" && name.value !== suggest();
+    file.value = chosen;
+    source.value = text;
+    if (!isTyped) name.value = suggest();
+  };
   const isFilled = body.name !== "" && (file.value !== null || body.source !== "");
   const blocked = isBusy ? "the import is in progress" : isFilled ? null : "enter a name, then choose a file or enter a URL";
   return (
@@ -160,15 +172,7 @@ function Import(): JSX.Element {
       </div>
       <form class="stack" {...bindForm(blocked, submit)}>
         <fieldset class="stack" disabled={isBusy}>
-          <FileField
-            what="an image file"
-            files={file.value === null ? [] : [file.value]}
-            onFiles={([one]) => {
-              if (name.value === "" || name.value === suggestName(file.value?.name ?? "")) name.value = suggestName(one.name);
-              file.value = one;
-              source.value = "";
-            }}
-          />
+          <FileField what="an image file" files={file.value === null ? [] : [file.value]} onFiles={([one]) => chooseSource(one, "")} />
           <div class="even gapped">
             <TextField id="name" label="Name" placeholder="debian" value={name} error={findFieldError(/^(name|image)/)} />
             <Field id="source" label="URL or catalog name" error={findFieldError(/^(source|path)/)}>
@@ -178,11 +182,7 @@ function Import(): JSX.Element {
                 autocomplete="off"
                 placeholder="debian-13, or https://…/debian.qcow2"
                 value={source.value}
-                onInput={(event) => {
-                  source.value = event.currentTarget.value;
-                  file.value = null;
-                  if (name.value === "" && KNOWN_IMAGES.has(source.value)) name.value = source.value;
-                }}
+                onInput={(event) => chooseSource(null, event.currentTarget.value)}
               />
               <datalist id="known-images">
                 {[...KNOWN_IMAGES.keys()].map((known) => (

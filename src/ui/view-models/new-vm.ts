@@ -1,5 +1,5 @@
 /** The state of the Create VM form, and the request that it produces. */
-import type { CreateVmRequest, Nic, VmDefinition } from "../../gen/roost/v1/vm.ts";
+import type { CreateVmRequest, Nic, VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import { invalid } from "../../base/errors.ts";
 import { ignoring } from "../../base/failures.ts";
 import { WINDOWS_PRESET } from "../../model/vm/hardware.ts";
@@ -19,6 +19,8 @@ export interface Draft {
   /** Instead of an image. */
   template: string;
   templateVdc?: string;
+  /** The template's definition. */
+  inherited: VmDefinition__Output | null;
   /** Empty for a blank disk. */
   image: string;
   pool: string;
@@ -51,7 +53,8 @@ export interface Draft {
   /** One public key per line. */
   sshKeys: string;
   userData: string;
-  ha: boolean;
+  /** null until the user decides. See `wantsHa`. */
+  ha: boolean | null;
   /** A duration such as `5m`, which turns on replication. */
   maxLoss: string;
   /** Empty, or `off`. */
@@ -79,21 +82,30 @@ export function templateDefaults({ name, vdc, definition, disks }: Template__Out
     memoryGib: (definition?.memoryMib ?? 0) / 1024,
     diskGib: (disks[0]?.sizeBytes ?? 0) / 2 ** 30,
   };
-  return { template: name, templateVdc: vdc, image: "", network: "", vdc, ...size };
+  return { template: name, templateVdc: vdc, inherited: definition, image: "", network: "", vdc, ...size };
 }
 
 /** Returns the values that change when an image is picked. An empty name stands for a blank disk. */
 export function imageDefaults({ network }: Draft, image: string): Partial<Draft> {
-  return { template: "", image, network: network || "default" };
+  return { template: "", inherited: null, image, network: network || "default" };
 }
 
-/** The API does not look into an image, so this goes by the name of its source, or by its own for an upload. */
-export function isInstaller({ name, source }: { name: string; source: string }): boolean {
-  return /\.iso(\.(gz|xz|zst))?(\?|$)/i.test(source) || /(^|[-.])iso$/.test(name);
+/** The names count too, because the content of some images is unknown, and some installers have only a UDF file system. */
+export function isInstaller({ name, source, isIso = false }: { name: string; source: string; isIso?: boolean }): boolean {
+  return isIso || /\.iso(\.(gz|xz|zst))?(\?|$)/i.test(source) || /(^|[-.])iso$/.test(name);
 }
 
 export function hasCloudInit({ image, template }: Draft): boolean {
   return image !== "" || template !== "";
+}
+
+export function wantsHa({ ha, inherited }: Draft): boolean {
+  return ha ?? inherited?.ha?.enabled ?? true;
+}
+
+/** The template turns HA on or off, instead of leaving that to the VM's storage. */
+export function inheritsHa({ inherited }: Draft): boolean {
+  return typeof inherited?.ha?.enabled === "boolean";
 }
 
 export function isOnBridge({ network }: Draft): boolean {
@@ -151,7 +163,9 @@ function toLocation({ target, cloud }: Draft): Pick<VmDefinition, "target" | "cl
 
 function toHa(draft: Draft): Pick<VmDefinition, "ha"> {
   const maxLoss = draft.maxLoss.trim();
-  return draft.ha && maxLoss === "" ? {} : { ha: { ...(!draft.ha && { enabled: false }), ...(maxLoss !== "" && { maxLoss }) } };
+  const enabled = wantsHa(draft);
+  const ha = { ...((!enabled || inheritsHa(draft)) && { enabled }), ...(maxLoss !== "" && { maxLoss }) };
+  return Object.keys(ha).length === 0 ? {} : { ha };
 }
 
 /** @throws RoostError `invalid` */
@@ -171,13 +185,15 @@ function toBackup({ backup, quiesceTimeout }: Draft): Pick<VmDefinition, "backup
 function toOverrides(draft: Draft): VmDefinition {
   const { name, cpus, pool, vdc } = draft;
   const nic = toNic(draft);
+  // The list replaces the template's, and an empty entry keeps the NIC at its position.
+  const otherNics = draft.inherited?.nics.slice(1).map((): Nic => ({})) ?? [];
   const context = toContext(draft);
   return {
     name,
     ...splitCpus(cpus),
     memoryMib: Math.round(draft.memoryGib * 1024),
     disks: [{ ...(pool !== "" && { pool }), sizeBytes: Math.round(draft.diskGib * 2 ** 30) }],
-    ...(Object.keys(nic).length > 0 && { nics: [nic] }),
+    ...(Object.keys(nic).length > 0 && { nics: [nic, ...otherNics] }),
     ...(Object.keys(context).length > 0 && { context }),
     ...(draft.labels !== "" && { labels: parsePairs("labels", draft.labels) }),
     vdc,

@@ -5,12 +5,14 @@ import { once } from "node:events";
 import { tmpdir } from "node:os";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { gzipSync } from "node:zlib";
 import t, { type Test } from "tap";
 import type { JobContext } from "../../../src/agent/jobs/handler.ts";
 import { runHandler } from "../../../src/agent/jobs/handlers.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
 import type { JobResult } from "../../../src/model/task/worker-jobs.ts";
 import { unavailable } from "../../../src/base/errors.ts";
+import { buildIsoImage } from "../../../src/base/files/iso9660.ts";
 import { State } from "../../../src/state/state.ts";
 import { createFileServer, type ReadFile } from "../../../src/agent/transfer/file-server.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
@@ -111,6 +113,21 @@ t.test("an upload appears in the pool only when it is complete, and is then dele
   t.ok((await readFile(join(folder, "image-debian"))).equals(OLD));
   t.notOk((await files()).some((file) => file.includes("upload")));
 });
+
+for (const [what, pack] of [
+  ["an ISO", (iso: Buffer) => iso],
+  ["a compressed ISO", gzipSync],
+] as const)
+  t.test(`${what} is recognized by its content`, async (t) => {
+    const { folder, work } = await setUp(t);
+    const { uploads } = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
+    const data = pack(buildIsoImage("SETUP", new Map([["readme", Buffer.from("hello")]]), 0));
+    await uploads?.add("one", { offset: 0, data });
+    const checksum = createHash("sha256").update(data).digest("hex");
+    const over = { source: `upload:one/${data.length}`, image: "setup", file: "image-setup", checksum };
+    t.has((await work("sent", { over })).facts, { isIso: true });
+    t.has((await work("sent", { over })).facts, { isIso: true }, "once more, as after a crash before the answer");
+  });
 
 t.test("a wrong checksum leaves nothing in the pool", async (t) => {
   const { work, files } = await setUp(t);

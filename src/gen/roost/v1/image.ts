@@ -41,6 +41,8 @@ export interface Image__Output {
   vdc: string;
   /** Never reused, unlike the name. To update or delete exactly this one, send it in place of the name. */
   id: string;
+  /** The import found an ISO 9660 file system, so this is probably an installer. A hybrid ISO also boots as a disk. False if the content is unknown, as for an image that release 0.1.0 imported. */
+  isIso: boolean;
 }
 export type Image = Sent<Image__Output>;
 

@@ -18,10 +18,12 @@ import {
   type DraftField,
   hasCloudInit,
   imageDefaults,
+  inheritsHa,
   isInstaller,
   isOnBridge,
   SIZES,
   templateDefaults,
+  wantsHa,
 } from "../../view-models/new-vm.ts";
 import { hasRole, nodes, useQuery } from "../../client/store.ts";
 import { formatFree } from "../../format/text.ts";
@@ -56,6 +58,8 @@ interface FieldsProps {
 
 export function NewVmFields({ draft, onChange, images, templates, plannedPool, haVerdict, errors }: FieldsProps): JSX.Element {
   const isUnprotected = haVerdict !== null && !["protected", "not-running", "ha-off"].includes(haVerdict.code);
+  const isHaAutomatic = isUnprotected && !inheritsHa(draft);
+  const nicCount = draft.inherited?.nics.length ?? 0;
   const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => hasRole("operator", name)) ?? [];
   const granted = vdcs.find(({ name }) => name === draft.vdc)?.pools;
   const pools =
@@ -84,7 +88,11 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
     ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])),
     ...bridges,
   };
-  const { installers = [], disks = [] } = Object.groupBy(images, (image) => (isInstaller(image) ? "installers" : "disks"));
+  const { installers = [], disks = [] } = Object.groupBy(images, (image) =>
+    isInstaller(image) && image.name !== draft.image ? "installers" : "disks",
+  );
+  // A hybrid ISO also boots as a disk.
+  const installer = installers.find(({ name }) => name === draft.cds[0]);
   return (
     <FlagLabels.Provider value={{ count: COUNT_LABEL }}>
       <div class="even gapped">
@@ -136,6 +144,13 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
           error={errors.get("cd")}
         />
       )}
+      {!hasCloudInit(draft) && installer !== undefined && (
+        <p class="field">
+          <button type="button" onClick={() => onChange(imageDefaults(draft, installer.name))}>
+            Use {installer.name} as a disk image
+          </button>
+        </p>
+      )}
       <RadioGroup label="Size" error={errors.get("size")}>
         {SIZES.map((size) => (
           <RadioOption
@@ -171,6 +186,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         {input("network", {
           label: "Network",
           options: networkOptions,
+          ...(nicCount > 1 && { help: `For the first of the template's ${nicCount} NICs` }),
           ...(hasNoNetwork && !isOnBridge(draft) && { empty: { noun: "network", kind: "network", vdc: draft.vdc } }),
         })}
         {isOnBridge(draft) && [input("vlan", VLAN_FIELDS.vlan), input("trunks", VLAN_FIELDS.trunks)]}
@@ -184,8 +200,8 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         <label class="check">
           <input
             type="checkbox"
-            checked={draft.ha && !isUnprotected}
-            disabled={isUnprotected}
+            checked={wantsHa(draft) && !isHaAutomatic}
+            disabled={isHaAutomatic}
             onChange={(event) => onChange({ ha: event.currentTarget.checked })}
           />
           Restart the VM on another node if its node fails (HA)
@@ -217,6 +233,11 @@ function bindInputs({ draft, onChange, errors }: DraftProps): (key: TextKey, fie
   );
 }
 
+/** An empty field keeps the template's value. */
+function describeInherited(value: string | undefined): string | undefined {
+  return value ? `${value} (from the template)` : undefined;
+}
+
 /** What a first VM does not need. It opens by itself to show an error. */
 function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
   const details = useRef<HTMLDetailsElement>(null);
@@ -224,6 +245,7 @@ function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
     if (details.current?.querySelector(".bad")) details.current.open = true;
   }, [errors]);
   const input = bindInputs({ draft, onChange, errors });
+  const { ha, quiesceTimeout, context } = draft.inherited ?? {};
   const labels = useComputed(listVmLabels);
   const clouds =
     useQuery<ListCloudsResponse__Output>("/clouds", ["cloud"]).value.value?.clouds.filter((one) => one.vdcs.includes(draft.vdc)) ?? [];
@@ -244,21 +266,33 @@ function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
           {(clouds.length > 0 || draft.cloud !== "") &&
             draft.target === "" &&
             input("cloud", { label: "Cloud", options: { "": "None", any: "Any", ...cloudNames }, help: "Used if no host fits" })}
-          {hosts.length > 1 &&
-            input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
+          {(hosts.length > 1 || Boolean(ha?.maxLoss)) &&
+            input("maxLoss", {
+              label: "Maximum data loss",
+              placeholder: describeInherited(ha?.maxLoss) ?? "Not replicated",
+              help: "For local disks, such as 5m",
+            })}
           {draft.template === "" && input("cpuModel", CPU_MODEL_FIELD)}
           {input("backup", {
             label: VM_FIELDS.backup.label,
             options: { "": draft.template === "" ? "On" : "Same as the template", off: "Off" },
           })}
-          {input("quiesceTimeout", { label: VM_FIELDS.quiesceTimeout.label, placeholder: VM_FIELDS.quiesceTimeout.default })}
+          {input("quiesceTimeout", {
+            label: VM_FIELDS.quiesceTimeout.label,
+            placeholder: describeInherited(quiesceTimeout) ?? VM_FIELDS.quiesceTimeout.default,
+          })}
         </div>
         {draft.template === "" && hasCloudInit(draft) && <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />}
         {hasCloudInit(draft) && (
           <>
             <div class="even gapped">
-              {input("user", { label: "User", placeholder: "The image's default user" })}
-              {input("password", { label: "Password", placeholder: "None", isSecret: true, isRepeated: true })}
+              {input("user", { label: "User", placeholder: describeInherited(context?.user) ?? "The image's default user" })}
+              {input("password", {
+                label: "Password",
+                placeholder: draft.template === "" ? "None" : "Same as the template",
+                isSecret: true,
+                isRepeated: true,
+              })}
             </div>
             {input("userData", {
               label: "User data",

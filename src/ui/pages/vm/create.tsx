@@ -51,6 +51,7 @@ export function CreateVm(): JSX.Element {
     name: query.value.get("name") ?? "",
     count: "",
     template: "",
+    inherited: null,
     image: "",
     pool: "",
     cds: [],
@@ -76,7 +77,7 @@ export function CreateVm(): JSX.Element {
     password: "",
     sshKeys: localStorage.getItem(SSH_KEY_STORAGE) ?? "",
     userData: "",
-    ha: true,
+    ha: null,
     backup: "",
     quiesceTimeout: "",
   });

@@ -111,12 +111,13 @@ function ImportForm(): JSX.Element {
   const subject = plans.length > 1 ? `${plans.length} VMs` : plans[0]?.definition?.name || "VM";
   const submit = (): Promise<boolean> =>
     run({ failed: `Could not import ${subject}.`, done: `The import of ${subject} has started.` }, () => withoutDryRuns(importVms()));
+  const isRefused = error !== null && !error.isTransient;
   const [blocked = null] = [
     isBusy && "the import is in progress",
     first === undefined && source === "" && "choose a file or enter a URL",
     selection.value?.chosen.length === 0 && "select at least one VM",
     isPending && "the dry run is in progress",
-    (error !== null || plans.some(({ blockers }) => blockers.length > 0)) && "the dry run found a problem",
+    (isRefused || plans.some(({ blockers }) => blockers.length > 0)) && "the dry run found a problem",
   ].filter((reason) => reason !== false);
   return (
     <>
@@ -222,7 +223,8 @@ function ImportForm(): JSX.Element {
             <Checkbox label="Generate new MAC addresses and a new SMBIOS UUID" value={newIdentity} />
             <Checkbox label="Start the VM after the import" value={start} />
           </fieldset>
-          {error === null ? refused : <ErrorMessage what="The dry run failed." error={error} />}
+          <ErrorMessage what="The dry run failed." error={error} />
+          {!isRefused && refused}
           <div class="acts">
             <Action kind="main" role="admin" blocked={blocked} onClick={() => void submit()}>
               Import {subject}
