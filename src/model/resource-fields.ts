@@ -5,13 +5,14 @@ import * as shape from "../base/text/input-shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
 import { parseAmount } from "./pricing/money.ts";
 
+type NetworkSubset = "lans" | "virtual-networks";
+
 export type PickSource =
   | "vms"
   | "nodes"
   | "zones"
   | "networks"
-  | "lans"
-  | "virtual-networks"
+  | NetworkSubset
   | "vdcs"
   | "vpns"
   | "certificates"
@@ -37,8 +38,10 @@ export interface Field {
   default?: string;
   example?: string;
   choices?: readonly string[];
-  /** What a form offers to pick from, if the choices depend on the cluster. */
-  picks?: PickSource;
+  /** What it names, if that depends on the cluster. Forms offer these, and relations, renames and the order of `roost apply` follow from it. */
+  picks?: Exclude<PickSource, NetworkSubset>;
+  /** A form offers only these. */
+  offers?: NetworkSubset;
   /** If it is not set, the API picks one, so one must exist. */
   isImplied?: true;
   /** `*` stands for everything that can be picked. */

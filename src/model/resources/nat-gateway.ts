@@ -25,7 +25,8 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
   fields: {
     network: {
       type: "text",
-      picks: "virtual-networks",
+      picks: "networks",
+      offers: "virtual-networks",
       label: "Network",
       help: "virtual network whose VMs use it",
       required: true,
@@ -33,7 +34,8 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
     },
     lan: {
       type: "text",
-      picks: "lans",
+      picks: "networks",
+      offers: "lans",
       label: "LAN",
       help: "bridged network to take the address from",
       required: true,

@@ -36,7 +36,8 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     vmPort: { type: "integer", label: "VM port", help: "port on the VM; defaults to the node port", example: "22" },
     network: {
       type: "text",
-      picks: "virtual-networks",
+      picks: "networks",
+      offers: "virtual-networks",
       label: "Network",
       help: "network to forward to; required if the VM is attached to more than one virtual network",
     },

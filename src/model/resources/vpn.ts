@@ -45,7 +45,8 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
   fields: {
     network: {
       type: "text",
-      picks: "lans",
+      picks: "networks",
+      offers: "lans",
       isImplied: true,
       label: "LAN",
       help: "LAN to listen on, if there are several",
@@ -61,7 +62,8 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
     },
     innerNetwork: {
       type: "text",
-      picks: "virtual-networks",
+      picks: "networks",
+      offers: "virtual-networks",
       label: "Inner network",
       help: "virtual network to attach it to; defaults to the vdc's first",
       immutable: true,

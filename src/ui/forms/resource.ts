@@ -149,7 +149,8 @@ function holdsRules({ picks }: NamedField): boolean {
 }
 
 function chooseInput(field: NamedField): Partial<FormField> {
-  const { type, picks, choices: options = field.allowsAll === true ? ["*"] : [] } = field;
+  const picks = field.offers ?? field.picks;
+  const { type, choices: options = field.allowsAll === true ? ["*"] : [] } = field;
   if (field.isMultiline === true) return { lines: 5, isWide: true, ...(field.secret === true && { isSecret: true }) };
   if (field.secret === true) return { isSecret: true };
   if (field.isCron === true) return { isCron: true, isWide: true };
