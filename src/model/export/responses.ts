@@ -189,7 +189,7 @@ export const EXPORTED_READS: Readonly<Record<string, ExportedRead>> = {
         "policies",
         "tasks",
       ),
-      ...keep("restartPendingFields", "machineType", "runningCpuModel", "quiescedBy", "systemUuid"),
+      ...keep("restartPendingFields", "hotplugDevices", "machineType", "runningCpuModel", "quiescedBy", "systemUuid"),
       ...sentences("reason", "warnings", "unpinnedReason", "waitingFor"),
       definition: VM_DEFINITION,
       nextDefinition: VM_DEFINITION,

@@ -1,6 +1,6 @@
 /** Messages that combine others, or that many features use. */
 import { formatGeneration } from "../../base/units.ts";
-import { formatChangeList } from "./changes.ts";
+import { type ChangeList, formatChangeList } from "./changes.ts";
 
 /** The optional end of a message. */
 export const formatDetail = (detail: string): string => (detail === "" ? "" : `: ${detail}`);
@@ -12,7 +12,7 @@ export const COMMON_MESSAGES = {
   list: (v: { names: string[]; more: number }) => `${v.names.join(", ")} and ${v.more} more`,
   transition: (v: { from: string; to: string; why: string }) => `${v.from} → ${v.to}: ${v.why}`,
   changed: () => "changed",
-  "values-changed": formatChangeList,
+  "values-changed": (v: ChangeList) => formatChangeList(v),
   "no-changes": () => "no changes",
   deleted: () => "deleted",
   /** Clients recognize this cause of a task by its text. */

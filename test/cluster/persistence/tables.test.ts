@@ -26,7 +26,7 @@ function full(): State {
   for (const table of TABLE_NAMES) {
     if (state.table(table).size > 0) continue;
     const made = { id: "made-up", name: "made-up", text: "", vm: state.vms.get("v"), role: { kind: "disk" }, config: null, roles: [] };
-    const row = table === "bench" ? { value: new Uint8Array([1, 2]), index: 1 } : { ...made, backup: made };
+    const row = table === "bench" ? { value: new Uint8Array([1, 2]), index: 1 } : { ...made, backup: made, source: made };
     state.write({ table, key: "made-up", row } as unknown as RowChange);
   }
   return state;
