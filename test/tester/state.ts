@@ -85,7 +85,8 @@ export class WatchedState {
     if (level > (this.view.cluster?.level ?? Infinity)) this.#switchLevel(level, entry);
     if (entry.index !== this.#position.index + 1) return;
     if (entry.data !== null || entry.membership !== null) this.#lastChangeIndex = entry.index;
-    this.#apply(entry, silentLogger, true);
+    const error = (message: string, fields?: object): void => this.#fail(`crash: ${message}: ${JSON.stringify(fields)}`);
+    this.#apply(entry, { ...silentLogger, error }, true);
   }
 
   /** Migrates its own rows, which have every commit of the old level. The nodes must have begun from the same result. */

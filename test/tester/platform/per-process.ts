@@ -1,9 +1,12 @@
-import { currentProcess, findProcess, outsideProcesses } from "./kernel.ts";
+import { findProcess, outsideProcesses } from "./kernel.ts";
+
+/** The tester applies commands to its own copy of the state, outside of any process. */
+const testerVariables = new Map<unknown, unknown>();
 
 /** Returns an object that stands for a separate one in each simulated process. The loader wraps the product's module-level state in it. */
 export function perProcess<T extends object>(create: () => T): T {
   const find = (): T => {
-    const { variables } = currentProcess();
+    const variables = findProcess()?.variables ?? testerVariables;
     if (!variables.has(create)) variables.set(create, create());
     return variables.get(create) as T;
   };
