@@ -536,10 +536,10 @@ export function listFormCases(
       would: /remove node n3/,
     },
     "actionForm RenameNode": {
-      at: "/nodes/n2",
+      at: "/nodes/n1",
       press: ["More", "Rename node"],
       fill: { newName: "second" },
-      would: /n2 to second/,
+      would: /n1 to second/,
       shows: "second",
     },
     moveDisks: {
