@@ -75,7 +75,10 @@ const SUMMARIES: Summaries = {
       : `reset node ${disruptiveNode} to test its watchdog${withCosts(response)}`,
   CancelSelfTest: () => "cancel the self-test",
   TestReceiver: ({ name }) => `send a test notification to receiver ${name}`,
-  SilenceAlert: ({ id, durationMs: ms }) => (ms ? `silence alert ${id} for ${formatDuration(ms)}` : `end the silence of alert ${id}`),
+  SilenceAlert: ({ id, durationMs: ms }, response) => {
+    const alert = `alert "${response?.alert?.title ?? id}"`;
+    return ms ? `silence ${alert} for ${formatDuration(ms)}` : `end the silence of ${alert}`;
+  },
   DisableReceiver: ({ name, durationMs: ms }) => (ms ? `disable receiver ${name} for ${formatDuration(ms)}` : `enable receiver ${name}`),
   AcknowledgeEvents: ({ subscription, revision }) => `acknowledge the events of subscription ${subscription} up to revision ${revision}`,
   Put: ({ key }) => `write benchmark key ${key}`,
