@@ -445,7 +445,10 @@ export class Run {
     if (isExcused("failure in a broken pool", real.code === EXIT.timeout && listBrokenPools(this.view).length > 0)) return;
     const allEvents = asState(this.view).events.since(index + 1, Infinity);
     const isOutdated = isExcused("dry run with an outdated scan", command.words[0] === "restore" && allEvents.some(isBackupMissingOrBack));
-    const events = allEvents.filter(({ actor }) => actor.startsWith("user:"));
+    // A bulk action's own task only records the request, even if all of it is refused.
+    const events = allEvents.filter(
+      ({ actor, subjectId }) => actor.startsWith("user:") && this.view.tasks.get(subjectId)?.action !== "bulk",
+    );
     const namedServices = command.words[0] === "service" ? command.words.flatMap((word) => word.split(/\W/)) : [];
     const replacedIds = this.#memberSteps.slice(earlierSteps).flatMap(({ service, vmId }) => (namedServices.includes(service) ? [] : vmId));
     const mismatch = isOutdated
@@ -466,8 +469,10 @@ export class Run {
       undetachedOwners: [...this.#failedDetachAtMs.keys()],
     };
     return (cause) => {
+      // A bulk action's refusals are those of its command, which are judged like any other.
+      const isRefused = (task: Task): boolean => task.action === "bulk" && /^it was refused for \d+ of \d+ VMs$/.test(describeError(task));
       for (const task of this.view.tasks.values())
-        if (!oldTasks.has(task.id) && task.state === "failed" && !this.#isFailureExcused(task, before))
+        if (!oldTasks.has(task.id) && task.state === "failed" && !isRefused(task) && !this.#isFailureExcused(task, before))
           this.fail(`needless failure: ${cause}: task ${task.id} (${task.action}): ${describeError(task)}`);
     };
   }
