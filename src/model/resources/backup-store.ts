@@ -371,5 +371,6 @@ export function listStoreProblems(view: View, store: BackupStoreRow): string[] {
       return taskIds.length === 0 ? message : `${taskIds.length === 1 ? "task" : "tasks"} ${formatList(taskIds)} failed: ${message}`;
     }),
     ...(store.unreadable ? [`${formatCount(store.unreadable, "backup")} cannot be read`] : []),
+    ...(findFreeBytes(view, store) === 0 ? ["it is full"] : []),
   ];
 }
