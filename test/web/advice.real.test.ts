@@ -4,7 +4,7 @@ import t from "tap";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { listSuggestions } from "../../src/base/text/suggestions.ts";
 import { createPool } from "../support/cluster/commands.ts";
-import { createShell } from "../support/web/shell.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 import type { Page } from "playwright-core";
 import { userService } from "../../src/api/access/user.ts";
 import { REMEDY_OPTIONS } from "../../src/model/health/remedy.ts";
@@ -21,11 +21,7 @@ const { state } = cluster.store;
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 
-async function must(line: string): Promise<void> {
-  const { code, err } = await shell(`roost ${line}`, "");
-  if (code !== 0) throw new Error(`${line}: ${err}`);
-  await cluster.settle();
-}
+const must = createMust(shell, cluster);
 
 for (const line of [
   "vdc create lab",
@@ -39,7 +35,7 @@ for (const line of [
   "vm create fill --count 3 --memory 2GiB --disk 1GiB",
   "vm create big --memory 3GiB --disk 1GiB --vdc shop",
 ])
-  await must(line);
+  await must(`roost ${line}`);
 await userService.SetPassword({ user: "tom", password: PASSWORD, oldPassword: "" }, cluster.as());
 const { page: admin } = await web.open();
 const { page: tenant, complaints } = await web.open(undefined, false);
@@ -140,25 +136,25 @@ t.test("a VM that lacks memory leads to the form that has the memory", async (t)
 
 t.test("a tenant who has just lost a role is told to ask for it in their own vdc", async (t) => {
   await openForm(tenant, { at: "/firewalls", press: ["Create firewall"], would: null });
-  await must("user set tom --vdc shop=viewer");
+  await must("roost user set tom --vdc shop=viewer");
   await fillForm(tenant, { name: "late" });
   const advice = await tenant.locator("dialog [role=alert]", { hasText: "requires" }).innerText();
   t.match(advice, "(vdc: shop=operator)");
   t.notMatch(advice, "role:");
-  await must("user set tom --vdc shop=admin");
+  await must("roost user set tom --vdc shop=admin");
   await tenant.reload();
   await tenant.waitForSelector("button:has-text('Create firewall')");
 });
 
 t.test("buttons follow a change of role", async (t) => {
   await navigate(tenant, "/firewalls");
-  await must("user set tom --vdc shop=viewer");
+  await must("roost user set tom --vdc shop=viewer");
   await tenant.evaluate("dispatchEvent(new Event('focus'))");
   await t.resolves(tenant.waitForSelector("button:has-text('Create firewall')", { state: "detached", timeout: 20_000 }));
 });
 
 t.test("a vdc without a network is offered one, and Create VM keeps what was typed", async (t) => {
-  await must("network set default --shared-with shop");
+  await must("roost network set default --shared-with shop");
   await navigate(admin, "/create?name=first");
   await admin.selectOption("#vdc", "empty");
   await admin.click("#network-fault:has-text('No network is available to vdc empty') button");
@@ -168,7 +164,7 @@ t.test("a vdc without a network is offered one, and Create VM keeps what was typ
 });
 
 t.test("each option of each remedy is filled in, in a field that is in view", async (t) => {
-  await must("backup schedule create early --cron '0 1 * * *' --vms big --store nas");
+  await must("roost backup schedule create early --cron '0 1 * * *' --vms big --store nas");
   const backup = (JSON.parse((await shell("roost backup list --store nas -o json")).out) as { id: string }[])[0]!.id;
   const subjects: Record<keyof typeof REMEDY_OPTIONS, string> = {
     "vm set": "shop1",

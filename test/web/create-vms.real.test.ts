@@ -2,7 +2,7 @@
 import "../support/real/private-network.ts";
 import t from "tap";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
-import { createShell } from "../support/web/shell.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 import { codeBlocks, fillForm, navigate, serveSite, submitForm } from "../support/web/browser.ts";
 import { openForm } from "../support/web/form-case.ts";
 
@@ -31,11 +31,7 @@ state.write({
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 
-async function must(line: string): Promise<void> {
-  const { code, err } = await shell(`roost ${line}`, "");
-  if (code !== 0) throw new Error(`${line}: ${err}`);
-  await cluster.settle();
-}
+const must = createMust(shell, cluster);
 
 const { page, complaints } = await web.open();
 const getDefinition = (name: string) => state.vms.get(state.vmIdByName.get(name) ?? "")?.definition;
@@ -59,9 +55,9 @@ t.test("several VMs are created at once, with the names that the CLI gives them"
 });
 
 t.test("several VMs are created from a template", async (t) => {
-  await must("vm create base --image debian-13");
-  await must("vm stop base --force --yes");
-  await must("template create golden --from-vm base");
+  await must("roost vm create base --image debian-13");
+  await must("roost vm stop base --force --yes");
+  await must("roost template create golden --from-vm base");
   await navigate(page, "/create?name=app&template=golden");
   await page.fill("#count", "2");
   await page.click("button:has-text('Create app-1 to app-2')");
@@ -76,9 +72,9 @@ async function createFromForm(name: string): Promise<void> {
 }
 
 t.test("a template's other NICs are kept when the first one is changed", async (t) => {
-  await must("vm create dual --image debian-13 --memory 128MiB --network default --network default");
-  await must("vm stop dual --force --yes");
-  await must("template create dual --from-vm dual");
+  await must("roost vm create dual --image debian-13 --memory 128MiB --network default --network default");
+  await must("roost vm stop dual --force --yes");
+  await must("roost template create dual --from-vm dual");
   const listNetworks = (name: string) => getDefinition(name)?.nics.map(({ network, bridge }) => network ?? bridge);
   await navigate(page, "/create?template=dual");
   await page.click("text=More options");
@@ -90,7 +86,7 @@ t.test("a template's other NICs are kept when the first one is changed", async (
   await navigate(page, "/create?name=scripted&template=dual&tab=command");
   await page.selectOption("#network", "Host bridge br0");
   await page.waitForSelector("main :text('br0'):not(option)");
-  await must((await codeBlocks(page, "main"))[0]!.replace(/^roost /, ""));
+  await must((await codeBlocks(page, "main"))[0]!);
   await createFromForm("bridged");
   t.same(listNetworks("bridged"), ["br0", "default"]);
   t.same(listNetworks("scripted"), ["br0", "default"], "the equivalent command");
@@ -98,9 +94,9 @@ t.test("a template's other NICs are kept when the first one is changed", async (
 
 t.test("the form shows a template's HA settings, and can turn HA on", async (t) => {
   const definition = { name: "lax", cpus: 1, memory: "128MiB", disks: [{ image: "debian-13" }], ha: { enabled: false, "max-loss": "7m" } };
-  await must(`vm create --file - <<'EOF'\n${JSON.stringify(definition)}\nEOF`);
-  await must("vm stop lax --force --yes");
-  await must("template create lax --from-vm lax");
+  await must(`roost vm create --file - <<'EOF'\n${JSON.stringify(definition)}\nEOF`);
+  await must("roost vm stop lax --force --yes");
+  await must("roost template create lax --from-vm lax");
   const ha = page.getByRole("checkbox", { name: "(HA)" });
   await navigate(page, "/create?template=lax");
   await page.getByRole("radio", { name: "lax", checked: true }).waitFor();
@@ -148,8 +144,8 @@ t.test("an uploaded ISO with any name is a CD, unless the user chooses a disk", 
 });
 
 t.test("the simple form of a service has its vdc, network, disk and keys, and its YAML keeps them", async (t) => {
-  await must("vdc create shop");
-  await must("network create back --vdc shop");
+  await must("roost vdc create shop");
+  await must("roost network create back --vdc shop");
   await openForm(page, { at: "/services", press: ["Create service"], would: null });
   await fillForm(page, {
     name: "farm",

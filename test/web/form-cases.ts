@@ -5,7 +5,7 @@ import { findingSubject } from "../../src/model/health/finding.ts";
 import type { Command } from "../../src/state/commands.ts";
 import type { AutoCluster } from "../support/cluster/live-cluster.ts";
 import type { Case } from "../support/web/form-case.ts";
-import type { createShell } from "../support/web/shell.ts";
+import { createMust, type Shell } from "../support/web/shell.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
 import { listDiskTypeCases } from "./disk-type-form-cases.ts";
 import { VOLUME_CASES } from "./volume-form-cases.ts";
@@ -42,11 +42,7 @@ export interface FormCases {
   cases: Record<string, Case>;
 }
 
-export function listFormCases(
-  cluster: AutoCluster,
-  shell: Awaited<ReturnType<typeof createShell>>,
-  page: Page,
-): Record<FormGroup, FormCases> {
+export function listFormCases(cluster: AutoCluster, shell: Shell, page: Page): Record<FormGroup, FormCases> {
   const { store, server } = cluster;
   const { state } = store;
   const vmNamed = (name: string) => state.vms.get(state.vmIdByName.get(name)!)!;
@@ -58,13 +54,7 @@ export function listFormCases(
       begin: [{ id: server.newId(), problem: { severity: "error", where: "cluster", what: "is broken", do: "mend it", ...problem } }],
       end: [],
     });
-  async function must(...lines: string[]): Promise<void> {
-    for (const line of lines) {
-      const { code, err } = await shell(line);
-      if (code !== 0) throw new Error(`${line}: ${err}`);
-      await cluster.settle();
-    }
-  }
+  const must = createMust(shell, cluster);
   async function tellOf(name: string, more: object): Promise<void> {
     const { id, info } = nodeNamed(name);
     store.origin = id;

@@ -5,7 +5,7 @@ import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { fillForm, navigate, serveSite, submitForm } from "../support/web/browser.ts";
 import { openForm } from "../support/web/form-case.ts";
 import { sweepForm } from "../support/web/sweep-form.ts";
-import { createShell } from "../support/web/shell.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 
 t.setTimeout(300_000);
 const cluster = await autoCluster(2, 8 * 1024);
@@ -15,11 +15,7 @@ const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 const { page } = await web.open();
 
-async function must(line: string): Promise<void> {
-  const { code, err } = await shell(line, "");
-  if (code !== 0) throw new Error(`${line}: ${err}`);
-  await cluster.settle();
-}
+const must = createMust(shell, cluster);
 
 const formatService = (memory: string): string => `{ name: blog, roles: { web: { vm: { cpus: 1, memory: ${memory} }, count: 1 } } }`;
 

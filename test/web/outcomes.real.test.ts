@@ -14,7 +14,7 @@ import {
   submitForm,
 } from "../support/web/browser.ts";
 import { openForm } from "../support/web/form-case.ts";
-import { createShell } from "../support/web/shell.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 
 t.setTimeout(300_000);
 const cluster = await autoCluster(2, 8 * 1024);
@@ -22,13 +22,9 @@ const { state } = cluster.store;
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 
-async function must(line: string): Promise<void> {
-  const { code, err } = await shell(`roost ${line}`, "");
-  if (code !== 0) throw new Error(`${line}: ${err}`);
-  await cluster.settle();
-}
+const must = createMust(shell, cluster);
 
-await must("vm create db --memory 128MiB --disk 1GiB");
+await must("roost vm create db --memory 128MiB --disk 1GiB");
 const { page } = await web.open();
 await page.clock.install();
 await page.reload();
@@ -64,7 +60,7 @@ t.afterEach(async () => {
 });
 
 t.test("Create VM in a full vdc: the refusal is in view, and has the focus", async (t) => {
-  await must("vdc create full --max-memory 1GiB");
+  await must("roost vdc create full --max-memory 1GiB");
   for (const width of [390, 1366]) {
     await page.setViewportSize({ width, height: 650 });
     await navigate(page, "/vms");
@@ -152,8 +148,10 @@ t.test("a change without a task leaves its result and a link; only warnings stay
 });
 
 t.test("a configuration that is shown once survives Escape, and can be downloaded", async (t) => {
-  await must("network create office --bridge br0 --subnet 192.168.30.0/24 --gateway 192.168.30.1 --first-ip 192.168.30.200 --size 10");
-  await must("vpn create office --network office");
+  await must(
+    "roost network create office --bridge br0 --subnet 192.168.30.0/24 --gateway 192.168.30.1 --first-ip 192.168.30.200 --size 10",
+  );
+  await must("roost vpn create office --network office");
   await open("/vpns", "Create VPN peer");
   await submitForm(page, { name: "laptop", vpn: "office" });
   for (let press = 0; press < 2; press++) await page.keyboard.press("Escape");
@@ -165,7 +163,7 @@ t.test("a configuration that is shown once survives Escape, and can be downloade
 });
 
 t.test("a new password must be typed twice", async (t) => {
-  await must("user create ann --role admin");
+  await must("roost user create ann --role admin");
   const getHash = () => state.users.get(state.userIdByName.get("ann")!)!.passwordHash;
   await openForm(page, { at: "/users", press: ["Actions for ann", "Set password"], row: "ann", would: null });
   await page.fill("#form-password", "a long enough password");

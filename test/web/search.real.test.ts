@@ -2,7 +2,7 @@
 import "../support/real/private-network.ts";
 import t from "tap";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
-import { createShell } from "../support/web/shell.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 import { findA11yProblems, serveSite } from "../support/web/browser.ts";
 
 t.setTimeout(300_000);
@@ -10,16 +10,12 @@ const cluster = await autoCluster(2, 8 * 1024);
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 
-async function must(line: string): Promise<void> {
-  const { code, err } = await shell(`roost ${line}`, "");
-  if (code !== 0) throw new Error(`${line}: ${err}`);
-  await cluster.settle();
-}
+const must = createMust(shell, cluster);
 
-await must("vm create job --count 20 --memory 128MiB --disk 1GiB --stopped");
-await must("vm create old --memory 128MiB --disk 1GiB --ip 10.200.77.5 --label tier=front");
-await must("vm set old --name shop");
-await must("network create back --subnet 10.66.0.0/24");
+await must("roost vm create job --count 20 --memory 128MiB --disk 1GiB --stopped");
+await must("roost vm create old --memory 128MiB --disk 1GiB --ip 10.200.77.5 --label tier=front");
+await must("roost vm set old --name shop");
+await must("roost network create back --subnet 10.66.0.0/24");
 const { page, complaints } = await web.open({ width: 390, dark: true });
 
 /** Returns the rows, with `|` between their cells. */

@@ -9,7 +9,7 @@ import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { storeBackup } from "../support/fakes/stored-backups.ts";
 import { dismissTasks, findA11yProblems, navigate, saveScreenshots, serveSite, submitForm } from "../support/web/browser.ts";
 import { type Case, openForm } from "../support/web/form-case.ts";
-import { createShell } from "../support/web/shell.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 
 t.setTimeout(300_000);
 const cluster = await autoCluster(2, 8 * 1024);
@@ -18,14 +18,10 @@ const { state } = store;
 const shell = await createShell(t, cluster);
 const web = await serveSite(t, cluster);
 
-async function must(line: string): Promise<void> {
-  const { code, err } = await shell(`roost ${line}`, "");
-  if (code !== 0) throw new Error(`${line}: ${err}`);
-  await cluster.settle();
-}
+const must = createMust(shell, cluster);
 
-for (const name of ["db", "web1", "web2"]) await must(`vm create ${name} --memory 128MiB --disk 1GiB`);
-await must("snapshot create db clean");
+for (const name of ["db", "web1", "web2"]) await must(`roost vm create ${name} --memory 128MiB --disk 1GiB`);
+await must("roost snapshot create db clean");
 const manifest = storeBackup(state, state.vms.get(state.vmIdByName.get("db")!)!, { id: "c0c0c0c0c0c0", atMs: store.nowMs });
 server.subsystems.backupStores.readManifest = async () => manifest;
 
@@ -103,7 +99,7 @@ t.test("a bulk action is one task, which names the VMs that have failed", async 
 t.test("a task that someone else cancels", async (t) => {
   await open(RECOVERY, "Create backup");
   await submitForm(page);
-  await must(`task cancel ${getNewestTask().id}`);
+  await must(`roost task cancel ${getNewestTask().id}`);
   t.match(await readAlert("Backing up db (cancelled)"), "Cancelled by");
 });
 
@@ -169,7 +165,7 @@ t.test("a live restore whose data cannot be fetched after the VM has started", a
 
 t.test("a backup of a schedule that is run by hand", async (t) => {
   jobErrors.set("backup web1", BROKEN);
-  await must("backup schedule create nightly --store nas --cron '0 2 * * *' --vms web1");
+  await must("roost backup schedule create nightly --store nas --cron '0 2 * * *' --vms web1");
   await open("/backup-schedules", "Run nightly now");
   await submitForm(page);
   await reconcileAll(createScheduleController(store, { clock: systemClock, newId: server.newId }), store.term);
