@@ -14,7 +14,7 @@ export function isFrozen(view: View): boolean {
 
 /**
  * Computes once for a frozen view, and each time for any other. Callers share the result.
- * @param compute must not read the bookkeeping tables, which go on changing
+ * @param compute must not read the bookkeeping tables, which keep changing
  */
 export function cachePerView<T>(compute: (view: View) => T): (view: View) => T {
   const results = new WeakMap<View, T>();

@@ -1,4 +1,4 @@
-/** In a real browser, uploads and copies to and from a guest go on in the task panel, where they can be cancelled. */
+/** In a real browser, uploads and copies to and from a guest continue in the task panel, where they can be cancelled. */
 import "../support/real/private-network.ts";
 import { readdirSync, readFileSync } from "node:fs";
 import type { Route } from "playwright-core";

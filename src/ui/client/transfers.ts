@@ -1,4 +1,4 @@
-/** The files that this browser tab is sending or receiving. They go on when the page changes, and the task panel shows them. */
+/** The files that this browser tab is sending or receiving. They continue when the page changes, and the task panel shows them. */
 import { effect, signal } from "@preact/signals";
 import { TransferRate } from "../../base/async/transfer-rate.ts";
 import { toApiError } from "./api.ts";

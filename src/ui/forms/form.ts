@@ -86,7 +86,7 @@ export interface Form<Key extends string = string> {
   resolve?(values: Record<Key, string>): Record<Key, string>;
   /** @throws RoostError `invalid` */
   call?(values: Record<Key, string>): Call;
-  /** Instead of `call`, for a form whose button sends several requests. It can close the dialog early, and go on in the task panel. */
+  /** Instead of `call`, for a form whose button sends several requests. It can close the dialog early, and continue in the task panel. */
   submit?(values: Record<Key, string>, close: () => void): Promise<object> | void;
   /** The dry run of `submit`. */
   preview?(values: Record<Key, string>, signal: AbortSignal): Promise<DryRunResult>;

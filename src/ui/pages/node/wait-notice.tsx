@@ -1,4 +1,4 @@
-/** What the cluster waits for before it goes on with a node. */
+/** What the cluster waits for before it proceeds with a node. */
 import type { JSX } from "preact";
 import type { GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { type Node, PERIODIC, useQuery } from "../../client/store.ts";
