@@ -80,6 +80,8 @@ t.afterEach(async () => {
   node.after = () => {};
   await page.unrouteAll();
   await dismissTasks(page);
+  // A form keeps what was typed for as long as its page is open.
+  await navigate(page, "/vms");
 });
 
 t.test("an upload is shown on any page, says when it is cut off, and its cancellation deletes the partial file", async (t) => {
