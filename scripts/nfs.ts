@@ -1,5 +1,5 @@
 /**
- * Shows what a failed node's pending writes do on a real NFS server (docs/explanation/never-twice.md, rule 21). `npm run nfs` takes about five
+ * Shows what a failed node's pending writes do on a real NFS server (docs/design/never-twice.md, rule 21). `npm run nfs` takes about five
  * minutes, and runs Debian's kernel on two emulated machines. The client writes to a disk, is disconnected, and its writer gets SIGKILL. A new
  * owner on the server takes over the disk and writes. Then the client is reconnected.
  *

@@ -12,7 +12,7 @@ export function deletionsPage(): string {
 # Automatic deletions
 
 This is everything that roost deletes or overwrites without being asked for that item.
-[What roost deletes by itself](../explanation/automatic-deletion.md) explains the trash and holds.
+[What roost deletes by itself](../explanation/safeguards.md#automatic-deletion) explains the trash and holds.
 
 | What | Evidence | Fate | During a hold |
 |---|---|---|---|

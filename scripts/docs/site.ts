@@ -2,6 +2,7 @@
 import { globSync, readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { Marked, type Tokens } from "marked";
+import { listTopics, TOPIC_ANCHOR } from "../../src/model/docs-topics.ts";
 import type { DocsTopic } from "../../src/ui/search/docs-topic.ts";
 
 const DOCS = join(import.meta.dirname, "..", "..", "docs");
@@ -22,25 +23,28 @@ export function readAllDocs(): Map<string, Buffer> {
   return new Map(paths.map((path) => [path, readFileSync(join(DOCS, path))]));
 }
 
-/** The files by URL path, with an HTML page beside each Markdown file. */
+/** The files by URL path, with an HTML page beside each Markdown file, and one that leads to each topic. */
 export function buildDocsSite(docs = readDocs()): Map<string, Buffer> {
   const site = new Map<string, Buffer>();
   for (const [path, contents] of docs) {
     site.set(`/docs/${path}`, contents);
-    if (path.endsWith(".md")) site.set(`/docs/${path.replace(/md$/, "html")}`, Buffer.from(renderPage(path, contents.toString())));
+    if (!path.endsWith(".md")) continue;
+    const page = `/docs/${path.replace(/\.md$/, "")}`;
+    site.set(`${page}.html`, Buffer.from(renderPage(path, contents.toString())));
+    for (const { name } of listTopics(contents.toString())) site.set(`/docs/${name}.html`, Buffer.from(renderRedirect(`${page}#${name}`)));
   }
-  site.set("/docs/index.json", Buffer.from(JSON.stringify(listTopics(docs))));
+  site.set("/docs/index.json", Buffer.from(JSON.stringify(listSections(docs))));
   return site;
 }
 
 /** The title and the sections of each page, for the web UI's search. */
-function listTopics(docs: ReadonlyMap<string, Buffer>): DocsTopic[] {
+function listSections(docs: ReadonlyMap<string, Buffer>): DocsTopic[] {
   const pages = [...docs].filter(([path]) => path.endsWith(".md"));
   const topics = pages.flatMap(([path, contents]) => {
     const href = `/docs/${path.replace(/\.md$/, "")}`;
     const headings = new Marked().lexer(contents.toString()).filter((token): token is Tokens.Heading => token.type === "heading");
     const page = headings[0]?.text.replaceAll("`", "") ?? path;
-    const sections = headings.filter(({ depth }) => depth === 2);
+    const sections = headings.filter(({ depth }) => depth === 2 || depth === 3);
     return [
       { page, section: "", href },
       ...sections.map(({ text }) => ({ page, section: text.replaceAll("`", ""), href: `${href}#${toAnchor(text)}` })),
@@ -56,6 +60,7 @@ function renderPage(path: string, markdown: string): string {
       heading({ tokens, depth, text }: Tokens.Heading) {
         return `<h${depth} id="${toAnchor(text)}">${this.parser.parseInline(tokens)}</h${depth}>\n`;
       },
+      paragraph: ({ text }: Tokens.Paragraph) => (`${text}\n\n`.replaceAll(TOPIC_ANCHOR, "") === "" ? `${text}\n` : false),
       link({ href, tokens }: Tokens.Link) {
         if (/^(#|\w+:)/.test(href)) return false;
         const target = resolve(href);
@@ -81,6 +86,10 @@ function renderPage(path: string, markdown: string): string {
 ${body}</main>
 </html>
 `;
+}
+
+function renderRedirect(href: string): string {
+  return `<!doctype html>\n<meta http-equiv="refresh" content="0; url=${href}">\n<a href="${href}">Continue</a>\n`;
 }
 
 /** The anchor that GitHub gives the heading, so that links work in both places. */

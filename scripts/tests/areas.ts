@@ -58,7 +58,7 @@ export const SOURCES_BY_AREA = {
   "self-test": [...feature("self-test")],
   volume: [
     "src/hypervisor/**/disk-mirrors.ts",
-    "docs/how-to/read-disks.md",
+    "docs/how-to/restore.md",
     ...resources("pool"),
     ...feature("volume", "pool", "image", "snapshot", "replica"),
     "src/agent/vm/disks/**",
@@ -76,7 +76,7 @@ export const SOURCES_BY_AREA = {
   ceph: [
     ...feature("ceph"),
 
-    "docs/how-to/rebuild.md",
+    "docs/how-to/recovery.md",
     "test/support/real/{cluster-storage,storage-*}.ts",
   ],
   backup: [
@@ -95,13 +95,13 @@ export const SOURCES_BY_AREA = {
   ],
   edge: [...resources("certificate", "cluster-address", "floating-ip", "load-balancer", "nat-gateway", "vpn"), ...feature("edge")],
   service: [...feature("service"), "src/daemon/parts/autoscale.ts", "examples/{nginx-farm,grid-engine}/**"],
-  cloud: [...resources("cloud"), "src/cloud/**", ...feature("cloud"), "docs/how-to/ec2.md"],
+  cloud: [...resources("cloud"), "src/cloud/**", ...feature("cloud"), "docs/how-to/clouds.md"],
   compat: [
     "src/compat/**",
     ...feature("opennebula"),
     "proto/**",
     "examples/{terraform,opennebula}/**",
-    "docs/how-to/{ansible,grpc,terraform,virsh}.md",
+    "docs/how-to/{automation,other-clients}.md",
   ],
   web: ["src/daemon/parts/web.ts", "docs/{monitoring/**,how-to/monitoring.md}", "src/{ui,web}/**", "scripts/ui.ts"],
   tester: ["test/tester/**"],

@@ -1,4 +1,4 @@
-/** The host's outbound proxy, from `https_proxy`, `http_proxy` and `no_proxy` (docs/how-to/proxy.md). */
+/** The host's outbound proxy, from `https_proxy`, `http_proxy` and `no_proxy` (docs/how-to/install.md#proxy). */
 import type { ProxyEnv } from "node:http";
 import { isIP, isIPv4 } from "node:net";
 

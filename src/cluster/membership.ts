@@ -80,7 +80,7 @@ function desiredVoters(input: MembershipInput): number[] {
   const dead = (node: Candidate): boolean => votes(node) && (silentMs.get(node.peerId) ?? 0) > replaceAfterMs;
 
   const present = stays.filter(votes);
-  // An excluded node must not lead before its hello (docs/explanation/never-twice.md, rule 7a).
+  // An excluded node must not lead before its hello (docs/design/never-twice.md, rule 7a).
   const others = stays.filter((node) => !votes(node) && healthy(node) && node.leftOut === undefined);
   // A failure never lowers the number of voters: a failed voter that cannot be replaced stays one.
   const target = largestOdd(Math.min(votersMax, present.length + others.length));

@@ -312,7 +312,7 @@ export class RaftStore implements Store {
 
   /**
    * This machine has been off since its last hello. An operator may have confirmed that, so its VMs may be running elsewhere. Together with
-   * other old nodes it could form a quorum again, and start them a second time (docs/explanation/never-twice.md, rule 20).
+   * other old nodes it could form a quorum again, and start them a second time (docs/design/never-twice.md, rule 20).
    */
   #checkExclusion(generation: number): void {
     const { boot } = this.#effects;

@@ -2,7 +2,7 @@
  * Plans live migrations that relieve overloaded nodes, and with consolidating scoring, that empty nodes. Pure: nothing is moved here.
  *
  * Each step starts from the result of those before it, and must be worth its cost in every interval of the measurements. So neither a burst nor a
- * load that has just ended causes one. See docs/explanation/rebalancing.md.
+ * load that has just ended causes one. See docs/explanation/scheduler.md#rebalancing.
  */
 import { MIB } from "../base/units.ts";
 import { assessDisruption } from "../model/disruption/assess.ts";

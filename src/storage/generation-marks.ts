@@ -1,6 +1,6 @@
 /**
  * The contract of generation marks. A node marks its generation in the storage itself before it touches an owner's volumes, so a node that the
- * cluster has given up finds the newer mark there and stops (docs/explanation/never-twice.md). Every implementation passes test/contract/generation-marks.ts.
+ * cluster has given up finds the newer mark there and stops (docs/design/never-twice.md). Every implementation passes test/contract/generation-marks.ts.
  */
 import { list, objectSchema, readonlyList, record, type Schema, text, wholeNumber } from "../base/schema.ts";
 import { staleError } from "./errors.ts";

@@ -1,7 +1,7 @@
 /**
  * Automatic rebalancing under simulated loads, against doing nothing and against the best placement in hindsight. Seeds, days.
  *
- * `npm run bench -- rebalance [SEEDS] [DAYS]` prints the table in docs/explanation/rebalancing.md.
+ * `npm run bench -- rebalance [SEEDS] [DAYS]` prints the table in docs/explanation/scheduler.md#rebalancing.
  */
 // @smoke 1 1
 import { formatTable } from "../../src/cli/output/format.ts";

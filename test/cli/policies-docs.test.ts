@@ -3,8 +3,9 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { cliHost, startFakeAgents } from "../support/api/cli.ts";
+import { readGuide } from "../support/guide.ts";
 
-const text = readFileSync(join(import.meta.dirname, "../../docs/how-to/policies.md"), "utf8");
+const text = readGuide("policies");
 const block = /```sh\n([\s\S]*?)```/.exec(text)?.[1] ?? "";
 /** In the text; NODE, VM and [...] are for the reader to fill in. */
 const inline = [...text.replaceAll(/```[\s\S]*?```/g, "").matchAll(/`roost ([^`]+)`/g)]

@@ -11,6 +11,7 @@ import { shellQuote } from "../../src/base/text/shell-quote.ts";
 import { loginGuest } from "../e2e/login-guest.ts";
 import { clusterForTest } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
+import { readGuide } from "../support/guide.ts";
 
 const BOOT_MS = 20 * 60_000;
 
@@ -55,7 +56,7 @@ t.test("SSH clients and real guests", { skip: await labSkipReason(), timeout: 3_
     await roost(`image import debian ${(await ensureDebianGuest(say)).imagePath} --wait`);
     await roost(`vm create shop --image debian --ssh-key ${key}.pub --cpus 1 --label app=web --wait`);
     await roost("vm ssh shop --timeout 20m -i " + key + " -- true");
-    const howTo = await readFile(new URL("../../docs/how-to/ansible.md", import.meta.url), "utf8");
+    const howTo = readGuide("automation#ansible");
     await writeFile(join(base, "play.yaml"), /```yaml\n([^]*?)```/.exec(howTo)![1]!);
     t.match(await sh("ANSIBLE_GATHERING=explicit ansible-playbook -i roost.sh play.yaml"), /shop +: ok=1 +changed=1/);
     await writeSshConfig();

@@ -1,4 +1,4 @@
-/** Runs the commands and programs of docs/how-to/grpc.md against a real agent. */
+/** Runs the commands and programs of docs/how-to/automation.md#grpc against a real agent. */
 // @area compat
 // @lane shared
 import "./grpc-packages.ts";
@@ -10,8 +10,9 @@ import { parse } from "yaml";
 import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { Hosts } from "../support/real/loopback-hosts.ts";
+import { readGuide } from "../support/guide.ts";
 
-const HOW_TO = await readFile(join(CHECKOUT, "docs/how-to/grpc.md"), "utf8");
+const HOW_TO = readGuide("automation#grpc");
 const CLIENTS = [
   { heading: "Go", file: "main.go", command: ["go", "run", "."] },
   { heading: "Python", file: "main.py", command: ["/usr/bin/python3", "main.py"] },
@@ -42,7 +43,7 @@ t.test("the examples create a VM and watch it start", { timeout: 900_000 }, asyn
 
   for (const { heading, file, command } of CLIENTS)
     await t.test(heading, { timeout: 600_000 }, async (t) => {
-      const section = HOW_TO.split("\n## ").find((text) => text.startsWith(`${heading}\n`))!;
+      const section = HOW_TO.split("\n### ").find((text) => text.startsWith(`${heading}\n`))!;
       for (const [, language, text = ""] of section.matchAll(/```(\w+)\n([^]*?)```/g))
         await (language === "sh" ? run(["sh", "-ec", text], options) : writeFile(join(cwd, file), text));
       const output = await run(command, options);

@@ -8,11 +8,10 @@ import { calls, constants, type NetMessageError, schema } from "../../src/hyperv
 import { decode, encode } from "../../src/hypervisor/libvirt/rpc/xdr.ts";
 import { cliHost, startFakeAgents } from "../support/api/cli.ts";
 import { mutateBytes } from "../support/fuzz/messages.ts";
+import { readGuide } from "../support/guide.ts";
 
 const ROUNDS = Number(process.env["ROOST_FUZZ_ROUNDS"] ?? 300);
-const XML = /```xml\n([^]*?)```/
-  .exec(await readFile(new URL("../../docs/how-to/virsh.md", import.meta.url), "utf8"))![1]!
-  .replace("network='default'", "bridge='br0'");
+const XML = /```xml\n([^]*?)```/.exec(readGuide("other-clients#virsh"))![1]!.replace("network='default'", "bridge='br0'");
 const FRAGMENTS = [
   "<__proto__/>",
   "<constructor a='b'/>",

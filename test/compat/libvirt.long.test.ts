@@ -16,10 +16,11 @@ import { worded } from "../support/messages.ts";
 import { serializeContext } from "../../src/cli/client/context.ts";
 import { cliHost, startFakeAgents } from "../support/api/cli.ts";
 import { serveWithVdc } from "../support/api/tls-server.ts";
+import { readGuide } from "../support/guide.ts";
 
 t.setTimeout(600_000);
 const skip = !existsSync("/usr/bin/virsh") && "virsh is not installed";
-const HOW_TO = await readFile(join(CHECKOUT, "docs/how-to/virsh.md"), "utf8");
+const HOW_TO = readGuide("other-clients#virsh");
 const EXAMPLE = /```xml\n([^]*?)```/.exec(HOW_TO)![1]!;
 
 async function setUp(t: Test) {

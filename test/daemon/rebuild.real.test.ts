@@ -1,4 +1,4 @@
-/** A new cluster takes the VMs of a lost one over from its directories, as in docs/how-to/rebuild.md. The agents are real, and simulate their guests. */
+/** A new cluster takes the VMs of a lost one over from its directories, as in docs/how-to/recovery.md#rebuild. The agents are real, and simulate their guests. */
 import { mkdir, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";

@@ -13,6 +13,7 @@ import { publishPackage } from "../../scripts/package/apt.ts";
 import { ensurePackage } from "../../scripts/packages.ts";
 import { VERSION } from "../../src/base/version.ts";
 import { buildNextVersion, NEXT_VERSION } from "../support/real/other-builds.ts";
+import { readGuide } from "../support/guide.ts";
 
 t.setTimeout(1_200_000);
 await ensurePackage("apt-utils", (line) => t.comment(line));
@@ -27,7 +28,7 @@ for (const key of ["trusted", "stranger"])
 
 const current = buildPackage({ binary: BINARY, folder, quick: true });
 const next = buildPackage({ binary: await buildNextVersion(join(folder, "next")), folder, quick: true });
-const [instructions] = /^curl .*roost\.asc[^`]*/m.exec(await readFile(join(CHECKOUT, "docs/how-to/install.md"), "utf8"))!;
+const [instructions] = /^curl .*roost\.asc[^`]*/m.exec(readGuide("install"))!;
 
 for (const release of ["12", "13"] as const)
   await t.test(`Debian ${release}`, { timeout: 600_000 }, async (t) => {

@@ -1,4 +1,4 @@
-/** docs/how-to/lvm-and-zfs.md on a host with KVM. A guest writes numbered blocks throughout. */
+/** docs/how-to/pools.md#lvm-and-zfs on a host with KVM. A guest writes numbered blocks throughout. */
 // @area block
 import { writeFile } from "node:fs/promises";
 import t from "tap";

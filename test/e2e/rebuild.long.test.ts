@@ -1,4 +1,4 @@
-/** A new cluster takes the VMs of a lost one over from its pools alone, as in docs/how-to/rebuild.md. */
+/** A new cluster takes the VMs of a lost one over from its pools alone, as in docs/how-to/recovery.md#rebuild. */
 // @area rbd core
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";

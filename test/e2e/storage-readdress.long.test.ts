@@ -1,4 +1,4 @@
-/** The cluster storage after its hosts got new addresses, or after only a host that was behind has survived (docs/how-to/storage-recovery.md). */
+/** The cluster storage after its hosts got new addresses, or after only a host that was behind has survived (docs/how-to/recovery.md#storage-recovery). */
 // @area ceph
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";

@@ -1,4 +1,4 @@
-/** With no state at all, the VMs come back from the disks of the cluster storage. It runs the commands of docs/how-to/rebuild.md. */
+/** With no state at all, the VMs come back from the disks of the cluster storage. It runs the commands of docs/how-to/recovery.md#rebuild. */
 // @area ceph rbd
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync } from "node:fs";
@@ -15,9 +15,10 @@ import { cephMissing } from "../support/real/ceph.ts";
 import { clusterForTest } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { initOnDevices, startDrill, STEP_MS } from "../support/real/storage-drill.ts";
+import { readGuide } from "../support/guide.ts";
 
 function readGuideScript(): string {
-  const guide = readFileSync(join(import.meta.dirname, "../../docs/how-to/rebuild.md"), "utf8");
+  const guide = readGuide("recovery#rebuild");
   return guide.split("## The cluster storage")[1]!.split("```sh\n")[1]!.split("```")[0]!.replaceAll(/^ {3}/gm, "");
 }
 

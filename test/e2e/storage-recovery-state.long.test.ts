@@ -1,4 +1,4 @@
-/** The cluster storage recovers after a state restore, as in docs/how-to/storage-recovery.md. A guest is writing when each disaster strikes. */
+/** The cluster storage recovers after a state restore, as in docs/how-to/recovery.md#storage-recovery. A guest is writing when each disaster strikes. */
 // @area ceph
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Lost hosts that the cluster storage recovers from, as in docs/how-to/storage-recovery.md. A guest is writing when each one strikes. */
+/** Lost hosts that the cluster storage recovers from, as in docs/how-to/recovery.md#storage-recovery. A guest is writing when each one strikes. */
 // @area ceph
 import t from "tap";
 import type { LabNode } from "../../scripts/lab/lab.ts";

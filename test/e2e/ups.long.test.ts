@@ -1,5 +1,5 @@
 /**
- * The recipe of docs/how-to/ups.md, with NUT's dummy driver. Each host has its own systemd in its own PID namespace, so powering it off ends only
+ * The recipe of docs/how-to/cluster-shutdown.md#ups, with NUT's dummy driver. Each host has its own systemd in its own PID namespace, so powering it off ends only
  * that namespace.
  */
 // @area cluster
@@ -13,6 +13,7 @@ import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { buildPackage } from "../../scripts/package.ts";
 import type { VmRow } from "../support/real/e2e.ts";
 import { guestDisk } from "../support/real/guest.ts";
+import { readGuide } from "../support/guide.ts";
 
 const POWER_OFF_MS = 120_000;
 /** `dns` and `db` are on h1, and only `web` is HA-protected. */
@@ -52,7 +53,7 @@ t.test("a low battery powers off the hosts, and the VMs return with the power", 
   // The driver compares the charge when it reads the status.
   const setUps = (status: string, charge: number): Promise<string> =>
     h1.type(`printf 'battery.charge: ${charge}\\nups.status: ${status}\\n' >/etc/nut/ups.dev`);
-  const guide = await readFile(join(CHECKOUT, "docs/how-to/ups.md"), "utf8");
+  const guide = readGuide("cluster-shutdown#ups");
   const [server = "", monitor = ""] = [...guide.matchAll(/```sh\n(.*?)```/gs)].map(([, block = ""]) => block.replace("10.0.0.1", h1.ip));
   await setUps("OL", 100);
   await h1.type(server.replace(/driver = .*ondelay = \d+/s, "driver = dummy-ups\nport = ups.dev"));

@@ -15,6 +15,7 @@ import { findFreePorts } from "../support/free-ports.ts";
 import { NO_APPARMOR, say, STEP_MS } from "../support/real/block-lab.ts";
 import { bootDebianDisk } from "../support/real/debian-machine.ts";
 import { buildKvmDisk, CMDLINE, SLOW_HOST_SETTINGS, SLOW_RAFT } from "../support/real/kvm-hosts.ts";
+import { readGuide } from "../support/guide.ts";
 
 const ROOT = { release: "13", kernel: "linux-image-amd64", packages: ["ifupdown", "ifenslave", "bridge-utils"] } as const;
 const OPTIONS = `${SLOW_RAFT} --acceleration emulation --guardian none`;
@@ -29,7 +30,7 @@ t.setTimeout(3_600_000);
 t.test("a bond carries management and a router's VLANs", async (t) => {
   const work = await mkdtemp(join(tmpdir(), "roost-vlans-"));
   t.teardown(() => rm(work, { recursive: true }));
-  const guide = await readFile(join(CHECKOUT, "docs/how-to/vlans.md"), "utf8");
+  const guide = readGuide("vlans");
   const interfaces = /```text\n(auto bond0.*?)```/s.exec(guide)![1]!.replace("eno1 eno2", "eth0 eth1");
   const disk = await buildKvmDisk(work, say, { ...NO_APPARMOR, "root/interfaces": interfaces }, ROOT);
   const cables = [await findFreePorts(), await findFreePorts()];

@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs";
 import t from "tap";
 import { DNS_PROVIDERS, parseDnsCredentials, listDnsSecrets } from "../../src/model/edge/dns-providers.ts";
+import { readGuide } from "../support/guide.ts";
 
 t.test("credentials are read as people write them", async (t) => {
   const text = "# ours\r\nexport CF_DNS_API_TOKEN='a=b#c' # live\r\n\r\nCLOUDFLARE_TTL = 120 # seconds\r\n";
@@ -24,7 +25,7 @@ t.test("secrets are also recognized in a URL", async (t) => {
 });
 
 t.test("the guide lists every provider", async (t) => {
-  const guide = readFileSync(new URL("../../docs/how-to/certificates.md", import.meta.url), "utf8");
+  const guide = readGuide("certificates");
   const listRow = (who: string): string[] => new RegExp(`^\\| ${who}.*`, "m").exec(guide)![0].match(/(?<=`)[a-z\d]+(?=`)/g)!;
   const list = (isForAdmins: boolean) =>
     Object.keys(DNS_PROVIDERS).filter((name) => (DNS_PROVIDERS[name]!.namesServer ?? false) === isForAdmins);

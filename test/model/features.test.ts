@@ -5,6 +5,7 @@ import { runProgram } from "../../src/cli/program.ts";
 import { CLOUD_DRIVERS } from "../../src/model/cloud/cloud.ts";
 import { FEATURES, listPageNotes, MATURITY_LABELS } from "../../src/model/features.ts";
 import { POOL_DRIVERS } from "../../src/model/pool/drivers.ts";
+import { readGuide } from "../support/guide.ts";
 
 async function readHelp(command: string): Promise<string> {
   let help = "";
@@ -30,11 +31,10 @@ t.test("the help says which features are less tested", async (t) => {
 });
 
 t.test("a guide has a note only for a feature that has met nothing but a simulator or an emulated host", async (t) => {
-  const docs = readDocs();
   for (const { name, maturity, guides } of FEATURES) {
     for (const guide of guides) {
       const note = `> ${name}: ${MATURITY_LABELS[maturity]}.`;
-      t.equal(docs.get(`how-to/${guide}.md`)?.includes(note), maturity !== "real", `${guide}: ${name}`);
+      t.equal(readGuide(guide).includes(note), maturity !== "real", `${guide}: ${name}`);
     }
   }
   t.same(listPageNotes("how-to/create-vms"), []);

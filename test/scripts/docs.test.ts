@@ -4,6 +4,7 @@ import { basename, join, posix } from "node:path";
 import t from "tap";
 import { GENERATED_PAGES } from "../../scripts/docs.ts";
 import { buildDocsSite, isForContributors, readAllDocs, readDocs } from "../../scripts/docs/site.ts";
+import { listTopics } from "../../src/model/docs-topics.ts";
 import { TRANSITIONS } from "../../src/model/vm/lifecycle.ts";
 
 const ROOT = join(import.meta.dirname, "../..");
@@ -19,15 +20,19 @@ t.test("the generated pages are up to date; if not, run: node scripts/docs.ts", 
 });
 
 t.test("every page that a message, a help text or the web UI refers to is in the manual", async (t) => {
-  const names = pages.map((path) => basename(path, ".md"));
+  const listPageTopics = (path: string): string[] => listTopics(String(docs.get(path))).map(({ name }) => name);
+  const names = pages.flatMap((path) => [basename(path, ".md"), ...listPageTopics(path)]);
   t.same(names, [...new Set(names)], "`roost docs NAME` needs unique names");
   const sources = SOURCE_PATHS.map(readSource);
   const find = (pattern: RegExp, texts = sources): string[] =>
     texts.flatMap((text) => [...text.matchAll(pattern)].map(([, name = ""]) => name));
   const commands = find(/roost docs ([a-z][a-z0-9-]+)/g, [...sources, ...pages.map((path) => String(docs.get(path)))]);
-  const links = find(/(?:"|docs\/)((?:how-to|explanation|reference)\/[a-z0-9-]+)/g);
+  const links = find(/(?:"|docs\/)((?:how-to|explanation|reference)\/[a-z0-9-]+(?:(?:\.md)?#[a-z0-9-]+)?)/g).map((link) =>
+    link.replace(".md", ""),
+  );
+  const targets = pages.flatMap((path) => ["", ...listPageTopics(path).map((name) => `#${name}`)].map((hash) => path.replace(".md", hash)));
   t.ok(commands.length > 0 && links.length > 0);
-  t.same([...commands.filter((name) => !names.includes(name)), ...links.filter((path) => !docs.has(`${path}.md`))], []);
+  t.same([...commands.filter((name) => !names.includes(name)), ...links.filter((path) => !targets.includes(path))], []);
 });
 
 function findBrokenLinks(site: Map<string, Buffer>): string[] {

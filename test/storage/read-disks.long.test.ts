@@ -1,4 +1,4 @@
-/** docs/how-to/read-disks.md for directories and backups. The tests of the other drivers run their own sections. */
+/** docs/how-to/restore.md#read-disks for directories and backups. The tests of the other drivers run their own sections. */
 // @area volume
 // @lane shared
 import { execFileSync } from "node:child_process";

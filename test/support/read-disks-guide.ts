@@ -1,8 +1,9 @@
-/** The steps of docs/how-to/read-disks.md, which each driver's test runs on its real storage. */
+/** The steps of docs/how-to/restore.md#read-disks, which each driver's test runs on its real storage. */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { VolumeTags } from "../../src/model/volume/tags.ts";
+import { readGuide } from "./guide.ts";
 
 /** The guide reads the first of these. The second is there to be mistaken for it. */
 export function listGuideTags(disk: string, snapshot: string): Map<string, VolumeTags> {
@@ -14,8 +15,8 @@ export function listGuideTags(disk: string, snapshot: string): Map<string, Volum
 
 /** Returns the first code block in this language after the heading. */
 export function readGuideBlock(heading: string, language = "sh"): string {
-  const guide = readFileSync(join(import.meta.dirname, "../../docs/how-to/read-disks.md"), "utf8");
-  const section = guide.split("\n## ").find((one) => one.startsWith(heading));
+  const guide = readGuide("restore#read-disks");
+  const section = guide.split("\n### ").find((one) => one.startsWith(heading));
   const block = section?.split(`\`\`\`${language}\n`)[1]?.split("```")[0];
   if (block === undefined) throw new Error(`the guide has no ${language} block under "${heading}"`);
   return block;

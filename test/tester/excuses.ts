@@ -22,11 +22,11 @@ export const EXCUSES = {
   "undo for a replaced VM":
     "A service may replace a member under the same name before the step begins. The second command then undoes nothing, and is a request of its own.",
   "resume after a recovery":
-    "Suspending a suspended VM changes nothing, so there is nothing to undo. Its memory predates a recovery, and is not resumed (docs/how-to/suspend.md).",
+    "Suspending a suspended VM changes nothing, so there is nothing to undo. Its memory predates a recovery, and is not resumed (docs/how-to/create-vms.md#suspend).",
   "rolling reboot that is refused":
     "It does not begin before the last one has ended, or if its plan shows that it would stop, and then names what is in its way.",
   "rolling reboot that stops":
-    "It stops at a VM that cannot be live-migrated, or at a cost that needs consent, and says so (docs/how-to/rolling-reboot.md).",
+    "It stops at a VM that cannot be live-migrated, or at a cost that needs consent, and says so (docs/how-to/maintenance.md#rolling-reboot).",
   "restore from a store that was not scanned":
     "Until a store has been scanned, roost cannot know which backup is the newest, so it refuses.",
   "restore on a node that is not a voter":
@@ -62,10 +62,10 @@ export const EXCUSES = {
   "upkeep of the task queue":
     "A tenant's command may queue a store's garbage collection or its record of names, free a slot for a waiting task, or push a finished one out of the history.",
   "removal from before the protection":
-    "Deletion protection refuses requests. It does not take back one that was accepted earlier (docs/how-to/delete-vms.md).",
+    "Deletion protection refuses requests. It does not take back one that was accepted earlier (docs/how-to/create-vms.md#delete-vms).",
   "disk that was never added":
-    "Deletion protection covers the disks that a VM has. One that its node could not create is withdrawn (docs/how-to/delete-vms.md).",
-  "last member in a cluster shutdown": "Nothing holds up `roost cluster shutdown` (docs/explanation/disruptions.md).",
+    "Deletion protection covers the disks that a VM has. One that its node could not create is withdrawn (docs/how-to/create-vms.md#delete-vms).",
+  "last member in a cluster shutdown": "Nothing holds up `roost cluster shutdown` (docs/explanation/safeguards.md#disruptions).",
   "update with consent": "A user has accepted the downtime of this update. That covers only the members that it replaces.",
   "update of a role that was down": "Nobody is asked about the downtime of a role that has no running member.",
   "failover to a replica despite a lost disk": "That is what the replica is for. The cell of the VM's disks is not green.",
@@ -81,7 +81,7 @@ export const EXCUSES = {
     "The leader limits a lock by its own clock, so it may accept a deletion too early. The store still keeps the backup (docs/known-limitations.md).",
   "lost disk that a rollback drops": "A disk whose file a fault has destroyed has nothing to put into the trash.",
   "only copy closed by a fence":
-    "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/data-loss.md).",
+    "Running twice is worse than losing a deleted file, so the keeper never asks (docs/explanation/safeguards.md#data-loss).",
   "shutdown that a cancel cannot stop":
     "Nothing can revoke a shutdown that the guest has received, so the consent to its loss outlasts the task (docs/known-limitations.md).",
   "snapshot of a VM that leaves its cloud":
@@ -91,7 +91,7 @@ export const EXCUSES = {
   "expired snapshot that makes space":
     "A schedule purges its expired snapshots if a limit would refuse the next (docs/reference/automatic-deletions.md).",
   "disk that cannot be rescued":
-    "A disk that still lacks data from its backup cannot be copied, and neither can UEFI or TPM state (docs/explanation/data-loss.md).",
+    "A disk that still lacks data from its backup cannot be copied, and neither can UEFI or TPM state (docs/explanation/safeguards.md#data-loss).",
 
   // The ending.
   "unconfirmed key": "The remedy is to store the key outside the cluster, which is not a command.",

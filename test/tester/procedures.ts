@@ -90,7 +90,7 @@ const PROCEDURES = {
   /** Goes back to the last `save-state`, whatever has happened to VMs, volumes and backups since. The review lasts for the given ms. */
   "restore-saved-state": restoreSavedState,
 
-  /** docs/how-to/quorum-loss.md */
+  /** docs/how-to/recovery.md#quorum-loss */
   recover: (run, hosts, node) => rebuildFrom(run, hosts, node, () => "cluster recover"),
 
   /** docs/how-to/nodes.md: a host fails for good, with its disks, and a new one gets its name. */
@@ -99,7 +99,7 @@ const PROCEDURES = {
     await rejoinAsNewNode(run, hosts, node);
   },
 
-  /** docs/how-to/reinstall.md: only the system disk fails. */
+  /** docs/how-to/nodes.md#reinstall: only the system disk fails. */
   async "reinstall-node"(run, hosts, node) {
     const before = listLocalFiles(run, node);
     await rejoinAsNewNode(run, hosts, node);
@@ -123,7 +123,7 @@ const PROCEDURES = {
     await areBack();
   },
 
-  /** docs/how-to/ups.md. `low-battery n1 n2` first cuts those nodes off, and then every host runs the command. */
+  /** docs/how-to/cluster-shutdown.md#ups. `low-battery n1 n2` first cuts those nodes off, and then every host runs the command. */
   async "low-battery"(run, _hosts, ...cutOff) {
     const areBack = expectVmsBack(run);
     for (const name of cutOff) await run.step(`partition ${name}`);
@@ -136,7 +136,7 @@ const PROCEDURES = {
     await areBack();
   },
 
-  /** docs/how-to/rolling-reboot.md. It may be refused, or stop at a VM that cannot migrate, but must not get stuck. */
+  /** docs/how-to/maintenance.md#rolling-reboot. It may be refused, or stop at a VM that cannot migrate, but must not get stuck. */
   async "rolling-reboot"(run, _hosts, node) {
     const boots = getBootIds(run.view);
     const areBack = expectVmsBack(run);
@@ -153,7 +153,7 @@ const PROCEDURES = {
     await areBack();
   },
 
-  /** docs/how-to/change-address.md. The VMs keep running, also when the old address is gone and the agent restarts. */
+  /** docs/how-to/nodes.md#change-address. The VMs keep running, also when the old address is gone and the agent restarts. */
   async readdress(run, hosts, node) {
     const checkGuests = expectGuestsUndisturbed(run, "a change of address");
     const address = hosts.addAddress(node);

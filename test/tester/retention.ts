@@ -1,5 +1,5 @@
 /**
- * What the cluster may delete by itself (docs/explanation/automatic-deletion.md). The model uses none of the product's rules, and no host's clock.
+ * What the cluster may delete by itself (docs/explanation/safeguards.md#automatic-deletion). The model uses none of the product's rules, and no host's clock.
  * It has the testbed's time, the order in which backups were really made, and the rules that a user set last. A state restore changes none of these.
  */
 import { DAY_MS, HOUR_MS, MINUTE_MS } from "../../src/base/units.ts";

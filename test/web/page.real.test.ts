@@ -191,7 +191,7 @@ t.test("the sidebar groups its entries, and related pages are tabs of one entry"
   await page.click(".side a:has-text('Storage')");
   await page.click(".tabs a:text-is('Trash')");
   t.equal(new URL(page.url()).pathname, "/trash");
-  await page.waitForSelector("header a[href='/docs/how-to/delete-vms']");
+  await page.waitForSelector("header a[href='/docs/how-to/create-vms#delete-vms']");
 });
 
 t.test("the account menu works by keyboard, and fits on a phone", async (t) => {

@@ -10,6 +10,7 @@ import { run, tryRun } from "../../scripts/lab/run.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
+import { readGuide } from "../support/guide.ts";
 
 const DOCS = join(import.meta.dirname, "../../docs");
 const PORT = 19_090;
@@ -60,7 +61,7 @@ t.test(
         `metrics of ${name}`,
       );
 
-    const shown = /```yaml\n(scrape_configs:.*?)```/s.exec(readFileSync(join(DOCS, "how-to/monitoring.md"), "utf8"))![1]!;
+    const shown = /```yaml\n(scrape_configs:.*?)```/s.exec(readGuide("monitoring"))![1]!;
     const scraping = shown.replaceAll("/etc/prometheus", base).replaceAll(/10\.0\.0\.(\d)/g, (_, n: string) => cluster.node(`n${n}`).ip);
     const config = join(base, "prometheus.yml");
     writeFileSync(

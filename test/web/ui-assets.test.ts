@@ -30,6 +30,8 @@ t.test("the first page has at most 60 KiB, compressed", (t) => {
 t.test("web UI routes are served the index document, and asset paths their files", (t) => {
   t.equal(findUiAsset("/vms/web1"), findUiAsset("/index.html"));
   t.match(text("/docs/how-to/networks"), /<h1 id="how-to-/);
+  t.match(text("/docs/fencing"), "url=/docs/how-to/ha#fencing");
+  t.match(text("/docs/how-to/ha"), '<a id="fencing"></a>\n<h2');
   t.equal(findUiAsset("/docs/"), findUiAsset("/docs/README"));
   t.equal(findUiAsset("/docs/design/consensus"), findUiAsset("/docs/README"), "pages for contributors are not served");
   t.match(findUiAsset("/app.js").type, /^text\/javascript/);

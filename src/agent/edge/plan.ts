@@ -1,4 +1,4 @@
-/** Decides what a node does next with one edge. Pure: the simulator runs the same code (docs/explanation/never-twice.md, rules 31 and 32). */
+/** Decides what a node does next with one edge. Pure: the simulator runs the same code (docs/design/never-twice.md, rules 31 and 32). */
 import { type Edge, toClaimId } from "../../model/edge/edge.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";

@@ -1,5 +1,5 @@
 /**
- * What a new keeper may take over from the one before it (docs/explanation/never-twice.md, rules 33 and 34). Pure: the simulator runs the same code.
+ * What a new keeper may take over from the one before it (docs/design/never-twice.md, rules 33 and 34). Pure: the simulator runs the same code.
  *
  * The old keeper takes no part. Everything follows from its status and the cluster's state, so it can be of any release, or dead.
  */

@@ -5,7 +5,7 @@
  * same code as the hosts. `now` is CLOCK_BOOTTIME in ms and never goes back.
  *
  * Each step first applies the time that has passed, then the input. So a VM whose deadline passed while the process was stopped is dead before a
- * late acknowledgement could extend the deadline (docs/explanation/never-twice.md, rule 4).
+ * late acknowledgement could extend the deadline (docs/design/never-twice.md, rule 4).
  */
 import type { KillRecipe } from "../../hypervisor/driver.ts";
 import { MAX_PARK_MS } from "../../model/node/node.ts";

@@ -1,4 +1,4 @@
-/** Parks the keeper while HA is paused, and makes it give the park up afterward (docs/explanation/never-twice.md, rules 38 and 39). */
+/** Parks the keeper while HA is paused, and makes it give the park up afterward (docs/design/never-twice.md, rules 38 and 39). */
 import { conflict } from "../../base/errors.ts";
 import type { Controller, Requeue } from "../../cluster/controller.ts";
 import { isHaPaused } from "../../model/ha/pause.ts";

@@ -1,5 +1,5 @@
 /**
- * Replaces a keeper of another build while its VMs keep running (docs/explanation/never-twice.md, rule 34).
+ * Replaces a keeper of another build while its VMs keep running (docs/design/never-twice.md, rule 34).
  *
  * 1. The node joins a queue in the cluster's state, and waits for its turn.
  * 2. It starts the successor, which loads and then waits. That can take long, or fail, and the old keeper is not affected.

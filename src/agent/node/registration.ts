@@ -66,7 +66,7 @@ export class NodeReporter {
   async sendHello(node: Node): Promise<boolean> {
     if (this.#parks > 0) return false;
     const { keeper, propose, nodeInfo, log } = this.#deps;
-    // The node must give up a park before the cluster forgets it (docs/explanation/never-twice.md, rule 9). An excluded node gets no time
+    // The node must give up a park before the cluster forgets it (docs/design/never-twice.md, rule 9). An excluded node gets no time
     // until it is accounted for, so it reports the time that its keeper has left.
     const keepsPause = keepsPauseInHello(node);
     if (!keepsPause && !(await keeper.unpark()).ok && node.leftOut === undefined) return false;

@@ -153,7 +153,7 @@ export function listVmsToRegister(input: ReconcileInput, running: readonly Plan[
   return listUnguarded(input, running).filter(({ vmId, generation }) => {
     const claim = findOwnClaim(vmId, input);
     const domain = domains.get(vmId);
-    // A VM that an earlier keeper froze is destroyed instead (docs/explanation/never-twice.md, rule 26).
+    // A VM that an earlier keeper froze is destroyed instead (docs/design/never-twice.md, rule 26).
     return claim?.generation === generation && (domain === undefined || !isFrozen(domain, claim));
   });
 }

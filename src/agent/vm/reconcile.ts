@@ -410,7 +410,7 @@ export function wantsDeadline(vm: Vm, { keeperCannotKill }: Pick<ReconcileInput,
   return needsDeadline(vm) && keeperCannotKill !== true;
 }
 
-/** HA was turned off. The claim has lost its deadline first, so the keeper may drop it too (docs/explanation/never-twice.md, rule 40). */
+/** HA was turned off. The claim has lost its deadline first, so the keeper may drop it too (docs/design/never-twice.md, rule 40). */
 function findDisarmActions({ vm, claim: { disarmed } }: VmContext, registration: RegisteredVm): Action[] | null {
   // A new keeper may have been given the deadline again from an outdated state.
   if (disarmed === undefined || !(disarmed.isPending || (registration.deadline && !vm.underHa))) return null;

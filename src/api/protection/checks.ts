@@ -1,5 +1,5 @@
 /**
- * Checks what a VM would survive, and finds what closes each gap (docs/how-to/protection.md). What is not known to work is a gap.
+ * Checks what a VM would survive, and finds what closes each gap (docs/how-to/backups.md#protection). What is not known to work is a gap.
  *
  * It has no answers of its own. Failover is the HA verdict, backups and tests come from model/backup/evidence.ts, and every finding of
  * `roost doctor` about a VM's data turns one of its checks into a gap.

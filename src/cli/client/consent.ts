@@ -1,4 +1,4 @@
-/** Consent to data loss, for every command (docs/explanation/data-loss.md). `--yes` never gives it, because a script cannot know what it would lose. */
+/** Consent to data loss, for every command (docs/explanation/safeguards.md#data-loss). `--yes` never gives it, because a script cannot know what it would lose. */
 import { asRoostError } from "../../base/errors.ts";
 import type { CallLimits, RpcClient } from "../../base/rpc/client.ts";
 import type { Request, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";

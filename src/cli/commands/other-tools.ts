@@ -51,7 +51,7 @@ function getPluginDirectory({ env, homeDir }: Io): string {
   return IS_WINDOWS ? `${env["APPDATA"]}/terraform.d/plugins` : `${homeDir}/.terraform.d/plugins`;
 }
 
-/** roost terraform (docs/how-to/terraform.md). */
+/** roost terraform (docs/how-to/automation.md#terraform). */
 export function addTerraformCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const terraform = program.command("terraform").description("Manage the cluster with Terraform or OpenTofu (see `roost docs terraform`).");
   terraform

@@ -1,4 +1,4 @@
-/** `--accept`, with which an operator consents to what a disruption costs (docs/explanation/disruptions.md). */
+/** `--accept`, with which an operator consents to what a disruption costs (docs/explanation/safeguards.md#disruptions). */
 import { Option } from "commander";
 import { splitList } from "../../base/text/option-values.ts";
 import { type Consent, CONSENT_NAMES, parseConsents } from "../../model/disruption/cost.ts";

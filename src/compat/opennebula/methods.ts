@@ -1,4 +1,4 @@
-/** The methods of OpenNebula's XML-RPC API that roost serves (docs/how-to/opennebula.md). The set is deliberately frozen. */
+/** The methods of OpenNebula's XML-RPC API that roost serves (docs/how-to/other-clients.md#opennebula). The set is deliberately frozen. */
 import { setImmediate } from "node:timers/promises";
 import { delay, systemClock } from "../../base/clock.ts";
 import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";

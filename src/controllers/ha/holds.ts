@@ -1,6 +1,6 @@
 /**
  * Decides which claims of silent nodes are held instead of ended. Pure. Waiting is safe but not free, because the VMs stay frozen. So a claim is
- * held only if its VM can resume, and only while there is a reason (docs/explanation/never-twice.md, rule 36).
+ * held only if its VM can resume, and only while there is a reason (docs/design/never-twice.md, rule 36).
  */
 import { formatDurationExact } from "../../base/units.ts";
 import { findClaimHold, type HeldVm, LATE_PORT_MS } from "../../model/ha/holds.ts";

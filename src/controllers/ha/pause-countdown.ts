@@ -1,5 +1,5 @@
 /**
- * Ends a pause of HA when its time is up, and waits out the parks of the nodes that cannot give them up (docs/explanation/never-twice.md, rule 38).
+ * Ends a pause of HA when its time is up, and waits out the parks of the nodes that cannot give them up (docs/design/never-twice.md, rule 38).
  *
  * A committed park has at most `leftMs` left, whenever a node sees it. So every node keeps the earliest end that it has computed, and an election
  * costs no time. The leader also commits what is left now and then, for a leader whose agent has restarted since.

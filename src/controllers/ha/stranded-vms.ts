@@ -77,7 +77,7 @@ export class StrandedVms {
     return replaced.flatMap((name) => listClaimedVms(view, this.#nodeId).filter((vm) => listRequiredPools(vm.definition).includes(name)));
   }
 
-  /** A mounted pool does not count, because a release must wait for its pending writes (docs/explanation/never-twice.md, rule 21). */
+  /** A mounted pool does not count, because a release must wait for its pending writes (docs/design/never-twice.md, rule 21). */
   #hasLostPool({ nodes, pools }: View, { diskTrouble, definition }: Vm): boolean {
     // A pool is also unavailable while it is being opened, or when a tool fails. Only a failed request shows that the guest is affected.
     if (diskTrouble?.cause !== "io-error") return false;

@@ -366,7 +366,7 @@ export function toSuspectCommand({
 
 /**
  * Records when this leader saw each node that a cluster recovery left out being accounted for. Until then, the old voters may have acknowledged
- * its heartbeats (docs/explanation/never-twice.md, rule 14). Nodes accounted for before this leader's election need no entry, because the
+ * its heartbeats (docs/design/never-twice.md, rule 14). Nodes accounted for before this leader's election need no entry, because the
  * wait after the election covers them. So does rule 7a, because a former leader has become a voter only after it was accounted for.
  */
 export class ExclusionTracker {

@@ -1,6 +1,6 @@
 /**
  * Compares how each VM is protected in two states. It knows nothing about commands, so it covers every one of them. Dry runs, confirmations and
- * responses all report its result (docs/how-to/protection.md). Pure.
+ * responses all report its result (docs/how-to/backups.md#protection). Pure.
  */
 import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { mergeByAction, type ProtectionLoss } from "../../base/rpc/protection-losses.ts";

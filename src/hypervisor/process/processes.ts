@@ -105,7 +105,7 @@ export class ProcessTable {
 
   /**
    * Every thread has entered the kernel's `do_exit`, so none is in a system call or will run the program or a vCPU again. Returning the memory
-   * and closing the files come after that, and can take minutes (docs/explanation/never-twice.md, assumption 3).
+   * and closing the files come after that, and can take minutes (docs/design/never-twice.md, assumption 3).
    */
   isExiting(process: Process): boolean {
     if (this.hasExited(process)) return true;

@@ -1,5 +1,5 @@
 /**
- * The one answer to "may this node or VM be disrupted now, and what would it cost?" (docs/explanation/disruptions.md). Pure.
+ * The one answer to "may this node or VM be disrupted now, and what would it cost?" (docs/explanation/safeguards.md#disruptions). Pure.
  *
  * Every disruption that roost schedules asks `assessDisruption`: when it is planned, in its dry run, and again just before it happens. What an
  * operator commands directly is never held up: `vm stop`, `vm migrate` and `cluster shutdown`. Neither are the keeper, a failover and a fence.

@@ -1,4 +1,4 @@
-/** What a disruption costs, and what an operator can accept (docs/explanation/disruptions.md). The CLI and the web UI load this file. Pure. */
+/** What a disruption costs, and what an operator can accept (docs/explanation/safeguards.md#disruptions). The CLI and the web UI load this file. Pure. */
 import { invalid } from "../../base/errors.ts";
 import { list, oneOf, optional } from "../../base/schema.ts";
 import { formatList } from "../../base/text/words.ts";

@@ -1,5 +1,5 @@
 /**
- * Holds: claims that an expiry has left out, so that their frozen VMs resume if their node returns (docs/explanation/never-twice.md, rule 36).
+ * Holds: claims that an expiry has left out, so that their frozen VMs resume if their node returns (docs/design/never-twice.md, rule 36).
  * A hold grants no time. So its wall clock times decide only how long a VM waits, and never whether it may run.
  */
 import { type Infer, object, oneOf, text } from "../../base/schema.ts";

@@ -1,5 +1,5 @@
 /**
- * A pause of HA for network maintenance (docs/explanation/never-twice.md, rules 38 and 39). The cluster's row says what the operator has asked
+ * A pause of HA for network maintenance (docs/design/never-twice.md, rules 38 and 39). The cluster's row says what the operator has asked
  * for, and each node's row what its keeper may be relying on.
  */
 import { formatMinute } from "../../base/units.ts";

@@ -51,7 +51,7 @@ export function checkFreezable(view: View, vm: Vm, nodeId: string): string | nul
 
 /**
  * Why SIGSTOP alone cannot freeze the VM, or null if it can. That needs no response from the storage, but leaves writes in flight, which only
- * Ceph's blocklist keeps from the next generation (docs/explanation/never-twice.md, rule 29).
+ * Ceph's blocklist keeps from the next generation (docs/design/never-twice.md, rule 29).
  */
 export function checkSignalFreeze(view: View, vm: Vm): string | null {
   const { definition, plugging, diskMove } = vm;

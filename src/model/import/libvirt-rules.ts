@@ -1,5 +1,5 @@
 /**
- * The verdict on each element and `@attribute` of libvirt's domain XML (docs/how-to/virsh.md). libvirt.ts maps the accepted ones.
+ * The verdict on each element and `@attribute` of libvirt's domain XML (docs/how-to/other-clients.md#virsh). libvirt.ts maps the accepted ones.
  * An accepted setting lists its values, unless libvirt.ts passes any value on. So a value that is new is never taken for the default.
  */
 import { accept, change, refuse, type Rule, warn } from "./verdicts.ts";

@@ -15,7 +15,7 @@ export function hasLostStorage(view: View, node: Node, vm: Vm): boolean {
   return listLostPools(view, node, vm).length > 0;
 }
 
-/** The VM cannot be released then, because the kernel keeps its pending writes (docs/explanation/never-twice.md, rule 21). */
+/** The VM cannot be released then, because the kernel keeps its pending writes (docs/design/never-twice.md, rule 21). */
 export function hasLostMount(view: View, node: Node, vm: Vm): boolean {
   return listLostPools(view, node, vm).some(({ shared, path }) => shared && path !== undefined);
 }

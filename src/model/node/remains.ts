@@ -1,4 +1,4 @@
-/** What a removed node had, so that a reinstalled host can get it back (docs/how-to/reinstall.md). Pure. */
+/** What a removed node had, so that a reinstalled host can get it back (docs/how-to/nodes.md#reinstall). Pure. */
 import type { RecoveryPoint } from "../replica/replica.ts";
 import type { Snapshot } from "../snapshot/snapshot.ts";
 import type { TrashedVm } from "../vm/trash.ts";

@@ -1,4 +1,4 @@
-/** Converts an OpenNebula virtual network template to a network in manifest form (docs/how-to/opennebula.md). Pure. */
+/** Converts an OpenNebula virtual network template to a network in manifest form (docs/how-to/other-clients.md#opennebula). Pure. */
 import { cidrRange, formatIp, parseIp } from "../network/ipv4.ts";
 import { computePrefixLength, PREFIX_LENGTH } from "../network/network.ts";
 import { toRoostName } from "./names.ts";

@@ -1,4 +1,4 @@
-/** The verdict on each attribute that the converters do not map (docs/how-to/opennebula.md). Pure. */
+/** The verdict on each attribute that the converters do not map (docs/how-to/other-clients.md#opennebula). Pure. */
 import { accept, refuse, type Rule, warn } from "../import/verdicts.ts";
 
 const PEAK = "(?:IN|OUT)BOUND_PEAK_(?:BW|KB)";

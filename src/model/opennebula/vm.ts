@@ -1,4 +1,4 @@
-/** Converts an OpenNebula VM template to a VM definition in manifest form (docs/how-to/opennebula.md). Pure. */
+/** Converts an OpenNebula VM template to a VM definition in manifest form (docs/how-to/other-clients.md#opennebula). Pure. */
 import { parseBytes } from "../../base/units.ts";
 import { toNicModel } from "../import/values.ts";
 import { isQ35, Q35_MACHINE_TYPE } from "../vm/machine-layout.ts";

@@ -1,6 +1,6 @@
 /**
  * The CPU baseline: the best model and features that all of a VM's possible nodes have, so that it can be live-migrated to any of them
- * (docs/explanation/cpu-baseline.md). The agent chooses it at each start, so the tables can change without a feature level.
+ * (docs/explanation/scheduler.md#cpu-baseline). The agent chooses it at each start, so the tables can change without a feature level.
  */
 import { splitList } from "../../base/text/option-values.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";

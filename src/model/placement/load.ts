@@ -1,4 +1,4 @@
-/** Measured load, and how far it exceeds the thresholds of rebalancing (docs/explanation/rebalancing.md). Pure. */
+/** Measured load, and how far it exceeds the thresholds of rebalancing (docs/explanation/scheduler.md#rebalancing). Pure. */
 import { MIB } from "../../base/units.ts";
 import type { UsagePoint } from "../health/usage.ts";
 import type { Node } from "../node/node.ts";

@@ -19,7 +19,7 @@ export interface PoolDriver {
   hasNetworkDisks?: true;
   /** Its storage may hold the volumes of other pools, which a pool can take over (./other-pools.ts). */
   findsOtherPools?: true;
-  /** The storage itself rejects a fenced client's writes, even those in flight (docs/explanation/never-twice.md, rule 29). */
+  /** The storage itself rejects a fenced client's writes, even those in flight (docs/design/never-twice.md, rule 29). */
   fencesWrites: boolean;
   /**
    * Its volumes belong to somebody else, and have neither marks nor locks. So only admins may use them, the state allows each only one writer,

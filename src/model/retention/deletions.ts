@@ -1,5 +1,5 @@
 /**
- * Everything that roost deletes or overwrites without being asked for that item (docs/explanation/automatic-deletion.md). Pure.
+ * Everything that roost deletes or overwrites without being asked for that item (docs/explanation/safeguards.md#automatic-deletion). Pure.
  *
  * Any such decision can be wrong, so it must be survivable. A recovery point or a guest's data goes to the trash first (trash.ts), and nothing of
  * that kind is deleted during a hold (hold.ts). scripts/tidy/deletions.ts assigns each call that deletes something to an entry of this table.

@@ -1,4 +1,4 @@
-/** When the world looks wrong, roost stops deleting recovery points and trash by itself (docs/explanation/automatic-deletion.md). Pure. */
+/** When the world looks wrong, roost stops deleting recovery points and trash by itself (docs/explanation/safeguards.md#automatic-deletion). Pure. */
 import { HOUR_MS, MINUTE_MS } from "../../base/units.ts";
 
 export type HoldCause =

@@ -1,4 +1,4 @@
-/** The TCP ports at which the other nodes must reach a node (docs/how-to/prepare-hosts.md). Guest traffic tests the UDP ports. Pure. */
+/** The TCP ports at which the other nodes must reach a node (docs/how-to/install.md#prepare-hosts). Guest traffic tests the UDP ports. Pure. */
 import { iscsiPort, MONITOR_PORT, splitListen, TRANSFER_PORT_COUNT, transferPort } from "../../base/host-port.ts";
 import { DAEMON_PORTS, findCeph, listNodeDisks } from "../ceph/ceph.ts";
 import { isInCidr } from "../network/ipv4.ts";

@@ -1,4 +1,4 @@
-/** The CPU that a guest sees, and what another node must have to continue a running or suspended guest (docs/explanation/cpu-baseline.md). */
+/** The CPU that a guest sees, and what another node must have to continue a running or suspended guest (docs/explanation/scheduler.md#cpu-baseline). */
 import { type OptionValues, splitList } from "../../base/text/option-values.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { NodeInfo } from "../node/node.ts";

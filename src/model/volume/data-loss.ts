@@ -1,5 +1,5 @@
 /**
- * The one decision about destroying data (docs/explanation/data-loss.md). Pure.
+ * The one decision about destroying data (docs/explanation/safeguards.md#data-loss). Pure.
  *
  * 1. `state/destruction.ts` derives from a command's changes what it would destroy, so no command has to remember to declare it.
  * 2. Only a VM's node knows whether QEMU holds a disk that no longer has a file. The API asks it, and `listOpenDiskLosses` turns the answer into losses.

@@ -1,4 +1,4 @@
-/** What a volume is, in words that people can read in its storage without a cluster (docs/how-to/read-disks.md). roost never acts on them. Pure. */
+/** What a volume is, in words that people can read in its storage without a cluster (docs/how-to/restore.md#read-disks). roost never acts on them. Pure. */
 import { getBackingPool } from "../pool/backing.ts";
 import { findPoolByName, type Pool } from "../pool/pool.ts";
 import type { View } from "../view.ts";

@@ -174,7 +174,7 @@ export class Paths {
     );
   }
 
-  /** Only a voter is believed about who has sent a frame (docs/explanation/never-twice.md, rule 37). */
+  /** Only a voter is believed about who has sent a frame (docs/design/never-twice.md, rule 37). */
   #onRelayed(relay: Peer, payload: Uint8Array, { origin, isProbe }: Route): void {
     const effects = this.#effects;
     const path = effects.isVoter(relay.peerId) ? this.#findPath(origin) : undefined;

@@ -1,5 +1,5 @@
 /**
- * Appliers for a pause of HA (docs/explanation/never-twice.md, rules 38 and 39). The operator's commands change only the cluster's row. A node's
+ * Appliers for a pause of HA (docs/design/never-twice.md, rules 38 and 39). The operator's commands change only the cluster's row. A node's
  * row gains a park before its keeper does, and loses it only after the keeper has given it up or the leader has waited it out.
  */
 import { conflict, invalid, precondition } from "../../base/errors.ts";

@@ -375,7 +375,7 @@ export function park(tx: Transaction, command: Command<"node.park">): CommandRes
     const cost = costs.filter(isObstacle).find(({ cause }) => cause === "quorum");
     if (cost !== undefined) throw precondition("disruption-refused", describeCost(cost), "try again once the other voters are back");
   }
-  // The keeper honours the longest of its parks, so the leader must wait for that one (docs/explanation/never-twice.md, rule 9).
+  // The keeper honours the longest of its parks, so the leader must wait for that one (docs/design/never-twice.md, rule 9).
   const parkedMs = Math.max(node.parkedMs, command.durationMs);
   tx.putNode({ ...node, parkedMs, parkedUntilMs: tx.atMs + parkedMs, parkRevision: tx.index });
   tx.emit("node.state", node.id, node.name, msg("node-parked", { durationMs: parkedMs }));

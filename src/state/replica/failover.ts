@@ -1,4 +1,4 @@
-/** Starts a VM from its disk replica: the decision, and the switch to the replica's files (docs/explanation/never-twice.md, "Disk replicas"). */
+/** Starts a VM from its disk replica: the decision, and the switch to the replica's files (docs/design/never-twice.md, "Disk replicas"). */
 import { denied, precondition } from "../../base/errors.ts";
 import { isResponsive, listExcludedNodes } from "../../model/node/node.ts";
 import { checkLossAllowed, checkReplicaAvailable, computeLossMs, type RecoveryPoint } from "../../model/replica/replica.ts";

@@ -217,7 +217,7 @@ export function redefineVm(tx: Transaction, vm: Vm, shape: VmSpec): Vm {
 
 /**
  * Recomputes `underHa` and the warnings from the VM's definition. A VM with a claim can gain HA, and its node then arms the claim's deadline. It
- * loses HA only if that is turned off, and its node then drops the deadline (docs/explanation/never-twice.md, rule 40).
+ * loses HA only if that is turned off, and its node then drops the deadline (docs/design/never-twice.md, rule 40).
  */
 export function reassessHa(tx: Transaction, vm: Vm): Vm {
   if (vm.instance !== undefined) return vm;

@@ -1,4 +1,4 @@
-/** The `lvm-thin` pool driver: logical volumes in a thin pool of this node. See docs/how-to/lvm-and-zfs.md. */
+/** The `lvm-thin` pool driver: logical volumes in a thin pool of this node. See docs/how-to/pools.md#lvm-and-zfs. */
 import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { basename } from "node:path";

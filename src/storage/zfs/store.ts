@@ -1,5 +1,5 @@
 /**
- * The `zfs` pool driver: sparse zvols in a dataset of this node. See docs/how-to/lvm-and-zfs.md.
+ * The `zfs` pool driver: sparse zvols in a dataset of this node. See docs/how-to/pools.md#lvm-and-zfs.
  *
  * A VM's snapshot is a zvol too, so nothing is ever rolled back, which would destroy newer snapshots. A ZFS snapshot exists only as the origin
  * of a clone, and is named after it.

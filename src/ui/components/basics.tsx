@@ -97,7 +97,7 @@ export function Prose({ text, period = true }: { text: string; period?: boolean 
   );
 }
 
-/** A link to the documentation that the node serves. @param page `how-to/NAME` */
+/** A link to the documentation that the node serves. @param page `how-to/NAME` or `how-to/NAME#TOPIC` */
 export function DocsLink({ page, children = "Learn more" }: { page: string; children?: ComponentChildren }): JSX.Element {
   return (
     <a href={`/docs/${page}`} target="_blank">

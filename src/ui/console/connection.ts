@@ -19,7 +19,7 @@ export const statusMessage = signal("");
 /** True once automatic reconnection has stopped. */
 export const isClosed = signal(false);
 
-/** The server's close codes (docs/how-to/console.md). Any other code is retried. */
+/** The server's close codes (docs/how-to/guests.md#console). Any other code is retried. */
 const CLOSE_NORMAL = 1000;
 const CLOSE_REJECTED = 4000;
 const RECONNECT_MS = 2_000;

@@ -122,7 +122,7 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
       "Its VMs restart on other nodes as soon as the host is off. If you confirm while the host is still running, each VM will run on two nodes at once and corrupt its disks.",
     isFinal: true,
     confirms: name,
-    fields: { by: { label: "Method", options, isWide: true, ...(hasDevice && { help: listPageNotes("how-to/fencing").join(" ") }) } },
+    fields: { by: { label: "Method", options, isWide: true, ...(hasDevice && { help: listPageNotes("how-to/ha#fencing").join(" ") }) } },
     call: ({ by }) => post(`/nodes/${id}/fence`, { confirmed: by === "confirmed" }),
     command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "confirmed" }),
   });

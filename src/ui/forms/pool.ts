@@ -55,7 +55,7 @@ export async function createPool(): Promise<Form> {
       nfs: {
         label: "NFS export (optional)",
         placeholder: "nas:/export/vms",
-        help: ["roost mounts it on every node.", ...listPageNotes("how-to/nfs")].join(" "),
+        help: ["roost mounts it on every node.", ...listPageNotes("how-to/pools#nfs")].join(" "),
         isShown: isDir,
       },
       shared: {

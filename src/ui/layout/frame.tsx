@@ -213,7 +213,7 @@ function NoQuorumBanner(): JSX.Element | null {
       <b class="st bad">The cluster has lost quorum.</b> Changes are blocked until at least {Math.floor(voters / 2) + 1} of the {voters}{" "}
       voters can reach each other. Unless HA is paused, HA-protected VMs on isolated nodes are frozen or stopped; other VMs keep running.
       This page shows the last known state. Bring the missing hosts or their network back online, or{" "}
-      <DocsLink page="how-to/quorum-loss">recover without them</DocsLink>.
+      <DocsLink page="how-to/recovery#quorum-loss">recover without them</DocsLink>.
     </p>
   );
 }

@@ -39,7 +39,8 @@ export function UsageReport(): JSX.Element {
         <div>
           <h1>Usage and cost</h1>
           <p class="soft">
-            Months are in UTC. Costs use the rates that applied at the time. <DocsLink page="how-to/pricing">How to set prices</DocsLink>
+            Months are in UTC. Costs use the rates that applied at the time.{" "}
+            <DocsLink page="how-to/quotas#pricing">How to set prices</DocsLink>
           </p>
         </div>
         <button type="button" disabled={value === null} onClick={() => value && downloadCsv(value)}>

@@ -11,7 +11,7 @@ export const SETTING_GROUPS = {
   VMs: "how-to/guests",
   "Migration and host shutdown": "how-to/migrate-vms",
   Networking: "how-to/networks",
-  Pricing: "how-to/pricing",
+  Pricing: "how-to/quotas#pricing",
   Cluster: "explanation/components",
   Concurrency: "explanation/tasks",
 } as const;

@@ -1,4 +1,4 @@
-/** How the agent deals with a keeper that has failed, or is of another build (docs/explanation/never-twice.md, rules 33 and 34). */
+/** How the agent deals with a keeper that has failed, or is of another build (docs/design/never-twice.md, rules 33 and 34). */
 import t from "tap";
 import { listVmsToRestore, planHandover } from "../../../src/agent/keeper/handover.ts";
 import { initialKeeperState } from "../../../src/agent/keeper/machine.ts";

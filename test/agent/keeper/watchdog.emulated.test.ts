@@ -11,7 +11,7 @@ import { baseSystem, fileEntry, findKernel, withLibraries } from "../../../scrip
 import { Machine } from "../../../scripts/machine/machine.ts";
 import type { Seen, Trial } from "./fixtures/watchdog-trial.ts";
 
-/** The guardian's delay that docs/explanation/never-twice.md assumes. */
+/** The guardian's delay that docs/design/never-twice.md assumes. */
 const DELAY_MS = 50;
 const WATCHDOG = "watchdog:/dev/watchdog0";
 

@@ -9,6 +9,7 @@ import t from "tap";
 import { CHECKOUT } from "../../../scripts/lab/paths.ts";
 import type { Vm__Output } from "../../../src/gen/roost/v1/vm.ts";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
+import { readGuide } from "../../support/guide.ts";
 
 const resource = (type: string, name: string, body: string): string =>
   `resource "roost_${type}" "${name}" {\nname = "${name}"\n${body.replaceAll(";", "\n")}\n}\n`;
@@ -33,7 +34,7 @@ void t.test("sequences", { skip: opentofuMissing }, async (t) => {
     await host.must("user", "create", "ci", "--vdc", "shop=operator");
     await host.must("user", "token", "create", "plans", "--user", "ci", "--out", join(hosts.root, "ci.yaml"));
     await space.write(`provider "roost" { context = "${hosts.root}/ci.yaml" }`, "provider.tf");
-    const guide = await readFile(join(CHECKOUT, "docs/how-to/terraform.md"), "utf8");
+    const guide = readGuide("automation#terraform");
     const config = /```hcl\n(resource[^]*?)```/.exec(guide)![1]!.replaceAll(/^resource .*/gm, '$&\nvdc = "shop"');
     t.match(await space.apply(config), /3 added[^]*address = "10\.[\d.]+"/);
     t.match(await show("db"), { definition: { vdc: "shop" } });

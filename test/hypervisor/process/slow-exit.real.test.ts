@@ -1,5 +1,5 @@
 /**
- * A real QEMU that is slow to exit (docs/explanation/never-twice.md, rule 35). Instead of a terabyte of memory it has a file whose FUSE server is
+ * A real QEMU that is slow to exit (docs/design/never-twice.md, rule 35). Instead of a terabyte of memory it has a file whose FUSE server is
  * stopped. That holds it in the kernel's exit path, with its image lock, for as long as the test wants.
  */
 import { execFile, spawn } from "node:child_process";

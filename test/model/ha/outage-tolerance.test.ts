@@ -3,6 +3,7 @@ import t from "tap";
 import { formatDurationExact } from "../../../src/base/units.ts";
 import { computeOutageTolerance } from "../../../src/model/ha/timing.ts";
 import { defaultSettings, SETTING_PROFILES, type Settings } from "../../../src/model/settings.ts";
+import { readGuide } from "../../support/guide.ts";
 
 const compute = (changes: Partial<Settings>, electionMs = 2_000): number[] => {
   const { uninterruptedMs, oneNodeMs, allNodesMs } = computeOutageTolerance({ ...defaultSettings(), ...changes }, electionMs);
@@ -20,7 +21,7 @@ t.test("the outages that VMs survive follow from the settings", async (t) => {
 });
 
 t.test("the documentation has the limits of every profile", async (t) => {
-  const page = readFileSync(new URL("../../../docs/how-to/ha.md", import.meta.url), "utf8").split("\n");
+  const page = readGuide("ha").split("\n");
   for (const [name, { values }] of Object.entries(SETTING_PROFILES)) {
     const cells = compute(values, name === "aggressive" ? 1_000 : 2_000).map((ms) => formatDurationExact(ms));
     t.match(

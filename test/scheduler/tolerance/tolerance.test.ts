@@ -79,7 +79,7 @@ function randomCase(random: Random): Case {
   };
 }
 
-// The brute force. Its rules are written again, from docs/explanation/admission.md and docs/how-to/policies.md.
+// The brute force. Its rules are written again, from docs/explanation/high-availability.md#admission and docs/how-to/policies.md.
 
 const isDead = (state: string): boolean => state === "unreachable" || state === "fenced";
 

@@ -1,6 +1,6 @@
 /**
  * A pool like Ceph. The writes of a killed or stopped guest can arrive at any later time, nobody waits for them, and only the next generation's
- * fence rejects them (docs/explanation/never-twice.md, rules 27 to 29).
+ * fence rejects them (docs/design/never-twice.md, rules 27 to 29).
  */
 import type { Domain } from "./domains.ts";
 import type { Mutation } from "./mutations.ts";

@@ -1,5 +1,5 @@
 /**
- * One guard of docs/explanation/never-twice.md taken away at a time: some seed must then show two copies, or a broken promise where another
+ * One guard of docs/design/never-twice.md taken away at a time: some seed must then show two copies, or a broken promise where another
  * guard still holds what this one held; else the simulation proves nothing about it. Where it is taken away: look for the name in
  * test/sim/ha*.ts.
  */

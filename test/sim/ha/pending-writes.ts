@@ -1,6 +1,6 @@
 /**
  * Writes that a host's kernel still sends for a guest that was killed, as to a storage on the network. They would overwrite what the next owner of the
- * disk has written (docs/explanation/never-twice.md, rule 21).
+ * disk has written (docs/design/never-twice.md, rule 21).
  */
 import type { Process, World } from "./world.ts";
 

@@ -115,6 +115,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     docs: async () =>
       new Map([
         ["how-to/networks", "# How to set up networks\n\nAbout NAT.\n"],
+        ["how-to/ha", '# How to set up HA\n\n<a id="fencing"></a>\n\n## Configure fencing\n\n### Test it\n\n## Pause HA\n'],
         ["README", "# roost documentation\n"],
       ]),
     level: () => Promise.resolve(6),

@@ -14,6 +14,7 @@ import { IDLE_CONTEXT } from "../fakes/cloud-context.ts";
 import { AwsClient } from "../../../src/cloud/ec2/client.ts";
 import type { CloudSpec } from "../../../src/model/cloud/cloud.ts";
 import { Ec2Front, type FrontOptions } from "./ec2-front.ts";
+import { readGuide } from "../guide.ts";
 
 const CONDA_PREFIX = join(CHECKOUT, ".lab", "moto");
 const SERVER = join(CONDA_PREFIX, "bin", "moto_server");
@@ -71,7 +72,7 @@ export async function startMoto(options: FrontOptions = {}): Promise<Moto> {
   };
   const anything = { Version: "2012-10-17", Statement: [{ Effect: "Allow", Action: "*", Resource: "*" }] };
   const adminKey = await createUser("admin", JSON.stringify(anything));
-  const key = await createUser("roost", /```json\n(.*?)```/s.exec(readFileSync(join(CHECKOUT, "docs/how-to/ec2.md"), "utf8"))![1]!);
+  const key = await createUser("roost", /```json\n(.*?)```/s.exec(readGuide("clouds#ec2"))![1]!);
   // The first request to a service loads its code, which can take longer than the driver waits.
   const registered = await callAnonymously("ec2", "2016-11-15", { Action: "RegisterImage", Name: "base", RootDeviceName: "/dev/sda1" });
   const image = /<imageId>([^<]+)/.exec(registered)![1]!;

@@ -1,4 +1,4 @@
-/** The steps of docs/how-to/storage-recovery.md, for a lab of three nodes in which a guest keeps writing. */
+/** The steps of docs/how-to/recovery.md#storage-recovery, for a lab of three nodes in which a guest keeps writing. */
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Test } from "tap";

@@ -81,7 +81,7 @@ export const CREDENTIAL_PROCEDURES = {
     await areBack();
   },
 
-  /** docs/how-to/two-factor.md: a user needs their password to add a second factor, and an admin can reset it. */
+  /** docs/how-to/access.md#two-factor: a user needs their password to add a second factor, and an admin can reset it. */
   async "use-two-factor"(run, _hosts, node) {
     const name = `careful${run.view.index}`;
     const context = `--context ${HOME}/${name}.yaml`;

@@ -8,7 +8,7 @@ import { type Procedure, RETURN_LIMIT_MS } from "./support.ts";
 const SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ann";
 
 export const GUEST_PROCEDURES = {
-  /** docs/explanation/restarts.md: a VM whose guest has powered itself off restarts only under the policy `always`, whether or not its agent was up. */
+  /** docs/explanation/tasks.md#restarts: a VM whose guest has powered itself off restarts only under the policy `always`, whether or not its agent was up. */
   async "check-restart-policy"(run, _hosts, name, agent = "up") {
     const vm = findUndisturbedVm(run, name);
     if (vm === undefined) return "skipped";
@@ -70,7 +70,7 @@ export const GUEST_PROCEDURES = {
       run.fail(`no effect: the used space of VM ${name} is unknown`);
   },
 
-  /** `adopt-vm NODE NAME NUMBER`, as in docs/how-to/adopt-vms.md. Whatever happens to the VM later, its disk stays (foreign-disks.ts). */
+  /** `adopt-vm NODE NAME NUMBER`, as in docs/how-to/import-vms.md#adopt-vms. Whatever happens to the VM later, its disk stays (foreign-disks.ts). */
   async "adopt-vm"(run, hosts, node, name, number) {
     const pool = [...run.view.pools.values()].find(({ path }) => path === PATHS.shared || path === PATHS.local);
     if (pool === undefined) return "skipped";

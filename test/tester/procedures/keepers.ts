@@ -1,4 +1,4 @@
-/** After an upgrade, every node replaces its keeper while its guests keep running (docs/explanation/never-twice.md, rule 34). */
+/** After an upgrade, every node replaces its keeper while its guests keep running (docs/design/never-twice.md, rule 34). */
 import type { Run } from "../run.ts";
 import { type Hosts, NODES } from "../testbed.ts";
 import { expectGuestsUndisturbed, type Procedure, RETURN_LIMIT_MS } from "./support.ts";

@@ -1,4 +1,4 @@
-/** docs/how-to/manifests.md: a rename takes every reference with it, and disturbs no guest. */
+/** docs/how-to/automation.md#manifests: a rename takes every reference with it, and disturbs no guest. */
 import { EXIT } from "../../../src/cli/exit.ts";
 import { asState } from "../../../src/state/state.ts";
 import { findMentions } from "../../support/checkers/mentions.ts";

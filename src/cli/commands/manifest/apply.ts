@@ -1,4 +1,4 @@
-/** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/how-to/manifests.md). */
+/** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/how-to/automation.md#manifests). */
 import { Option } from "commander";
 import { asRoostError, invalid, type Violation } from "../../../base/errors.ts";
 import type { ProtectionLoss } from "../../../base/rpc/protection-losses.ts";

@@ -1,4 +1,4 @@
-/** roost onevm, onehost and onevnet: OpenNebula's classic commands (docs/how-to/opennebula.md). Their actions load on demand. */
+/** roost onevm, onehost and onevnet: OpenNebula's classic commands (docs/how-to/other-clients.md#opennebula). Their actions load on demand. */
 import { WAIT } from "../../client/follow-task.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";

@@ -1,5 +1,5 @@
 /**
- * Tells a new leader how late an earlier one can have renewed a claim (docs/explanation/never-twice.md, rule 7a). Pure: times are this node's
+ * Tells a new leader how late an earlier one can have renewed a claim (docs/design/never-twice.md, rule 7a). Pure: times are this node's
  * monotonic ms.
  *
  * Every renewal needed a quorum round that began after its heartbeat was created. That quorum shares a voter with any majority, so the heartbeat is

@@ -47,7 +47,7 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
             {user.hasTotp
               ? `You have ${formatCount(user.recoveryCodesLeft, "recovery code")} left.`
               : "Enable it to require a code from an authenticator app in addition to your password."}{" "}
-            <DocsLink page="how-to/two-factor" />
+            <DocsLink page="how-to/access#two-factor" />
           </p>
           {refused}
           <div class="acts">

@@ -36,7 +36,7 @@ export function Rebalancing(): JSX.Element {
         <h1 aria-live="polite">{isRunning ? "The cluster is rebalancing" : summarizePlan(mode, steps.length, nodes)}.</h1>
         <p class="soft">
           The mode is <a href="/settings">{mode}</a>. A gain is the number of percentage points by which a migration lowers the overload of
-          its two nodes. <DocsLink page="explanation/rebalancing">How rebalancing decides</DocsLink>
+          its two nodes. <DocsLink page="explanation/scheduler#rebalancing">How rebalancing decides</DocsLink>
         </p>
       </div>
       <Table rows={steps} rowKey={({ vm }) => vm} columns={MOVE_COLUMNS} />

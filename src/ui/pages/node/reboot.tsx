@@ -31,7 +31,8 @@ export function RebootPage(): JSX.Element {
               Started by {reboot.actor}, <Timestamp ms={reboot.startedAtMs} />.{" "}
             </>
           )}
-          Each host is drained, updated and rebooted in turn. <DocsLink page="how-to/rolling-reboot">How to add an update hook</DocsLink>
+          Each host is drained, updated and rebooted in turn.{" "}
+          <DocsLink page="how-to/maintenance#rolling-reboot">How to add an update hook</DocsLink>
         </p>
       </div>
       <div class="acts">

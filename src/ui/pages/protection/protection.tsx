@@ -29,7 +29,7 @@ export function Protection(): JSX.Element {
           <h1 aria-live="polite">{value?.summary ?? "Protection"}</h1>
           <p class="soft">
             A VM is protected if it restarts when its node fails, and has a recent backup that boots, in two stores.{" "}
-            <DocsLink page="how-to/protection" />
+            <DocsLink page="how-to/backups#protection" />
           </p>
         </div>
         {unscheduled.length > 1 && value?.scheduleAll && <RemedyButton remedy={value.scheduleAll} />}

@@ -11,7 +11,7 @@ export function HoldNotice(): JSX.Element | null {
   return (
     <p class="note" role="status">
       <span>
-        Automatic deletion is on hold, because {hold.reason}. <DocsLink page="explanation/automatic-deletion" />
+        Automatic deletion is on hold, because {hold.reason}. <DocsLink page="explanation/safeguards#automatic-deletion" />
       </span>{" "}
       <FormButton role="admin" form={(forms) => forms.releaseDeletionHold()}>
         Release hold

@@ -1,4 +1,4 @@
-/** Which heartbeats are acknowledged, and when: rule 2 and 6 of docs/explanation/never-twice.md. */
+/** Which heartbeats are acknowledged, and when: rule 2 and 6 of docs/design/never-twice.md. */
 import t from "tap";
 import { AckTracker } from "../../../../src/cluster/consensus/heartbeats/acks.ts";
 import type { Acknowledgement, Heartbeat } from "../../../../src/model/ha/heartbeat.ts";
