@@ -1,6 +1,4 @@
 /** The commands of docs/how-to/policies.md are run as they stand there. */
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import t from "tap";
 import { cliHost, startFakeAgents } from "../support/api/cli.ts";
 import { readGuide } from "../support/guide.ts";

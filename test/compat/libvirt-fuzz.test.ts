@@ -1,5 +1,4 @@
 /** Whatever arrives, the libvirt interface answers each call or ends with an error, and never fails internally. */
-import { readFile } from "node:fs/promises";
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { PROCEDURES } from "../../src/compat/libvirt/procedures.ts";

@@ -1,12 +1,11 @@
 /** Debian hosts install and upgrade roost from its APT repository, with the commands of docs/how-to/install.md. */
 // @area install
-import { appendFile, mkdtemp, readFile, rm } from "node:fs/promises";
+import { appendFile, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import t from "tap";
 import { BINARY } from "../../scripts/lab/binary.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
-import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { buildPackage } from "../../scripts/package.ts";
 import { publishPackage } from "../../scripts/package/apt.ts";

@@ -3,13 +3,12 @@
  * that namespace.
  */
 // @area cluster
-import { copyFile, mkdtemp, readFile, writeFile } from "node:fs/promises";
+import { copyFile, mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { BINARY } from "../../scripts/lab/binary.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
-import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { buildPackage } from "../../scripts/package.ts";
 import type { VmRow } from "../support/real/e2e.ts";
 import { guestDisk } from "../support/real/guest.ts";

@@ -3,11 +3,10 @@
  * other's LACP partner. test/network/vlan.emulated.test.ts sends the guests' traffic.
  */
 // @area network
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import type { Machine } from "../../scripts/machine/machine.ts";

@@ -1,4 +1,3 @@
-import { readFileSync } from "node:fs";
 import t from "tap";
 import { DNS_PROVIDERS, parseDnsCredentials, listDnsSecrets } from "../../src/model/edge/dns-providers.ts";
 import { readGuide } from "../support/guide.ts";

@@ -30,9 +30,13 @@ t.test("every page that a message, a help text or the web UI refers to is in the
   const links = find(/(?:"|docs\/)((?:how-to|explanation|reference)\/[a-z0-9-]+(?:(?:\.md)?#[a-z0-9-]+)?)/g).map((link) =>
     link.replace(".md", ""),
   );
-  const targets = pages.flatMap((path) => ["", ...listPageTopics(path).map((name) => `#${name}`)].map((hash) => path.replace(".md", hash)));
+  const site = buildDocsSite();
+  const exists = (link: string): boolean => {
+    const [path, anchor] = link.split("#");
+    return site.get(`/docs/${path}.html`)?.includes(anchor === undefined ? "" : `id="${anchor}"`) ?? false;
+  };
   t.ok(commands.length > 0 && links.length > 0);
-  t.same([...commands.filter((name) => !names.includes(name)), ...links.filter((path) => !targets.includes(path))], []);
+  t.same([...commands.filter((name) => !names.includes(name)), ...links.filter((path) => !exists(path))], []);
 });
 
 function findBrokenLinks(site: Map<string, Buffer>): string[] {

@@ -1,5 +1,4 @@
 /** The bucket policies that the guide publishes. */
-import { readFileSync } from "node:fs";
 import { readGuide } from "./guide.ts";
 
 export interface Policy {

@@ -3,10 +3,9 @@
 // @lane shared
 import { opentofuMissing, Workspace } from "../../support/real/opentofu.ts";
 import "../../support/real/private-network.ts";
-import { readFile, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { CHECKOUT } from "../../../scripts/lab/paths.ts";
 import type { Vm__Output } from "../../../src/gen/roost/v1/vm.ts";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
 import { readGuide } from "../../support/guide.ts";

@@ -1,4 +1,3 @@
-import { readFileSync } from "node:fs";
 import t from "tap";
 import { formatDurationExact } from "../../../src/base/units.ts";
 import { computeOutageTolerance } from "../../../src/model/ha/timing.ts";
