@@ -394,6 +394,17 @@ export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: 
   },
 };
 
+/**
+ * The values that applying a profile sets. The fencing delay depends on the site's devices too, so one that the operator has chosen stays,
+ * unless the profile needs a longer one.
+ */
+export function resolveProfile(values: Partial<Settings>, current: Settings): Partial<Settings> {
+  const key = "ha.fenceAfterMs";
+  if (Object.values(SETTING_PROFILES).some((profile) => profile.values[key] === current[key])) return values;
+  const neededMs = values[key] === SETTING_RULES[key].initial ? 0 : (values[key] ?? 0);
+  return { ...values, [key]: Math.max(current[key], neededMs) };
+}
+
 function pickDefaults(keys: readonly SettingKey[]): Partial<Settings> {
   return Object.fromEntries(keys.map((key) => [key, SETTING_RULES[key].initial]));
 }

@@ -19,6 +19,7 @@ import {
   isUnsettable,
   resolveSettings,
   SETTING_KEYS,
+  resolveProfile,
   SETTING_PROFILES,
   SETTING_RULES,
   type SettingKey,
@@ -308,14 +309,15 @@ export const clusterService: ApiHandlers<"ClusterService"> = {
     }
     let { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (wanted !== undefined) {
-      requireClaimTiming(view, { ...requireCluster(view).settings, ...wanted.values });
-      await propose(context, { type: "settings.profile", profile: request.profile, values: wanted.values }, request.requestId);
+      const values = resolveProfile(wanted.values, requireCluster(view).settings);
+      requireClaimTiming(view, { ...requireCluster(view).settings, ...values });
+      await propose(context, { type: "settings.profile", profile: request.profile, values }, request.requestId);
       view = context.store.view();
     }
     const { settings } = requireCluster(view);
     return {
       profiles: Object.entries(SETTING_PROFILES).map(([name, { about, values }]) => {
-        const rows = Object.entries(values);
+        const rows = Object.entries(resolveProfile(values, settings));
         const current = rows.every(([key, value]) => settings[key as SettingKey] === value);
         return { name, description: about, current, values: Object.fromEntries(rows.map(([key, value]) => [key, String(value)])) };
       }),
