@@ -1,6 +1,8 @@
 /** Sends alerts by webhook and email. */
+import { once } from "node:events";
+import { Socket } from "node:net";
 import { unavailable, RoostError } from "../../base/errors.ts";
-import { HttpClient } from "../../base/http.ts";
+import { createTrust, HttpClient } from "../../base/http.ts";
 import type { Delivery, Receiver } from "../../model/health/alert.ts";
 import type { AlertNotification } from "./message.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -42,22 +44,32 @@ async function sendMail(
   const isTls = url.protocol === "smtps:";
   // Loaded lazily: it takes several MB, and only the leader sends email.
   const { createTransport } = await import("nodemailer");
+  const host = url.hostname.replace(/^\[|\]$/g, "");
+  const port = url.port === "" ? (isTls ? 465 : 25) : Number(url.port);
+  // nodemailer would ask DNS before the system's resolver, so a name in /etc/hosts would not help while DNS is down.
+  const connection = new Socket();
   const transport = createTransport({
-    host: url.hostname.replace(/^\[|\]$/g, ""),
-    port: url.port === "" ? (isTls ? 465 : 25) : Number(url.port),
+    host,
+    port,
+    connection,
     secure: isTls,
     // A password never crosses the network in clear text.
     requireTLS: !isTls && password !== null,
     // Without a password, TLS is opportunistic: local relays often have self-signed certificates.
-    tls: { rejectUnauthorized: isTls || password !== null },
+    tls: { rejectUnauthorized: isTls || password !== null, secureContext: createTrust({}) },
     ...(password === null ? {} : { auth: { user: decodeURIComponent(url.username), pass: password } }),
-    connectionTimeout: TIMEOUT_MS,
     greetingTimeout: TIMEOUT_MS,
     socketTimeout: TIMEOUT_MS,
     disableFileAccess: true,
     disableUrlAccess: true,
   });
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
   try {
+    await once(connection.connect({ host, port }), "connect", { signal }).catch((thrown: unknown) => {
+      throw signal.aborted ? new Error(`timed out after ${TIMEOUT_MS / 1_000}s`) : thrown;
+    });
+    // An error before nodemailer listens would end the process. It notices a closed connection itself.
+    connection.on("error", () => {});
     // Most mail clients hide duplicates that have the same Message-ID.
     const messageId = `<${message.id}@${from.split("@")[1] ?? "roost"}>`;
     const { rejected } = await transport.sendMail({
@@ -72,9 +84,13 @@ async function sendMail(
       throw unavailable("recipient-rejected", `mail server ${url.host} rejected ${formatList(rejected.map(String))}`);
   } catch (thrown) {
     if (thrown instanceof RoostError) throw thrown;
-    const reason = thrown instanceof Error ? thrown.message : String(thrown);
-    throw unavailable("receiver-failed", `mail server ${url.host}: ${reason}`);
+    // If a name has several addresses, the error has only a code.
+    const { message: text, code } = thrown as NodeJS.ErrnoException;
+    // Node.js suggests one of its own options.
+    const reason = text.replace(/; if the root CA.*/, "; add its CA to the trust store of each voter's host, and restart the agents");
+    throw unavailable("receiver-failed", `mail server ${url.host}: ${reason || code}`);
   } finally {
     transport.close();
+    connection.destroy();
   }
 }

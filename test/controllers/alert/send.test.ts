@@ -1,6 +1,10 @@
 /** Alerts arrive at a real mail server and a real web server, or the sender says why not. */
+import { execFile } from "node:child_process";
+import { Resolver } from "node:dns";
+import { readFile } from "node:fs/promises";
 import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
+import { promisify } from "node:util";
 import { SMTPServer, type SMTPServerOptions } from "smtp-server";
 import t from "tap";
 import { buildNotification } from "../../../src/controllers/alert/message.ts";
@@ -75,6 +79,33 @@ t.test("a mail server's refusal is quoted, and it gets no password unless its ce
   const mail = { kind: "mail" as const, server: `smtp://127.0.0.1:${port}`, from: "roost@example.org", to: ["ann@example.org"] };
   await t.rejects(sendNotification({ by: mail }, null, message), /nobody of this name here/);
   await t.rejects(sendNotification({ by: mail }, "secret", message), /certificate/);
+});
+
+t.test("a mail server in /etc/hosts needs no DNS", async (t) => {
+  const { port, mails } = await mailServer(t, { disabledCommands: ["AUTH", "STARTTLS"] });
+  const queries = t.capture(Resolver.prototype, "resolve4", () => {});
+  await sendNotification(
+    { by: { kind: "mail", server: `smtp://localhost:${port}`, from: "r@example.org", to: ["ann@example.org"] } },
+    null,
+    message,
+  );
+  t.same([mails.length, queries()], [1, []]);
+});
+
+t.test("a mail server's certificate is trusted if the host trusts it", async (t) => {
+  const dir = t.testdir();
+  const subject = ["-subj", "/CN=mail", "-addext", "subjectAltName=IP:127.0.0.1"];
+  const run = promisify(execFile);
+  await run("openssl", ["req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", "key", "-out", "cert", ...subject], { cwd: dir });
+  const [cert, key] = await Promise.all([readFile(`${dir}/cert`), readFile(`${dir}/key`)]);
+  const { port, mails } = await mailServer(t, { cert, key, secure: true, authOptional: true });
+  const by = { kind: "mail" as const, server: `smtps://127.0.0.1:${port}`, from: "r@example.org", to: ["ann@example.org"] };
+  await t.rejects(sendNotification({ by }, null, message), /self-signed certificate; add its CA to the trust store/);
+  // A process reads the host's CAs only once.
+  const script = `import { sendNotification } from "${import.meta.resolve("../../../src/controllers/alert/send.ts")}";
+    await sendNotification(${JSON.stringify({ by })}, null, ${JSON.stringify(message)});`;
+  await run(process.execPath, ["--input-type=module", "-e", script], { env: { SSL_CERT_FILE: `${dir}/cert` } });
+  t.equal(mails.length, 1);
 });
 
 t.test("a webhook gets the alerts as data, and no error contains its URL", async (t) => {
