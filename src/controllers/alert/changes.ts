@@ -6,6 +6,8 @@ import type { HealthReport } from "../health/runner.ts";
 
 /** Consecutive checks needed to raise or resolve an alert. */
 const DEBOUNCE_CHECKS = 2;
+/** A reason may contain a figure that changes at every check, so it is updated only this often. */
+const REFRESH_CHECKS = 20;
 const MAX_BEGUN_AT_ONCE = 200;
 const MAX_NAME_LENGTH = 300;
 const MAX_TEXT_LENGTH = 2_000;
@@ -13,7 +15,7 @@ const MAX_TEXT_LENGTH = 2_000;
 export interface AlertChanges {
   /** With an `id`, an open alert has got worse. */
   begin: { id: string | undefined; problem: Problem }[];
-  /** Open alerts that concern fewer VMs or nodes, or are no longer errors. Nobody is notified of that. */
+  /** Open alerts that concern fewer VMs or nodes, are no longer errors, or have a new reason or fix. Nobody is notified of that. */
   update: { id: string; problem: Problem }[];
   ended: string[];
 }
@@ -24,6 +26,7 @@ export class AlertTracker {
   #streaks = new Map<string, number>();
   /** By problem key, the VMs that an open alert has concerned. */
   #affected = new Map<string, Set<string>>();
+  #checks = 0;
 
   check({ problems: found, judge }: Pick<HealthReport, "problems" | "judge">, alerts: readonly Alert[]): AlertChanges {
     const problems = new Map(dedupeFindings(found.map(limitTexts)).map((problem) => [problemKey(problem), problem]));
@@ -39,9 +42,11 @@ export class AlertTracker {
     const begin = [...this.#listWorse(problems, open), ...limitKinds(lasting, alerts)]
       .toSorted(compareSeverity)
       .slice(0, MAX_BEGUN_AT_ONCE);
+    const texts = ++this.#checks % REFRESH_CHECKS === 0 ? (["what", "do"] as const) : [];
     const update = [...problems].flatMap(([key, problem]) => {
       const alert = open.get(key);
-      const isChanged = alert !== undefined && (["severity", "where", "subject"] as const).some((field) => alert[field] !== problem[field]);
+      const isChanged =
+        alert !== undefined && (["severity", "where", "subject", ...texts] as const).some((field) => alert[field] !== problem[field]);
       return isChanged && !begin.includes(problem) ? { id: alert.id, problem: toStored(problem) } : [];
     });
     return {

@@ -1,5 +1,6 @@
 /** The daily summary that a receiver can get besides alerts. */
 import type { TimeRange } from "../../base/time-range.ts";
+import { DAY_MS } from "../../base/units.ts";
 import { formatCounts, formatHeadline } from "../../model/health/activity.ts";
 import type { Receiver } from "../../model/health/alert.ts";
 import type { View } from "../../model/view.ts";
@@ -13,6 +14,8 @@ export function findDueSummary({ summary, summarizedUntilMs = 0, disabledUntilMs
   if (summary === undefined || disabledUntilMs > nowMs) return null;
   const [hour, minute] = summary.at.split(":").map(Number);
   const [untilMs = 0, dayBeforeMs = 0] = listPastTicks(`${minute} ${hour} * * *`, summary.timeZone, nowMs, 2);
+  // The last one was sent by a leader whose clock was ahead.
+  if (summarizedUntilMs > nowMs + DAY_MS) return { sinceMs: dayBeforeMs, untilMs };
   return untilMs > summarizedUntilMs ? { sinceMs: summarizedUntilMs || dayBeforeMs, untilMs } : null;
 }
 

@@ -153,7 +153,8 @@ export function getPendingNotifications(receiver: Receiver, alerts: Iterable<Ale
       if (notified === undefined ? alert.owed?.includes(receiver.name) === true : notified.end !== true) pending.ended.push(alert);
     } else if (isSilenced(alert, nowMs) || (receiver.least === "error" && alert.severity === "warning")) continue;
     else if (notified === undefined) pending.began.push(alert);
-    else if (receiver.repeatMs > 0 && nowMs - notified.atMs >= receiver.repeatMs) pending.lasting.push(alert);
+    // A time in the future is from a clock that was ahead.
+    else if (receiver.repeatMs > 0 && Math.abs(nowMs - notified.atMs) >= receiver.repeatMs) pending.lasting.push(alert);
   }
   return pending;
 }

@@ -171,6 +171,31 @@ t.test("each daily summary is sent once, and a missed day is part of the next", 
   t.same(await look(1, DAY_MS), []);
 });
 
+t.test("reminders and summaries go on after a leader's clock was ahead", async (t) => {
+  const { store, found, propose, look, newLeader } = await world();
+  const DAY_MS = 86_400_000;
+  await look(1, 10 * DAY_MS);
+  await propose(webhook("ops", { repeatMs: 3_600_000, summary: { at: "07:30", timeZone: "UTC" } }));
+  found.now = [problem("pool a")];
+  await look(3);
+  const aheadMs = store.nowMs + 365 * DAY_MS;
+  store.nowMs = aheadMs;
+  const alertIds = [...store.state.alerts.keys()];
+  await store.propose({ type: "alert.sent", receiver: "ops", alertIds, problem: null, summarizedUntilMs: aheadMs }, { actor: "leader" });
+  newLeader();
+  t.same(await look(5), ["ops: lasts pool a", "ops: "]);
+});
+
+t.test("a reminder has the current reason and fix", async (t) => {
+  const { found, propose, look, messages } = await world();
+  await propose(webhook("ops", { repeatMs: 3_600_000 }));
+  found.now = [problem("pool a")];
+  await look(3);
+  found.now = [{ ...problem("pool a"), what: "is still full", do: "add a disk" }];
+  t.same(await look(240), ["ops: lasts pool a"]);
+  t.match(messages[1]!.text, /Reason: is still full[^]*Fix: add a disk/);
+});
+
 t.test("an alert that becomes an error, or spreads to another VM, is announced again", async (t) => {
   const { found, look, propose, messages } = await world();
   await propose(webhook("boss", { least: "error" }));
