@@ -1,8 +1,10 @@
 /** `roost cluster test`. */
-import { invalid, notFound } from "../../base/errors.ts";
+import { invalid, notFound, precondition, type RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/words.ts";
+import { checkCanaryHost } from "../../controllers/self-test/guests.ts";
 import type { SelfTest as SelfTestMessage } from "../../gen/roost/v1/self_test.ts";
 import { type Cost, parseConsents } from "../../model/disruption/cost.ts";
-import { defaultNetwork, findNetworkByName, hasExternalDhcp } from "../../model/network/network.ts";
+import { defaultNetwork, findNetworkByName, hasExternalDhcp, type Network } from "../../model/network/network.ts";
 import { assessReset } from "../../model/self-test/reset.ts";
 import { findSelfTest, getOutcome, listLeftovers, type SelfTest, summarizeSelfTest } from "../../model/self-test/self-test.ts";
 import type { View } from "../../model/view.ts";
@@ -14,6 +16,8 @@ import { nodeName } from "../../model/node/name.ts";
 export const selfTestService: ApiHandlers<"SelfTestService"> = {
   async StartSelfTest({ network, store, disruptiveNode, accept, requestId }, context) {
     const accepted = parseConsents("accept", accept);
+    if (disruptiveNode !== "" && network + store !== "")
+      throw invalid("disruptive_node", "cannot be combined with a network or a store, because a disruptive test runs no other checks");
     let costs: Cost[] = [];
     const { id } = await proposeOnce(context, requestId, (view) => {
       const node = disruptiveNode === "" ? null : findNode(view, disruptiveNode);
@@ -45,7 +49,21 @@ function chooseNetwork(view: View, name: string): string | null {
   const network = findNetworkByName(view, name);
   if (network === null) throw notFound("network", name, "list networks with `roost network list`");
   if (hasExternalDhcp(network)) throw invalid("network", `network ${name} has no address range, and canaries cannot use a DHCP server`);
+  requireTestable(view, network);
   return name;
+}
+
+/** A test that would skip the network that it was asked about must not pass. */
+function requireTestable(view: View, { id, name }: Network): void {
+  const refuse = (reason: string, hint: string): RoostError =>
+    precondition("network-untestable", `cannot test network ${name}: ${reason}`, `${hint}, or omit \`--network\` to run the other checks`);
+  const hosts = listClusterNodes(view).filter((node) => node.witness !== true && checkCanaryHost(node) === null);
+  if (hosts.length < 2) throw refuse("that needs two hosts that can run canaries", "see `roost node list`");
+  const isolated = hosts.filter(({ info }) =>
+    info?.networks?.some((one) => one.networkId === id && one.problem === "" && one.mode !== "bridged"),
+  );
+  if (isolated.length > 0)
+    throw refuse(`VMs on ${formatList(isolated.map((node) => node.name))} have outbound access only`, "see `roost doctor`");
 }
 
 function chooseStore(view: View, name: string): string | null {
