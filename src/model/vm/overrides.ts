@@ -6,13 +6,14 @@ type Disk = ReceivedDefinition["disks"][number];
 
 /** Fields that are unset in `overrides` come from `base`. */
 export function inheritDefinition(base: ReceivedDefinition, overrides: ReceivedDefinition): ReceivedDefinition {
+  const isAdjustment = ({ network, bridge }: ReceivedDefinition["nics"][number]): boolean => network === "" && bridge === "";
   const hasOwnNics = overrides.noNics || overrides.nics.length > 0;
   const nics = overrides.nics.map((nic, i) => {
     const inherited = base.nics[i] ?? nic;
-    return nic.network === "" && nic.bridge === ""
-      ? overlay(inherited, nic)
-      : { ...nic, model: nic.model || inherited.model, slot: nic.slot || inherited.slot };
+    return isAdjustment(nic) ? overlay(inherited, nic) : { ...nic, model: nic.model || inherited.model, slot: nic.slot || inherited.slot };
   });
+  // Overrides that name no network, as `--ip` alone, only adjust NICs. Any other list replaces them.
+  if (!overrides.noNics && overrides.nics.every(isAdjustment)) nics.push(...base.nics.slice(nics.length));
   return {
     ...overlay(base, overrides),
     name: overrides.name,

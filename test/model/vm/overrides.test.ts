@@ -32,10 +32,13 @@ t.test("disks are matched by target or position", async (t) => {
   t.same(listDisks([{}, {}, { pool: "b", sizeBytes: 1024 }]), ["sda a 0", "vda a 512", "vdb a 512", "b 1024"]);
 });
 
-t.test("a list of NICs replaces the inherited one", async (t) => {
+t.test("a list of NICs replaces the inherited one if it names a network", async (t) => {
   const listNics = (overrides: DefinitionInput) =>
     inherit(overrides).nics.map(({ network, bridge, ip, model }) => [network, bridge, ip, model]);
-  t.same(listNics({ nics: [{ ip: "10.0.0.5" }] }), [["lan", "", "10.0.0.5", "e1000"]]);
+  t.same(listNics({ nics: [{ ip: "10.0.0.5" }] }), [
+    ["lan", "", "10.0.0.5", "e1000"],
+    ["dmz", "", "", ""],
+  ]);
   t.same(listNics({ nics: [{ bridge: "br0" }] }), [["", "br0", "", "e1000"]]);
   t.match(inherit({ noNics: true }), { noNics: true, nics: { length: 0 } });
 });

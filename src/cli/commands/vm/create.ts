@@ -24,7 +24,7 @@ import { printNote, printWarnings } from "../../io.ts";
 import { readInput, readInputBytes, readManifestInput } from "../../input/files.ts";
 
 const OPTIONS = [
-  ["--template <template>", "Template to create the VM from; other options override it"],
+  ["--template <template>", "Template to create the VM from; other options override it, and `--network` replaces all its NICs"],
   ["--from-snapshot <vm/name>", "Snapshot to create the VM from, as VM/NAME or an ID"],
   ["--count <n>", "Create this many VMs, named NAME-1, NAME-2 and so on"],
   ["-f, --file <file>", "YAML, JSON or an OpenNebula template; - reads standard input"],
