@@ -24,6 +24,8 @@ import { quiescedError } from "../../model/vm/guest-agent.ts";
 
 /** How long a command waits for a guest that is paused, frozen or between two nodes. */
 const PATIENCE_MS = 30_000;
+/** A migration may never converge. */
+const MIGRATION_PATIENCE_MS = 300_000;
 const RETRY_MS = 250;
 const MAX_LOSSES = 3;
 const NODE_TIMEOUT_MS = 60_000;
@@ -112,8 +114,15 @@ export class GuestChannel implements Disposable {
   async send<T>(command: AgentCommand, schema: Schema<T>, options: SendOptions = {}): Promise<T> {
     const { once, signal } = options;
     let { untilMs = this.nowMs() + PATIENCE_MS } = options;
+    const migrationUntilMs = Math.max(untilMs, this.nowMs() + MIGRATION_PATIENCE_MS);
     for (;;) {
       const vm = this.#requireStarted();
+      if (vm.state === "migrating" && this.nowMs() >= migrationUntilMs)
+        throw precondition(
+          "guest-unreachable",
+          `cannot reach the guest agent: VM ${this.vm.definition.name} is still migrating`,
+          "try again when the migration has ended",
+        );
       try {
         // If a migration cuts a message in two, the guest agent stops responding, or the target's QEMU ends.
         if (vm.state === "migrating") untilMs = Math.max(untilMs, this.nowMs() + PATIENCE_MS);

@@ -116,6 +116,15 @@ t.test("a caller who has lost their access meanwhile gets no output", async (t) 
   await t.rejects(execGuest(request, { ...cluster.as(), reauthenticate }), /revoked/);
 });
 
+t.test("a command does not wait forever for a migration", async (t) => {
+  const request = { vm: "web", command: ["true"], shell: false, stdin: Buffer.alloc(0), timeLimitMs: 0, requestId: "" };
+  const [vm] = store.state.vms.values();
+  store.state.write({ table: "vms", key: vm!.id, row: { ...vm!, state: "migrating" } });
+  t.teardown(() => store.state.write({ table: "vms", key: vm!.id, row: vm! }));
+  let nowMs = 0;
+  await t.rejects(execGuest(request, { ...cluster.as(), nowMs: () => (nowMs += 60_000) }), /VM web is still migrating/);
+});
+
 t.test("the setting vm.execRole decides who may", async (t) => {
   const request = { vm: "web", command: ["true"], shell: false, stdin: Buffer.alloc(0), timeLimitMs: 0, requestId: "" };
   const exec = (grants: Grants) => execGuest(request, cluster.as({ kind: "user", name: "ann", grants, endsMs: Infinity }));
