@@ -4,6 +4,23 @@ import type { Message, Text } from "../messages/message.ts";
 import type { DeviceGroup } from "../node/host-hardware.ts";
 import { flag, type Infer, list, nullable, object, oneOf, text, wholeNumber } from "../../base/schema.ts";
 
+/** What the user wants. Appliers also turn `power` off when a VM stops for good, and clear `nodeId` once it runs. */
+export interface DesiredState {
+  power: "on" | "off";
+  /** Its last start ended a stop for a drain or a cluster shutdown. */
+  isReturning?: true;
+  /** How the VM gets to `off`. */
+  how: "graceful" | "force";
+  deleted: boolean;
+  /** For a deleted VM: its disks go into the trash. Absent: they are deleted at once. */
+  keepDisks?: true;
+  keepTpm?: true; // Its last deletion keeps its volumes. Read it with `findKeptTpm`.
+  /** The scheduler does not place the VM until a user deploys it by hand. */
+  hold: boolean;
+  /** The node requested with `--node`. */
+  nodeId: string | null;
+}
+
 /** A VM's instance. It is set from the placement until the cloud has confirmed its termination, and so also while the VM is stopped. */
 export interface VmInstance {
   cloudId: string;

@@ -11,6 +11,7 @@ import { MAX_CPUS, MAX_MEMORY_MIB, VM_FIELD_SCHEMAS } from "./fields.ts";
 import type {
   AssignedDevice,
   CloudFailure,
+  DesiredState,
   DiskIoError,
   DiskMove,
   DiskTransfer,
@@ -319,25 +320,10 @@ export interface MemoryImage {
   generation: number;
   /** False while the VM is being suspended. */
   isComplete: boolean;
+  /** The guest was shutting down for a restart. */
+  wasRebooting?: true;
   /** What a node must have in common with the one that saved it. */
   host: CpuNeeds & { driver: string };
-}
-
-/** What the user wants. Appliers also turn `power` off when a VM stops for good, and clear `nodeId` once it runs. */
-export interface DesiredState {
-  power: "on" | "off";
-  /** Its last start ended a stop for a drain or a cluster shutdown. */
-  isReturning?: true;
-  /** How the VM gets to `off`. */
-  how: "graceful" | "force";
-  deleted: boolean;
-  /** For a deleted VM: its disks go into the trash. Absent: they are deleted at once. */
-  keepDisks?: true;
-  keepTpm?: true; // Its last deletion keeps its volumes. Read it with `findKeptTpm`.
-  /** The scheduler does not place the VM until a user deploys it by hand. */
-  hold: boolean;
-  /** The node requested with `--node`. */
-  nodeId: string | null;
 }
 
 export interface HistoryEntry {

@@ -30,8 +30,8 @@ import { describeDeviceUse } from "../../model/placement/host-devices.ts";
 import { msg } from "../../model/messages/message.ts";
 import { startDeletion } from "../task/volumes.ts";
 import { getCpuNeeds } from "../../model/vm/cpu-model.ts";
-import { getGuest } from "../../model/vm/guest.ts";
-import { dropDeferredPower } from "./deferred-power.ts";
+import { getGuest, updateGuest } from "../../model/vm/guest.ts";
+import { dropDeferredPower, SLOW_SHUTDOWN_MS } from "./deferred-power.ts";
 
 export function suspend(tx: Transaction, { vmId }: Command<"vm.suspend">): CommandResult {
   dropDeferredPower(tx, vmId);
@@ -117,14 +117,18 @@ export function onSaved(tx: Transaction, vm: Vm): Vm {
   const job = task?.jobs.find(({ state }) => state === "sent");
   if (task?.state === "running" && job !== undefined)
     updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
-  const saved: Vm = { ...vm, memoryImage: { ...image, isComplete: true }, desired: { ...vm.desired, power: "off" } };
+  const wasRebooting = tx.atMs - (getGuest(vm).rebootRequest?.atMs ?? -Infinity) < SLOW_SHUTDOWN_MS;
+  const memoryImage = { ...image, isComplete: true, ...(wasRebooting && { wasRebooting }) };
+  const saved: Vm = { ...vm, memoryImage, desired: { ...vm.desired, power: "off" } };
   return releaseVm(tx, saved, { to: "stop", why: msg("was-suspended") });
 }
 
 /** The VM's node is about to let the vCPUs run. After a cancelled resume it may not, and the VM keeps its image. */
 export function onImageObsolete(tx: Transaction, vm: Vm): Vm {
   if (isSaved(vm) && vm.desired.power === "off") throw precondition("not-resuming", `VM ${vm.definition.name} is no longer being resumed`);
-  return discardImage(tx, vm);
+  const { wasRebooting = false, generation = 0 } = vm.memoryImage ?? {};
+  // As after a migration, the new domain does not know that the guest's power-off is half of a restart.
+  return discardImage(tx, wasRebooting ? updateGuest(vm, { rebootRequest: { generation, atMs: tx.atMs } }) : vm);
 }
 
 /** Once the image is used up, the guest's memory exists only in the domain that a rollback would destroy. */

@@ -66,6 +66,23 @@ t.test("a suspended VM has no claim, and its image counts toward the quota until
   t.equal(checkpointText(log.replayed(3)), checkpointText(log.state));
 });
 
+t.test("a guest that is suspended in the middle of a restart starts again after it has resumed and powered off", async (t) => {
+  for (const isRebooting of [true, false]) {
+    const log = running();
+    if (isRebooting) {
+      log.ok(desire("restart"));
+      log.done("v", "reboot");
+    }
+    log.ok(SUSPEND);
+    log.send("v");
+    log.report("v", { kind: "saved" });
+    resuming(log).report("v", { kind: "image-obsolete" });
+    log.answer("v");
+    log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
+    t.equal(log.vm("v").desired.power, isRebooting ? "on" : "off");
+  }
+});
+
 t.test("a capture may resume its guest while a suspend is waiting for it", async (t) => {
   const log = running();
   log.ok(SUSPEND);
