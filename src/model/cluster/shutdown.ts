@@ -65,9 +65,11 @@ export function shouldStopWithCluster(view: Pick<View, "cluster" | "nodes">, me:
 
 // An unplanned outage of all hosts, such as a power cut.
 
-/** The boot that each node reported last. */
+/** The boot that each node reported last. One that was left out of a recovery does not return by booting, so nobody waits for it. */
 export function getBootIds({ nodes }: Pick<View, "nodes">): Record<string, string> {
-  const reported = [...nodes.values()].flatMap(({ id, state, info }) => (state === "removed" || info === null ? [] : [[id, info.bootId]]));
+  const reported = [...nodes.values()].flatMap(({ id, state, info, leftOut }) =>
+    state === "removed" || info === null || leftOut !== undefined ? [] : [[id, info.bootId]],
+  );
   return Object.fromEntries(reported) as Record<string, string>;
 }
 

@@ -1,13 +1,13 @@
 /** All hosts were off at once, and boot one after the other: VMs start where they ran. */
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
-import { getBootIds } from "../../../src/model/cluster/shutdown.ts";
+import { getAwaitedHome, getBootIds } from "../../../src/model/cluster/shutdown.ts";
 import { OUTAGE_TIMEOUT_MS, createOutageController } from "../../../src/controllers/cluster/outage.ts";
 import { placementCluster } from "../../support/cluster/placing.ts";
 import { reconcileAll } from "../../support/cluster/controllers.ts";
 
 /** `v1` ran on n1, and so on. Now the power is back, n1 leads, and no node has reported yet. */
-async function powerIsBack(boot = "second") {
+async function powerIsBack(boot = "second", leftOut: string[] = []) {
   const cluster = await placementCluster(3);
   const { store, as, create, run, work, hello, vm } = cluster;
   const ids = ["n1", "n2", "n3"] as const;
@@ -18,6 +18,7 @@ async function powerIsBack(boot = "second") {
     await work();
   }
   const homes = Object.fromEntries(["v1", "v2", "v3"].map((id) => [vm(id).claim?.nodeId, id]));
+  for (const id of leftOut) store.state.write({ table: "nodes", key: id, row: { ...store.state.nodes.get(id)!, leftOut: 2 } });
   store.term++;
   store.leads = { ...store.leads, term: store.term };
   const time = { ms: 0 };
@@ -49,6 +50,13 @@ async function powerIsBack(boot = "second") {
   const where = (): (string | undefined)[] => ids.map((id) => vm(homes[id] ?? "").claim?.nodeId);
   return { ...cluster, leader, back, lost, later, where, awaited: homes["n3"]! };
 }
+
+t.test("no VM waits for a node that was left out of a recovery", async (t) => {
+  const { store, later, awaited, vm } = await powerIsBack("second", ["n3"]);
+  await later(0);
+  t.same(Object.keys(store.view().cluster!.outage!.boots), ["n1", "n2"]);
+  t.equal(getAwaitedHome(store.view(), { ...vm(awaited), claim: null }), null);
+});
 
 t.test("each VM waits for the node on which it ran, and the first nodes do not get all of them", async (t) => {
   const { store, back, lost, later, where, vm, awaited } = await powerIsBack();
