@@ -86,6 +86,8 @@ interface Daemon {
   shutdown: {
     /** Null unless this node is shutting down by itself. */
     readonly local: LocalShutdown | null;
+    /** The shutdown is complete, and this agent is about to exit. */
+    readonly isExiting: boolean;
     /** Begins that unless the cluster has quorum, and returns whether the node is doing so. */
     beginWithoutQuorum: (request: ShutdownRequest) => Promise<boolean>;
   };

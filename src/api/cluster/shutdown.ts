@@ -15,6 +15,7 @@ import { listNodes } from "../../model/node/choose.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { actorName } from "../auth/authenticate.ts";
+import { precondition } from "../../base/errors.ts";
 import { sleep } from "../../base/async/timeout.ts";
 
 const DEFAULT_TIMEOUT_MS = 2 * 60_000;
@@ -40,10 +41,19 @@ export const powerMethods: ApiHandlers<"ClusterService", "ShutdownCluster" | "St
     return { shutdown: toOwnShutdown(context, view), warnings };
   },
   async StartCluster(request, context) {
+    requireNotExiting(context);
     await propose(context, { type: "cluster.start" }, request.requestId);
+    // The shutdown may have ended just before the command was committed.
+    requireNotExiting(context);
     return { shutdown: toShutdown(context.store.view()) };
   },
 };
+
+function requireNotExiting({ subsystems }: CallContext): void {
+  if (!subsystems.daemon.shutdown.isExiting) return;
+  const hint = "run `roost up` on each host, and the VMs will start again";
+  throw precondition("cluster-shut-down", "it is too late to cancel the shutdown: the agents are exiting", hint);
+}
 
 /** Only a voter can begin a shutdown. A UPS runs the command on all hosts at once, so any other node waits for a voter to do that. */
 async function followsVoter({ store, nodeId, isDryRun }: CallContext, powerOff: boolean): Promise<boolean> {

@@ -39,6 +39,10 @@ export class NodeShutdown {
     return this.#local;
   }
 
+  get isExiting(): boolean {
+    return this.#isExiting;
+  }
+
   /** Follows the cluster's shutdown. `run` identifies this agent run, so that one which starts after the power has returned stays up. */
   watch(run: string): void {
     const { identity, stopping, log } = this.#context;

@@ -26,7 +26,7 @@ export function createIdleSubsystems(): Subsystems {
       async *readLog() {},
       readdress: async () => {},
       stop: async () => {},
-      shutdown: { local: null, beginWithoutQuorum: () => Promise.resolve(false) },
+      shutdown: { local: null, isExiting: false, beginWithoutQuorum: () => Promise.resolve(false) },
     },
     upgrades: { receive: ({ size }) => Promise.resolve(size), plan: notHere, begin: notHere, last: () => Promise.resolve(null) },
     host: {
