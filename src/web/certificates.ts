@@ -4,7 +4,7 @@ import type { Socket } from "node:net";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { decryptEdgeKey } from "../cluster/secrets/edge-keys.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
-import { type Certificate, CHALLENGE_PATH, listChallengeDomains, isIssuedFor } from "../model/edge/certificate.ts";
+import { type Certificate, CHALLENGE_PATH, findChallenged, isIssuedFor } from "../model/edge/certificate.ts";
 import type { View } from "../model/view.ts";
 
 const contexts = new WeakMap<Certificate, SecureContext>();
@@ -30,7 +30,7 @@ export function findSecureContext(vault: Vault, view: View, serverName: string):
 export function answerChallenge(view: View, socket: Socket): void {
   const server = createServer(({ url = "", headers: { host = "" } }, response) => {
     const token = new RegExp(CHALLENGE_PATH).exec(url)?.[1];
-    const account = listWebCertificates(view).find((one) => listChallengeDomains(one).includes(host.replace(/:\d+$/, "")))?.account;
+    const account = findChallenged(listWebCertificates(view), host.replace(/:\d+$/, ""))?.account;
     const body = token && account && `${token}.${account.thumbprint}`;
     response.writeHead(body ? 200 : 404, { "content-type": "text/plain", connection: "close" }).end(body);
   });

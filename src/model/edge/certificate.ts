@@ -49,6 +49,12 @@ export function listChallengeDomains({ acme }: Pick<Certificate, "acme">): reado
   return acme === undefined || acme.dns !== undefined ? [] : acme.domains;
 }
 
+/** Which of these certificates' accounts answers the challenges for a domain. If several have it, they take turns, the next to be ordered first. */
+export function findChallenged(certificates: readonly Certificate[], domain: string): Certificate | undefined {
+  const getOrderMs = (one: Certificate): number => Math.max(getRenewalMs(one), (one.lastOrder?.atMs ?? 0) + getPauseMs(one));
+  return certificates.filter((one) => listChallengeDomains(one).includes(domain)).toSorted((a, b) => getOrderMs(a) - getOrderMs(b))[0];
+}
+
 /** True if the order connects to a server that the certificate names. The leader does so from the hosts' network. */
 export function namesOwnServer({ acme }: Pick<Certificate, "acme">): boolean {
   const { directory = "", dns } = acme ?? {};
@@ -84,12 +90,21 @@ export function formatExpiry(leftMs: number): string {
   return leftMs <= 0 ? "has expired" : `expires within ${formatCount(Math.ceil(leftMs / DAY_MS), "day")}`;
 }
 
-/** It is renewed after two thirds of its lifetime, however short the CA makes that. */
-export function isOrderDue({ acme, issued, lastOrder }: Certificate, nowMs: number): boolean {
+export function isOrderDue(certificate: Certificate, nowMs: number): boolean {
+  const { acme, lastOrder } = certificate;
   if (acme === undefined) return false;
+  if (lastOrder !== undefined && Math.abs(nowMs - lastOrder.atMs) < getPauseMs(certificate)) return false;
+  return nowMs > getRenewalMs(certificate);
+}
+
+/** The least time between its last order and the next. */
+function getPauseMs({ lastOrder }: Certificate): number {
   const { first, max } = ORDER_RETRY_MS;
-  const pauseMs = lastOrder?.failures ? backoffMs(lastOrder.failures - 1, first, max) : max;
-  if (lastOrder !== undefined && Math.abs(nowMs - lastOrder.atMs) < pauseMs) return false;
-  if (issued === undefined || acme.domains.some((domain) => !issued.names.includes(domain))) return true;
-  return issued.expiresAtMs - nowMs < (issued.expiresAtMs - issued.startsAtMs) / 3;
+  return lastOrder?.failures ? backoffMs(lastOrder.failures - 1, first, max) : max;
+}
+
+/** It is renewed after two thirds of its lifetime, however short the CA makes that. */
+function getRenewalMs({ acme, issued }: Certificate): number {
+  if (issued === undefined || acme?.domains.some((domain) => !issued.names.includes(domain)) === true) return -Infinity;
+  return issued.expiresAtMs - (issued.expiresAtMs - issued.startsAtMs) / 3;
 }

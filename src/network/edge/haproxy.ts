@@ -9,7 +9,7 @@ import { text } from "node:stream/consumers";
 import { nullIfGone, nullIfMissing, unavailable } from "../../base/errors.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { killProcessGroup, ProgramError } from "../../base/process/run.ts";
-import { type Certificate, CHALLENGE_PATH, CHALLENGE_PORT, listChallengeDomains } from "../../model/edge/certificate.ts";
+import { type Certificate, CHALLENGE_PATH, CHALLENGE_PORT, findChallenged, listChallengeDomains } from "../../model/edge/certificate.ts";
 import { HTTPS_PORT, type Listener, listListeners, type LoadBalancer, type MemberHealth } from "../../model/edge/load-balancer.ts";
 import type { EdgeNamespace } from "./namespace.ts";
 import { connectSocket } from "../../base/files/runtime-dirs.ts";
@@ -92,7 +92,7 @@ function formatFrontends(balancer: LoadBalancer, certificates: readonly Certific
   const { protocol, redirectHttp, tlsPort = HTTPS_PORT, allowedSources = [] } = balancer;
   const files = certificates.flatMap((one) => toFileName(one) ?? []);
   const tls = ` ssl ssl-min-ver TLSv1.2 crt ${files.join(" crt ")}${protocol === "http" ? " alpn h2,http/1.1" : ""}`;
-  const challenges = certificates.flatMap(formatChallengeRule);
+  const challenges = certificates.flatMap((one) => formatChallengeRule(one, certificates));
   const location = `https://%[req.hdr(host),field(1,:)]${tlsPort === HTTPS_PORT ? "" : `:${tlsPort}`}%[pathq]`;
   const formatFrontend = (port: number, options: string, lines: string[]): string =>
     formatSection(`frontend port-${port}`, [
@@ -122,9 +122,9 @@ function formatFrontends(balancer: LoadBalancer, certificates: readonly Certific
   return [...frontends, formatFrontend(CHALLENGE_PORT, "", [...HTTP_OPTIONS, ...challenges, "http-request reject"])];
 }
 
-function formatChallengeRule(certificate: Certificate): string[] {
+function formatChallengeRule(certificate: Certificate, all: readonly Certificate[]): string[] {
   const { account } = certificate;
-  const domains = listChallengeDomains(certificate);
+  const domains = listChallengeDomains(certificate).filter((domain) => findChallenged(all, domain) === certificate);
   if (domains.length === 0 || account === undefined) return [];
   const condition = `{ path_reg '${CHALLENGE_PATH}' } { req.hdr(host),field(1,:) -i ${domains.join(" ")} }`;
   return [`http-request return content-type text/plain lf-string %[path,field(4,/)].${account.thumbprint} if ${condition}`];
