@@ -20,27 +20,25 @@ export function definedStatus({ vmId, generation, clusterId, name }: DomainSpec)
 
 export class SessionCounter {
   readonly limit: number;
-  private used = 0;
+  /** By the monotonic clock. */
+  readonly #open = new Set<{ sinceMs: number }>();
 
   constructor(limit: number) {
     this.limit = limit;
   }
 
-  get inUse(): number {
-    return this.used;
+  countOpen(minAgeMs = 0): number {
+    return [...this.#open].filter(({ sinceMs }) => performance.now() - sinceMs >= minAgeMs).length;
   }
 
   /** Takes a slot and returns an idempotent function that releases it. Throws `exhausted` at the limit. */
   acquire(): () => void {
-    if (this.used >= this.limit) {
+    if (this.#open.size >= this.limit) {
       throw exhausted("hypervisor-busy", `all ${this.limit} hypervisor sessions are in use`);
     }
-    this.used++;
-    let held = true;
-    return () => {
-      if (held) this.used--;
-      held = false;
-    };
+    const session = { sinceMs: performance.now() };
+    this.#open.add(session);
+    return () => void this.#open.delete(session);
   }
 }
 

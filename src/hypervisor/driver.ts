@@ -49,8 +49,8 @@ export interface Driver {
   check(how: "ask" | "start"): Promise<NotReadyReason | null>;
   /** The hypervisor's capabilities. It is quick after the first call. */
   capabilities(): Promise<Capabilities>;
-  /** Sessions in use now. */
-  sessions(): number;
+  /** Sessions that are in use, and have been for at least this long. */
+  sessions(minAgeMs?: number): number;
   /**
    * Calls `listener` for each lifecycle change of a roost domain, including changes that roost did not cause, until the returned function is
    * called. After a reconnect it sends `resync`, and the receiver must list the domains again.

@@ -30,12 +30,14 @@ export interface InspectDeps {
 
 /** For each part. */
 export const INSPECT_TIMEOUT_MS = 5_000;
+/** Outside jobs, the agent opens sessions too, but only briefly, as to measure usage. */
+const LEAKED_SESSION_MS = 60_000;
 const POOL_TIMEOUT_MS = 4_500;
 
 /** @param onlyVmId check only this VM's disk files */
 export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = INSPECT_TIMEOUT_MS): Promise<Inspection> {
   const { nodeId, driver, silence = null, keeper, pools } = deps;
-  const sessions = driver?.sessions() ?? 0;
+  const sessions = driver?.sessions(LEAKED_SESSION_MS) ?? 0;
   const unchecked: FailedCheck[] = [];
   const check = async <T>(otherwise: T, what: string, work: () => Promise<T>, part?: string): Promise<T> => {
     const { value, ...failure } = await tryInspect(otherwise, `checking ${what}`, work, timeoutMs);

@@ -177,8 +177,8 @@ export class LibvirtDriver implements Driver {
     return this.health.check(how);
   }
 
-  sessions(): number {
-    return this.counter.inUse;
+  sessions(minAgeMs?: number): number {
+    return this.counter.countOpen(minAgeMs);
   }
 
   async capabilities(): Promise<Capabilities> {

@@ -86,8 +86,8 @@ class ScriptDriver implements Driver {
     return await Promise.resolve(how === "direct" ? this.#directSession(release) : this.#session(release));
   }
 
-  sessions(): number {
-    return this.#counter.inUse;
+  sessions(minAgeMs?: number): number {
+    return this.#counter.countOpen(minAgeMs);
   }
 
   check(): Promise<NotReadyReason | null> {

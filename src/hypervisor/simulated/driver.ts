@@ -107,8 +107,8 @@ export class SimulatedDriver implements Driver {
     return this.session(release);
   }
 
-  sessions(): number {
-    return this.counter.inUse;
+  sessions(minAgeMs?: number): number {
+    return this.counter.countOpen(minAgeMs);
   }
 
   capabilities(): Promise<Capabilities> {

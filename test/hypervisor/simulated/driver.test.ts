@@ -2,6 +2,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, unlinkSync, wr
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
+import { inspectNode } from "../../../src/agent/node/inspect.ts";
 import type { Clock } from "../../../src/base/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -83,6 +84,17 @@ void t.test("time passes only on the injected clock", async (t) => {
     events.map((event) => event.kind),
     ["started", "gone"],
   );
+  await driver.close();
+});
+
+void t.test("an inspection counts only a session that stays open as leaked", async (t) => {
+  const { driver } = await world();
+  await driver.login();
+  const deps = { nodeId: "n1", driver, listVms: () => [], keeper: { list: async () => ({ vms: [] }) }, pools: async () => [] };
+  t.equal((await inspectNode(deps as never, "none")).sessions, 0);
+  const laterMs = performance.now() + 60_000;
+  t.capture(performance, "now", () => laterMs);
+  t.equal((await inspectNode(deps as never, "none")).sessions, 1);
   await driver.close();
 });
 
