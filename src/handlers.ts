@@ -13,6 +13,7 @@ export const HANDLERS: Handlers = {
   join: async (token, options) => (await loadServer(() => import("./daemon/startup/up.ts"))).joinWithToken(token, options),
   daemon: async (options) => (await loadServer(() => import("./daemon/startup/up.ts"))).daemon(options),
   keeper: async (words) => (await loadServer(() => import("./daemon/keeper.ts"))).keeperMain(words),
+  waitForAgentExit: async (...args) => (await loadServer(() => import("./daemon/startup/pid-file.ts"))).waitForAgentExit(...args),
   install: async () => (await loadServer(() => import("./daemon/systemd/install.ts"))).install(),
   uninstall: async (options) => (await loadServer(() => import("./daemon/systemd/install.ts"))).uninstall(options),
   upgrade: async (...args) => (await loadServer(() => import("./daemon/upgrade/upgrade.ts"))).upgradeLocalNode(...args),
@@ -47,7 +48,9 @@ export const HANDLERS: Handlers = {
   restore: async ({ flags, ...options }) => {
     const { resolveConfig } = await import("./model/node/config.ts");
     const config = resolveConfig({ env: process.env, flags }).values;
-    await (await loadServer(() => import("./daemon/host/data-directory.ts"))).requireDataDirTrusted(config.data);
+    const { requireDataDirTrusted, requireNoForeignFiles } = await loadServer(() => import("./daemon/host/data-directory.ts"));
+    await requireDataDirTrusted(config.data);
+    await requireNoForeignFiles(config.data);
     return (await loadServer(() => import("./offline/restore.ts"))).restore({ ...options, config });
   },
   schedulerPlan: async (files) => (await import("./offline/scheduler.ts")).schedulerPlan(files),

@@ -3,7 +3,7 @@
  * runs, and it cannot write files or start programs. A report replaces its output, unless it declares `--dry-run` itself to print its own preview.
  */
 import { type Command, Option } from "commander";
-import { asRoostError, assert, precondition } from "../base/errors.ts";
+import { alreadyExists, asRoostError, assert, precondition } from "../base/errors.ts";
 import { sanitize } from "../base/text/sanitize.ts";
 import { isReadMethod } from "../base/rpc/method-rules.ts";
 import type { RpcClient } from "../base/rpc/client.ts";
@@ -121,7 +121,8 @@ export class DryRun implements ActiveDryRun {
       err: (text) => (this.#isNarration(text) ? undefined : io.err(text)),
       writeFile: async (path, text) => (this.#active === null ? await io.writeFile(path, text) : this.#noteSkipped(`write ${path}`)),
       deleteFile: async (path) => (this.#active === null ? await io.deleteFile(path) : this.#noteSkipped(`delete ${path}`)),
-      createFile: async (path, options) => (this.#active === null ? await io.createFile(path, options) : this.#pretendToCreate(path)),
+      createFile: async (path, options) =>
+        this.#active === null ? await io.createFile(path, options) : await this.#pretendToCreate(path, options?.replace),
       run: async (command) => (this.#active === null ? await io.run(command) : this.skip(`run ${command[0]}`)),
     };
     this.handlers = this.#guardHandlers(handlers);
@@ -211,6 +212,7 @@ export class DryRun implements ActiveDryRun {
   #guardHandlers(handlers: Handlers): Handlers {
     // Without `yes`, these only report what they would do.
     const allowed: Partial<Handlers> = {
+      waitForAgentExit: async () => true,
       openToSend: (path) => handlers.openToSend(path),
       planUpgrade: (file, dataDir) => handlers.planUpgrade(file, dataDir),
       verifyRelease: (sha256, signature) => handlers.verifyRelease(sha256, signature),
@@ -241,7 +243,9 @@ export class DryRun implements ActiveDryRun {
     return this.#stop();
   }
 
-  #pretendToCreate(path: string): Awaited<ReturnType<Io["createFile"]>> {
+  async #pretendToCreate(path: string, replace = false): ReturnType<Io["createFile"]> {
+    const taken = await this.#realIo.statFile(path);
+    if (taken !== null && !(replace && taken.type === "file")) throw alreadyExists("file", path, "choose another file name");
     this.#noteSkipped(`write ${path}`);
     return { write: async () => {}, commit: async () => {}, [Symbol.asyncDispose]: async () => {} };
   }

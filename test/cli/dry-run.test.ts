@@ -134,3 +134,8 @@ t.test("--plan is an alias, a refusal keeps its exit code, and -o json prints wh
   t.match(await host.run(["node", "label", "n9", "a=b", "--dry-run"]), { code: 3, out: /^$/ });
   t.match(await host.run(["vm", "show", "web"]), { out: /running/ });
 });
+
+t.test("it notices that the output file already exists", async (t) => {
+  const path = `${t.testdir({ taken: "" })}/taken`;
+  t.match(await host.run(["state", "backup", path, "--dry-run"]), { err: /already exists/, out: /^$/ });
+});

@@ -1,4 +1,5 @@
 /** Records outside the data directory which node it holds, so that `roost up` on an unmounted disk cannot create a second cluster. */
+import { existsSync } from "node:fs";
 import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { CEPH_DIR } from "../../agent/ceph/workspace.ts";
@@ -11,6 +12,10 @@ import { checkTrustedFile } from "../../base/process/run.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
 import { POOL_DIRS } from "../../storage/dir/allowed-paths.ts";
 import { errorCode } from "../../storage/dir/errors.ts";
+import { agentFilePath } from "../startup/pid-file.ts";
+
+/** In the data directory. The agent empties them when it starts. */
+export const SCRATCH_DIRS = { transferSockets: "t", receivedCheckpoints: "checkpoints" } as const;
 
 interface HostMark {
   data: string;
@@ -110,6 +115,21 @@ export async function requireDataDirTrusted(data: string): Promise<void> {
   if (found === null || checkTrustedFile(found) === null) return;
   const hint = `choose another one with \`--data\`, or check its files and run \`chown ${process.getuid?.()} ${data} && chmod go-w ${data}\``;
   throw precondition("data-directory-untrusted", `other users can change the data directory ${data}`, hint);
+}
+
+/**
+ * Called before a new node is created, whose agent empties its scratch directories at each start.
+ * @throws RoostError `precondition` if they contain files, although no agent has ever run here
+ */
+export async function requireNoForeignFiles(data: string): Promise<void> {
+  if (existsSync(agentFilePath(data))) return;
+  for (const name of Object.values(SCRATCH_DIRS)) {
+    const path = join(data, name);
+    const found = await nullIfMissing(stat(path));
+    if (found === null || (found.isDirectory() && (await readdir(path)).length === 0)) continue;
+    const hint = "move it elsewhere, or give roost a directory of its own with `--data`";
+    throw precondition("data-directory-in-use", `roost would delete ${path}, which it has not created`, hint);
+  }
 }
 
 /**

@@ -18,6 +18,7 @@ import type { LinkAddresses } from "../../raft/transport/links.ts";
 import type { LinkStatus } from "../../raft/transport/paths.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { buildDefaultNetwork } from "../startup/default-network.ts";
+import { SCRATCH_DIRS } from "../host/data-directory.ts";
 import type { PartContext } from "./context.ts";
 import { checkRaft } from "./health-checks.ts";
 import type { LoadedState } from "./state.ts";
@@ -52,7 +53,7 @@ export interface Consensus {
 /** The thread starts reading its log immediately. */
 export async function openConsensus(context: PartContext, loaded: LoadedState, bootId: string): Promise<Consensus> {
   const { config, identity, certificate, stopping, clock, log, fatal } = context;
-  const inboxPath = join(config.data, "checkpoints");
+  const inboxPath = join(config.data, SCRATCH_DIRS.receivedCheckpoints);
   await reclaimSpace(inboxPath);
   const threadConfig = consensusConfig(context, loaded, inboxPath);
   const worker = startWorker("consensus", threadConfig, HEAP_MIB);

@@ -7,6 +7,7 @@ import { TRANSFER_PORT_COUNT } from "../../base/host-port.ts";
 import type { Addresses } from "../../cluster/joining/addresses.ts";
 import type { Store } from "../../cluster/store.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
+import { SCRATCH_DIRS } from "../host/data-directory.ts";
 import type { PartContext } from "./context.ts";
 import { removeTree } from "../../base/files/runtime-dirs.ts";
 
@@ -21,7 +22,7 @@ export interface TransferPart {
 export async function startTransfer({ config, identity, certificate, stopping }: PartContext, store: Store): Promise<TransferPart> {
   let addresses: Addresses = identity;
   // No longer than the path of the agent's own socket, so these fit whenever that one does.
-  const socketDir = join(config.data, "t");
+  const socketDir = join(config.data, SCRATCH_DIRS.transferSockets);
   await removeTree(socketDir);
   const transport = new Transport({
     identity: () => certificate.tls,

@@ -2,9 +2,10 @@
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { NodeConfig } from "../../model/node/config.ts";
+import { sleep } from "../../base/async/timeout.ts";
 import { identifyProcess, isAlive, type ProcessId } from "../../base/process/pid.ts";
 import { nullIfMissing, precondition } from "../../base/errors.ts";
-import { tryParseJson } from "../../base/failures.ts";
+import { ignore, tryParseJson } from "../../base/failures.ts";
 
 export interface RunningAgent extends ProcessId {
   /** `ending`: it is stopping, but still responds for a moment. */
@@ -12,7 +13,9 @@ export interface RunningAgent extends ProcessId {
   options: NodeConfig;
 }
 
-const agentFilePath = (data: string): string => join(data, "run", "agent.json");
+const EXIT_POLL_MS = 50;
+
+export const agentFilePath = (data: string): string => join(data, "run", "agent.json");
 
 /** Records that this process is the agent of the data directory. */
 export async function recordAgent(options: NodeConfig, phase: RunningAgent["phase"]): Promise<void> {
@@ -26,6 +29,15 @@ export async function requireNoOtherAgent(data: string): Promise<void> {
   const other = await findRunningAgent(data);
   if (other === null || other.pid === process.pid) return;
   throw precondition("agent-running", `another roost agent (process ${other.pid}) is already using ${data}`, "stop it with `roost down`");
+}
+
+/** Waits until an agent that is stopping has exited and released the data directory. False if the signal aborts first. */
+export async function waitForAgentExit(data: string, signal: AbortSignal): Promise<boolean> {
+  const agent = await findRunningAgent(data).catch(ignore("EACCES", null));
+  // One that is not stopping is already its successor.
+  if (agent?.phase !== "ending") return true;
+  while (isAlive(agent) && !signal.aborted) await sleep(EXIT_POLL_MS, signal);
+  return !isAlive(agent);
 }
 
 /** Returns null if no agent is running. */

@@ -29,7 +29,7 @@ import { type ConfirmAbandon, otherClusterError, stopIfEmpty, unmarkDefaultPool 
 import { type Daemon, startDaemon } from "../daemon.ts";
 import { logLocation, isServing, startAgent, waitForNodeReady } from "./detached.ts";
 import { type HostFinding, hostFindings, inspectHostFirewalls, inspectHost } from "../host/preflight.ts";
-import { markHost, requireDataDirPresent, requireDataDirTrusted } from "../host/data-directory.ts";
+import { markHost, requireDataDirPresent, requireDataDirTrusted, requireNoForeignFiles } from "../host/data-directory.ts";
 import { listIgnoredFlags, listRestartFlags, loadSavedOptions, saveOptions } from "./options.ts";
 import { expiresAtMs } from "../../cluster/certificates/ca.ts";
 import { requireNotCloned } from "../../cluster/joining/clone-detection.ts";
@@ -91,6 +91,7 @@ export async function up(options: StartOptions & { clusterName: string | null })
       ...(recovery === null ? {} : { recovery: recovery.publicKey }),
     };
     requireNoLeftovers(config.data);
+    await requireNoForeignFiles(config.data);
     await requireDataDirPresent(config.data, process.env, { anew: false });
     await requirePortsFree(config);
     await saveIdentity(config.data, await bootstrapCluster(config, options.clusterName, Date.now(), keys));
@@ -176,6 +177,7 @@ export async function joinWithToken(
   }
   if (known === null) {
     requireNoLeftovers(config.data);
+    await requireNoForeignFiles(config.data);
     await requireDataDirPresent(config.data, process.env, { anew: true });
   }
   await requirePortsFree(config);

@@ -1,6 +1,6 @@
 /** `roost up` beside an agent that runs, right after `roost down`, and what is left on the host when all is stopped. */
 // @area install
-import { readdir, readFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import t from "tap";
@@ -23,6 +23,10 @@ t.test("an agent that detached itself", async (t) => {
     await hosts.close();
   });
   const start = ["up", ...host.place, "--driver", "simulated", "--guardian", "none"];
+  await mkdir(`${host.data}/checkpoints`, { recursive: true });
+  await writeFile(`${host.data}/checkpoints/thesis`, "");
+  t.match(await host.roost(...start), { code: 4, err: /would delete .*checkpoints, which it has not created/ });
+  await rm(`${host.data}/checkpoints/thesis`);
   await host.must(...start);
   t.same((await processesOf(host.data)).toSorted(), ["agent", "keeper"]);
   t.match(await host.must(...start), /Nothing to do: the agent on node n1 \(process \d+\) is already running/);
@@ -32,7 +36,8 @@ t.test("an agent that detached itself", async (t) => {
   });
 
   await host.must("down", "--data", host.data);
-  t.match(await host.must(...start), /Node n1 is up/, "the one that ends is no reason to start none");
+  t.notOk((await processesOf(host.data)).includes("agent"), "`roost down` returns once the agent has exited");
+  t.match(await host.must(...start), /Node n1 is up/);
   await host.must("down", "--all");
   await host.until("ended", async () => (await processesOf(host.data)).length === 0);
   t.pass("nothing to keep: the keeper has ended, too");

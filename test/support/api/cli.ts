@@ -95,6 +95,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
         nodes,
       };
     },
+    waitForAgentExit: async () => true,
     install: async () => (await note("install")(), ["installed"]),
     uninstall: async () => (await note("uninstall")(), ["gone"]),
     superviseUpgrade: async (data, pid) => void (await note("succeedUpgrade")(data, pid)),

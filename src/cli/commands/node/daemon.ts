@@ -25,10 +25,13 @@ import { confirm, YES } from "../../input/confirm.ts";
 import { type Io, printNote, readOptionalFile } from "../../io.ts";
 import { readToken, TOKEN_HELP } from "../../input/secrets.ts";
 import { type Column, formatFields, printList, printValue } from "../../output/format.ts";
-import { withLocalSession } from "../../client/session.ts";
+import { resolveLocalTarget } from "../../client/context.ts";
+import { type Session, withLocalSession } from "../../client/session.ts";
 import { type AcceptOption, createAcceptOption, readConsents } from "../../input/accept.ts";
 import { waitUntilSpared } from "./restart-wait.ts";
 import { parseDurationOption } from "../../../base/text/option-values.ts";
+
+const EXIT_TIMEOUT_MS = 60_000;
 
 const SAVED_OPTIONS_HELP = `
 These options are saved in the data directory and reused on later starts:
@@ -142,10 +145,11 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
             "warning",
             "the cluster is losing quorum; until a voter returns, the cluster will be read-only, and HA VMs on other nodes will stop when their claims expire",
           );
+        await waitForExit(session, handlers, command);
         io.out(
           parkedMs === 0
-            ? "The agent is stopping. HA VMs will run until their claims expire. Other VMs will keep running.\n"
-            : `The agent is stopping. Its VMs keep running and will not fail over for ${formatDuration(parkedMs)}.\nStart it again with \`roost up\`.\n`,
+            ? "The agent has stopped. HA VMs will run until their claims expire. Other VMs will keep running.\n"
+            : `The agent has stopped. Its VMs keep running and will not fail over for ${formatDuration(parkedMs)}.\nStart it again with \`roost up\`.\n`,
         );
         if (haVms.length > 0)
           io.out(
@@ -168,6 +172,16 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     });
 
   addConfigCommands(program, io);
+}
+
+/** Until then, the agent holds its state open, and commands such as `roost cluster recover` would fail. */
+async function waitForExit({ io, givenTimeoutMs }: Session, handlers: Handlers, command: RoostCommand): Promise<void> {
+  const [socket = ""] = (await resolveLocalTarget(io, command.optsWithGlobals())).endpoints;
+  const afterMs = givenTimeoutMs ?? EXIT_TIMEOUT_MS;
+  const dataDir = socket.slice(0, socket.lastIndexOf("/"));
+  if (await handlers.waitForAgentExit(dataDir, AbortSignal.any([io.signal, AbortSignal.timeout(afterMs)]))) return;
+  io.signal.throwIfAborted();
+  throw new RoostError({ kind: "timeout", what: "waiting for the agent to exit", afterMs }, "it is still stopping; see `roost log`");
 }
 
 /** Other users may read about the options, although they cannot see the node's values. */
