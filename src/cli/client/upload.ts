@@ -7,7 +7,7 @@ import { isAllZeros, MAX_ZERO_RUN_BYTES } from "../../base/zeros.ts";
 import type { UploadImageResponse__Output } from "../../gen/roost/v1/image.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { UploadSource } from "../handlers.ts";
-import type { Session } from "./session.ts";
+import { getCallLimits, type Session } from "./session.ts";
 import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "../output/transfer-progress.ts";
 
 const CHUNK_BYTES = 2 ** 20;
@@ -147,7 +147,7 @@ class Uploader {
     const request = { ...this.#target, ...piece, ...this.#at };
     for (let isFirst = true; ; isFirst = false) {
       try {
-        return await client.call("ImageService", "UploadImage", request, { timeoutMs: CHUNK_TIMEOUT_MS, signal: io.signal });
+        return await client.call("ImageService", "UploadImage", request, getCallLimits(this.#session, CHUNK_TIMEOUT_MS));
       } catch (thrown) {
         if (io.signal.aborted) throw new Exit(EXIT.interrupted);
         const { fault, message } = asRoostError(thrown);

@@ -16,7 +16,7 @@ import { type Exported, redact, redactLog, SENTENCE } from "../../../model/expor
 import { EXPORTED_READS } from "../../../model/export/responses.ts";
 import { keep, sentences } from "../../../model/export/rows.ts";
 import { resolveTarget } from "../../client/context.ts";
-import type { GlobalOptions, Session } from "../../client/session.ts";
+import { getCallLimits, type GlobalOptions, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import type { Handlers, HostFindingResult } from "../../handlers.ts";
 import { printNote } from "../../io.ts";
@@ -55,10 +55,11 @@ export function addSupportBundleCommand(program: RoostCommand, handlers: Handler
 }
 
 /** @param host null if the command does not run on a node */
-async function collect({ client, io }: Session, host: Handlers | null, flags: { data?: string }) {
+async function collect(session: Session, host: Handlers | null, flags: { data?: string }) {
   const files = new Map([["version.txt", `${versionLine()}\n`]]);
   const errors: string[] = [];
-  const limits = { timeoutMs: PART_TIMEOUT_MS, signal: io.signal };
+  const { client, io } = session;
+  const limits = getCallLimits(session, PART_TIMEOUT_MS);
   const add = async (part: string, read: () => Promise<string>): Promise<void> => {
     try {
       files.set(part, await read());

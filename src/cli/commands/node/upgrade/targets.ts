@@ -9,7 +9,7 @@ import { formatBytes } from "../../../../base/units.ts";
 import type { Node__Output, Upgrade__Output } from "../../../../gen/roost/v1/node.ts";
 import type { Cause, Consent } from "../../../../model/disruption/cost.ts";
 import { PLAN_VALID_MS } from "../../../../model/upgrade/switch.ts";
-import type { Session } from "../../../client/session.ts";
+import { getCallLimits, type Session } from "../../../client/session.ts";
 import type { Handlers, UploadSource } from "../../../handlers.ts";
 import { printChanges } from "../../../io.ts";
 
@@ -79,11 +79,12 @@ export function isUnreachable({ state }: Node__Output): boolean {
 
 /** Uploads the part of the file that the node is missing. */
 export async function upload(
-  { io }: Session,
+  session: Session,
   { node, client }: Target,
   { sha256, size, read }: Omit<UploadSource, "close">,
 ): Promise<void> {
-  const limits = { timeoutMs: CHUNK_TIMEOUT_MS, signal: io.signal };
+  const { io } = session;
+  const limits = getCallLimits(session, CHUNK_TIMEOUT_MS);
   let { received } = await client.call("NodeService", "SendProgram", { sha256, size }, limits);
   if (size - received > CHUNK_BYTES) io.err(`${node.name}: uploading ${formatBytes(size - received)}\n`);
   while (received < size) {
