@@ -59,6 +59,8 @@ export interface StoragePool {
   list(options?: ListOptions): Promise<VolumeInfo[]>;
   /** null if there is no such volume. */
   stat(name: string): Promise<VolumeInfo | null>;
+  /** The space that an empty volume takes as soon as it is created. Throws `invalid` for a size that the pool never provides. Absent: none. */
+  computeAllocation?(want: { format: VolumeFormat; sizeBytes: number; policy?: StoragePolicy | undefined }): number;
   /** Makes an empty volume. Throws `exists`. */
   create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options: CreateVolumeOptions): Promise<VolumeInfo>;
   /**

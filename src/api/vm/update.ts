@@ -158,21 +158,31 @@ function rerunWarnings(view: View, vm: Vm, wanted: VmDefinition): string[] {
     : [`${name}: cloud-init applies ${fields} only on first boot; to apply the change, run \`roost vm set ${name} --rerun\``];
 }
 
-/** A disk that cannot be created, or a missing kernel, would prevent the VM's next start. */
+/** A disk that cannot be created, or a missing kernel, would prevent the VM's next start. One that cannot grow would wait for it in vain. */
 async function validateNewDisks(context: CallContext, view: View, vm: Vm, definition: VmDefinition): Promise<Violation[]> {
   const present = listDefinitions(vm).flatMap(({ disks }) => disks);
   const isNew = ({ target, source, format }: DiskDefinition): boolean =>
     !present.some((disk) => disk.target === target && disk.source === source && (isOwnDisk(disk) || disk.format === format));
-  const disks = definition.disks.filter(isNew);
+  const isGrown = (disk: DiskDefinition): boolean =>
+    vm.instance === undefined &&
+    isOwnDisk(disk) &&
+    present.every(({ target, sizeBytes }) => target !== disk.target || (sizeBytes ?? 0) < (disk.sizeBytes ?? 0));
+  const changed = definition.disks.filter((disk) => isNew(disk) || isGrown(disk));
+  const disks = changed.map((disk) => (isNew(disk) ? disk : withoutSource(disk)));
   const hasSameKernel = ({ boot }: VmDefinition): boolean =>
     boot?.kernel === definition.boot?.kernel && boot?.initrd === definition.boot?.initrd;
   const boot = listDefinitions(vm).some(hasSameKernel) ? null : definition.boot;
   if (disks.length === 0 && boot === null) return [];
   const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "") ?? null;
-  const [violations = []] = await precheckDisks(context, view, [{ ...definition, boot, disks }], node);
-  // The indexes refer to the list of new disks only.
-  const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(disks[Number(index)]!)}]`;
+  const [violations = []] = await precheckDisks(context, view, [{ ...definition, boot, disks, bootOrder: [] }], node);
+  // The indexes refer to the list of changed disks only.
+  const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(changed[Number(index)]!)}]`;
   return violations.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
+}
+
+/** It has been copied already, and may be gone. */
+function withoutSource({ sourceId: _sourceId, save: _save, saveId: _saveId, ...disk }: DiskDefinition): DiskDefinition {
+  return { ...disk, source: null };
 }
 
 function listContexts(view: View, vm: Vm): KnownContexts {

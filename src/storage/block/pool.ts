@@ -129,6 +129,10 @@ class BlockPool implements StoragePool {
     return volume === undefined ? null : toVolumeInfo(name, volume, await this.#store.list());
   }
 
+  computeAllocation(want: { format: VolumeFormat; sizeBytes: number }): number {
+    return this.#store.thin === undefined ? computeDeviceBytes(want) : 0;
+  }
+
   async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options: CreateVolumeOptions): Promise<VolumeInfo> {
     checkSize(want.sizeBytes);
     return await this.#createAtomically(name, options, (device) => this.#createEmpty({ device, ...want }, 0, options));

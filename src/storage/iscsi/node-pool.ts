@@ -75,6 +75,11 @@ export class NodeLunPool implements StoragePool {
   delete: StoragePool["delete"] = (name, options) => this.#call("delete", { name, stamp: options?.stamp ?? null }, options);
   fence: NonNullable<StoragePool["fence"]> = async (holder, signal) => void (await this.#call("fence", holder, { signal }));
 
+  computeAllocation({ sizeBytes }: { sizeBytes: number }): number {
+    this.#requireBelowLimit(sizeBytes);
+    return 0;
+  }
+
   create: StoragePool["create"] = async (name, { format, sizeBytes }, options) => {
     await this.#requireCreatable(name, { format, sizeBytes }, options);
     return await this.#createAtomically(name, { sizeBytes, target: null }, options);

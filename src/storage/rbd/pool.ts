@@ -175,6 +175,9 @@ class RbdPool implements StoragePool {
     });
   }
 
+  computeAllocation: NonNullable<StoragePool["computeAllocation"]> = ({ sizeBytes, policy }) =>
+    this.pool.managed === true && policy?.thick === true ? sizeBytes : 0;
+
   async resize(name: string, sizeBytes: number, options: CallOptions = {}): Promise<VolumeInfo> {
     checkSize(sizeBytes);
     checkFileName(name);

@@ -124,6 +124,7 @@ t.test("a disk that could not be created is refused for a running VM, which coul
   const disks = [{ pool: "p", sizeBytes: 2 ** 20 }, { source: "p/typo.raw" }];
   t.match(await faultOf(change(cluster, { disks })), { violations: [{ field: "disks[1].source", message: "no file" }] });
   t.same(asked, [1], "disks that it has are not looked at");
+  t.match(await faultOf(change(cluster, { disks: [{ pool: "p", sizeBytes: 2 ** 21 }] })), { kind: "invalid" }, "unless they grow");
   context.subsystems.vms.checkDisks = (definitions) =>
     Promise.resolve(definitions.map(({ boot }) => (boot === null ? [] : [{ field: "boot.kernel", message: "no file" }])));
   t.match(

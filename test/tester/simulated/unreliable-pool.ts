@@ -14,7 +14,13 @@ const PARTS: ReadonlySet<string> = new Set<keyof StoragePool>([
   "checkpoints",
 ]);
 /** `status` reports a problem instead of throwing, and the others do not reach the storage. */
-const INFALLIBLE = new Set(["pool.status", "pool.openPrivate", "pool.files.openMarks", "pool.files.reserveScratch"]);
+const INFALLIBLE = new Set([
+  "pool.status",
+  "pool.computeAllocation",
+  "pool.openPrivate",
+  "pool.files.openMarks",
+  "pool.files.reserveScratch",
+]);
 
 export function makeUnreliable<T extends object>(part: T, path = "pool"): T {
   return new Proxy(part, {

@@ -1,4 +1,4 @@
-/** Checks whether a VM's disks could be prepared on this node, without creating anything. For `roost vm create --dry-run`. */
+/** Checks whether a VM's disks could be prepared on this node, without creating anything. For creating and changing VMs. */
 import { RoostError, type Violation } from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact } from "../../../base/units.ts";
 import { vmFileName } from "../../../model/volume/names.ts";
@@ -6,6 +6,9 @@ import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
 import { type ExpectedFiles, type Pools, planVolumes } from "./disks.ts";
+import { toViolation } from "./violations.ts";
+import { getSpaceLevel } from "../../../model/pool/pool.ts";
+import { isNvram } from "../../../model/volume/nvram.ts";
 import type { View } from "../../../model/view.ts";
 import { type ExpectedFile, expectNewFile, expectSource } from "../../../model/volume/expected-file.ts";
 import { findInPlaceFile } from "../../../model/volume/own-disk.ts";
@@ -27,12 +30,13 @@ export async function checkDisks(
     const source = (reference: string): ExpectedFile => expectSource(view, reference, nodeId);
     // The volumes have no rows yet, so any unused name will do.
     const disk = (one: DiskDefinition): ExpectedFile => expectNewFile(findInPlaceFile(one)?.file ?? vmFileName(id, one), one.format);
-    violations.push(await validateVmDisks(definition, { disk, source }, pools, free, options));
+    violations.push(await validateVmDisks(view, definition, { disk, source }, pools, free, options));
   }
   return violations;
 }
 
 async function validateVmDisks(
+  view: Pick<View, "volumes">,
   definition: Vm["definition"],
   files: ExpectedFiles,
   pools: Pools,
@@ -52,7 +56,10 @@ async function validateVmDisks(
     const saved = disk.save === undefined || disk.save === disk.source ? null : parseVolumeReference(disk.save);
     if (saved !== null && (await pools.get(saved.pool)?.stat(saved.file)))
       violations.push({ field: `${field}.save`, message: `${disk.save} already exists, and only the disk's source may be overwritten` });
-    if (disk.source === null || source === null) continue; // an empty disk takes its space only as it is written
+    const volume = view.volumes.get(disk.volumeId ?? "");
+    const tooLarge = await checkAllocation(pool, disk, volume?.state === "ready" ? (volume.sizeBytes ?? 0) : 0, free, field);
+    if (tooLarge !== null) violations.push(tooLarge);
+    if (tooLarge !== null || disk.source === null || source === null) continue;
     const reference = parseVolumeReference(disk.source);
     const copied = await pools.get(reference.pool)?.stat(reference.file);
     if (copied === null || copied === undefined) continue;
@@ -60,6 +67,8 @@ async function validateVmDisks(
       const message = `${formatBytesExact(disk.sizeBytes)} is smaller than the source ${disk.source} (${formatBytesExact(copied.sizeBytes)}); use at least that size, or omit it`;
       violations.push({ field: `${field}.size`, message });
     }
+    // Otherwise its data is part of the space that has just been counted.
+    if (computeAllocation(pool, disk, disk.sizeBytes) > 0) continue;
     const leftBytes = (free.get(pool) ?? (await measureFreeBytes(pool))) - copied.allocatedBytes;
     if (leftBytes >= 0) free.set(pool, leftBytes);
     else {
@@ -68,6 +77,41 @@ async function validateVmDisks(
     }
   }
   return violations;
+}
+
+/**
+ * Takes the space that the pool allocates for the disk out of `free`.
+ * @param presentBytes the size of its volume, or 0 if that does not exist yet
+ */
+async function checkAllocation(
+  pool: StoragePool,
+  disk: DiskDefinition,
+  presentBytes: number,
+  free: Map<StoragePool, number>,
+  field: string,
+): Promise<Violation | null> {
+  if (isNvram(disk) || (disk.sizeBytes ?? 0) <= presentBytes) return null;
+  let bytes: number;
+  try {
+    bytes = computeAllocation(pool, disk, disk.sizeBytes) - computeAllocation(pool, disk, presentBytes);
+  } catch (error) {
+    return toViolation(field, error) ?? Promise.reject(error as Error);
+  }
+  if (bytes === 0) return null;
+  const space = { ...(await pool.status()), freeBytes: free.get(pool) ?? (await measureFreeBytes(pool)) };
+  const freeBytes = space.freeBytes - bytes;
+  // Only a volume that exists may take the pool's reserve.
+  if (presentBytes > 0 ? freeBytes >= 0 : getSpaceLevel({ ...space, freeBytes }) !== "full") {
+    free.set(pool, freeBytes);
+    return null;
+  }
+  const reserve = freeBytes < 0 ? "" : ", and its last 5% is reserved";
+  const message = `requires ${formatBytes(bytes)}${presentBytes > 0 ? " more" : ""}, but pool ${pool.pool.name} has only ${formatBytes(space.freeBytes)} free${reserve}`;
+  return { field: `${field}.size`, message };
+}
+
+function computeAllocation(pool: StoragePool, { format, policy }: DiskDefinition, sizeBytes: number | null): number {
+  return sizeBytes ? (pool.computeAllocation?.({ format, policy, sizeBytes }) ?? 0) : 0;
 }
 
 /** Some file servers report no size, and neither does Ceph for a new pool. Such a pool is not full, and the copy itself fails if it does not fit. */

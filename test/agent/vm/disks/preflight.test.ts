@@ -5,6 +5,7 @@ import t from "tap";
 import { checkDisks } from "../../../../src/agent/vm/disks/preflight.ts";
 import { validateDefinition } from "../../../../src/model/vm/validate.ts";
 import type { VmDefinition } from "../../../../src/model/vm/vm.ts";
+import type { Volume } from "../../../../src/model/volume/volume.ts";
 import { asReceived } from "../../../support/api/received-definition.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
 import type { StoragePool } from "../../../../src/storage/pool.ts";
@@ -71,4 +72,23 @@ t.test("the preflight reports what would fail when the disks are prepared, and c
 
   pools.set("p", await openPool(poolRow(join(folder, "gone")), { nodeId: "a", mayInitialise: false }));
   t.match((await errorOf(check(definition([copy])))).fault, { kind: "unavailable" }, "that is no fault of the definition");
+});
+
+t.test("a pool that allocates its volumes at once must have the space for new disks, and for what the others grow by", async (t) => {
+  const pool = await openPool(poolRow(t.testdir()), { nodeId: "a", mayInitialise: true });
+  const status = { ...(await pool.status()), totalBytes: 100 * MIB, freeBytes: 20 * MIB };
+  const thick: Partial<StoragePool> = { status: async () => status, computeAllocation: ({ sizeBytes }) => sizeBytes };
+  const volumes = new Map([["old", { id: "old", state: "ready", sizeBytes: 80 * MIB } as Volume]]);
+  const check = async (...disks: object[]): Promise<string[]> => {
+    const vms = [{ id: "v", definition: definition(disks.map((disk) => ({ pool: "p", ...disk }))) }];
+    const [violations] = await checkDisks({ volumes }, "a", vms, new Map([["p", Object.assign(pool, thick)]]));
+    return violations!.map(({ field }) => field);
+  };
+
+  // The last 5 MiB are not for new volumes.
+  t.same(await check({ sizeBytes: 14 * MIB }), []);
+  t.same(await check({ sizeBytes: 16 * MIB }), ["disks[0].size"]);
+  t.same(await check({ sizeBytes: 8 * MIB }, { sizeBytes: 8 * MIB }), ["disks[1].size"]);
+  t.same(await check({ volumeId: "old", sizeBytes: 99 * MIB }), []);
+  t.same(await check({ volumeId: "old", sizeBytes: 101 * MIB }), ["disks[0].size"]);
 });
