@@ -6,7 +6,7 @@ import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { Snapshot } from "../../model/snapshot/snapshot.ts";
-import { findAttachedVolume, type Volume, volumeReference, findVolumes } from "../../model/volume/volume.ts";
+import { findAttachedVolume, toDiskSize, type Volume, volumeReference, findVolumes } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
@@ -167,7 +167,9 @@ function buildBase(
     if (volume === undefined) return disk;
     const source = kind === "template" && disk.type !== "swap" ? volumeReference(volume) : null;
     // A disk that was never created may have no size. The applier rejects it with a better message than the validation would.
-    return { ...disk, pool: volume.pool, sizeBytes: volume.sizeBytes ?? disk.sizeBytes ?? 512, source };
+    const sizeBytes = toDiskSize(volume.sizeBytes) ?? disk.sizeBytes ?? 512;
+    // The template's VM may have been waiting for its next start to grow the disk.
+    return { ...disk, pool: volume.pool, sizeBytes: kind === "template" ? Math.max(sizeBytes, disk.sizeBytes ?? 0) : sizeBytes, source };
   });
   const bootOrder = derived.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry)) ?? [];
   return { definition: { ...derived, disks, bootOrder }, warnings };
@@ -189,7 +191,7 @@ function isOpenTo(view: View, volume: Volume, vdc: string): boolean {
 }
 
 function requireCopyable({ kind, volumes }: Origin, disk: ReceivedDefinition["disks"][number], field: string): void {
-  const sizeBytes = volumes.get(disk.target)?.sizeBytes ?? disk.sizeBytes;
+  const sizeBytes = toDiskSize(volumes.get(disk.target)?.sizeBytes ?? null) ?? disk.sizeBytes;
   if (disk.volumeId === "" && disk.clone === true && disk.sizeBytes < sizeBytes)
     throw invalid(`${field}.size`, `expected ${formatBytesExact(sizeBytes)} or more, because a disk cannot shrink`);
   if (kind === "template" || disk.device === "cdrom" || disk.clone === false) return;

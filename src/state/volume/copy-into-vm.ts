@@ -7,7 +7,7 @@ import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 import { toMachine } from "../../model/snapshot/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/volume/copy.ts";
-import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/volume/volume.ts";
+import { diskVolumeId, findAttachedVolume, toDiskSize, type Volume } from "../../model/volume/volume.ts";
 import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { requireValidityKept } from "../../model/vm/validate.ts";
 import { type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -182,7 +182,7 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
     volumeId: replaces ?? id,
     pool,
     format: format ?? disk.format,
-    sizeBytes: disk.sizeBytes === null && hasSource ? null : from.sizeBytes,
+    sizeBytes: disk.sizeBytes === null && hasSource ? null : toDiskSize(from.sizeBytes),
     source: hasSource ? disk.source : null,
   };
 }
@@ -256,7 +256,7 @@ function planReattachment(tx: Transaction, vm: Vm, disk: DiskDefinition): DiskDe
   if (volume === undefined) return null;
   const { policy: _, ...rest } = disk;
   const { pool, format, sizeBytes, policy } = volume;
-  return { ...rest, ...(policy && { policy }), pool, format: format ?? disk.format, sizeBytes };
+  return { ...rest, ...(policy && { policy }), pool, format: format ?? disk.format, sizeBytes: toDiskSize(sizeBytes) };
 }
 
 function planNvram(tx: Transaction, plan: Plan, nvram: DiskDefinition): void {

@@ -405,3 +405,26 @@ t.test("an uploaded template keeps its swap and its floppy", async (t) => {
   await root("TemplateService", "ImportTemplate", { name: "dos", definition: { cpus: 1, memoryMib: 64, disks }, uploads });
   t.match(snapshots()[0]?.config?.definition.disks, disks);
 });
+
+t.test("a VM from a template gets the size that the template's disk was waiting to grow to", async (t) => {
+  const { ann, lead, store, copies, vm } = await setUp(t);
+  const { id: vmId, definition } = vm("app");
+  await lead({ type: "vm.set", vmId, definition: { ...definition, disks: [{ ...definition.disks[0]!, sizeBytes: 2 * GIB }] } });
+  await ann("TemplateService", "CreateTemplate", { vm: "app", name: "base" });
+  // As a real node would have measured it.
+  const copy = copies().find(({ sizeBytes }) => sizeBytes === 2 * GIB)!;
+  store.state.write({ table: "volumes", key: copy.id, row: { ...copy, sizeBytes: GIB } });
+  await ann("VmService", "CreateVm", { template: "base", definitions: [{ name: "new" }] });
+  t.equal(vm("new").definition.disks[0]?.sizeBytes, 2 * GIB);
+});
+
+t.test("the copies of a file that does not end with a whole sector get whole sectors", async (t) => {
+  const { ann, store, vm } = await setUp(t);
+  const volume = store.state.volumes.get(vm("app").definition.disks[0]!.volumeId!)!;
+  store.state.write({ table: "volumes", key: volume.id, row: { ...volume, sizeBytes: GIB - 1 } });
+  await ann("VmService", "CreateVm", { fromVm: "app", stopped: true, definitions: [{ name: "copy" }] });
+  t.equal(vm("copy").definition.disks[0]?.sizeBytes, GIB);
+  await ann("SnapshotService", "CreateSnapshot", { vm: "app", name: "odd" });
+  await ann("SnapshotService", "RollbackSnapshot", { snapshot: "app/odd" });
+  t.equal(vm("app").definition.disks[0]?.sizeBytes, GIB);
+});
