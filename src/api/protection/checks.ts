@@ -20,7 +20,7 @@ import type { Evidence } from "../../model/protection/evidence.ts";
 import { checkReplicable } from "../../model/replica/replica.ts";
 import { sortedRows } from "../../model/resource.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { findDiskVolume } from "../../model/volume/expected-file.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { findAttachedVolume, isGivenUp } from "../../model/volume/volume.ts";
@@ -175,11 +175,15 @@ function checkBackup(subject: Subject): Check {
 }
 
 /** The disks that it has gained or taken over since, or that backups left out then. */
-function listDisksNotIn({ view, vm }: Subject, { volumeIds }: VmBackup): string[] {
+function listDisksNotIn({ view, vm }: Subject, { volumeIds, atMs }: VmBackup): string[] {
   const withData = vm.definition.disks.filter(
     (disk) => isBackedUp(disk) && (!isOwnDisk(disk) || findAttachedVolume(view, vm.id, disk)?.state === "ready"),
   );
-  return withData.filter((disk) => volumeIds?.includes(getBackupVolumeId(vm.id, disk)) === false).map(({ target }) => target);
+  // A disk that a restore brings back gets a new volume.
+  const isRestoredFromIt = (disk: DiskDefinition): boolean => findAttachedVolume(view, vm.id, disk)?.capturedAtMs === atMs;
+  return withData
+    .filter((disk) => volumeIds?.includes(getBackupVolumeId(vm.id, disk)) === false && !isRestoredFromIt(disk))
+    .map(({ target }) => target);
 }
 
 /** After a rollback, a swap of disks or a restore of anything else, the backup has other data than the VM, and not only older data. */

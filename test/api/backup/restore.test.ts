@@ -539,3 +539,17 @@ t.test("a rollback outdates the backups of a VM, and a restore all but its own",
   await root("RestoreBackup", { backup: "b2", replace: true, force: true });
   t.equal(getLabel(), "no schedule");
 });
+
+t.test("a disk that a restore has brought back is in that backup", async (t) => {
+  const { root, lead, state, store, vm } = await setUp(t);
+  const inspection = { atMs: 0, revision: 0, problems: [], seenBy: new Map() };
+  const getLabel = () => createProtectionChecker(state, store.nowMs, inspection)(vm("app")).backup.label;
+  const { id: vmId, definition } = vm("app");
+  const volumeIds = definition.disks.map(({ volumeId }) => volumeId!);
+  state.write({ table: "vmBackups", key: "b1", row: { ...state.vmBackups.get("b1")!, volumeIds } });
+  await root("StopVm", { vm: "app" }, "VmService");
+  await lead({ type: "vm.set", vmId, definition: { ...definition, disks: definition.disks.slice(0, -1) } });
+  await root("RestoreBackup", { backup: "b1", replace: true, force: true });
+  t.equal(vm("app").definition.disks.length, volumeIds.length);
+  t.equal(getLabel(), "no schedule");
+});
