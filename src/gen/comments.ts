@@ -1067,6 +1067,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetBackupChoicesResponse.choices": "By name.",
   "GetBackupChoicesResponse.warnings": "What may be missing from the choices, such as backups that cannot be read.",
   "GetBackupRequest.backup": "An id, a unique prefix of an id, or the name of a VM for its newest intact backup. Only an id or a prefix finds one in the trash.",
+  "GetBackupResponse.warnings": "The newer backups that were skipped for the name of a VM, and why.",
   "GetBrowserCaResponse.certificate": "PEM.",
   "GetBrowserCaResponse.hosts": "The host names and IP addresses for which it is valid.",
   "GetCallerResponse.caCertificate": "The CA's certificate, PEM.",

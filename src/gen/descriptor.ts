@@ -412,7 +412,7 @@ export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
    "GetBackupManifestRequest": {"fields":{"backupId":{"type":"string","id":1}}},
    "GetBackupManifestResponse": {"fields":{"json":{"type":"string","id":1}}},
    "GetBackupRequest": {"fields":{"backup":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},
-   "GetBackupResponse": {"fields":{"backup":{"type":"Backup","id":1},"read":{"type":"ReadInfo","id":2}}},
+   "GetBackupResponse": {"fields":{"backup":{"type":"Backup","id":1},"read":{"type":"ReadInfo","id":2},"warnings":{"rule":"repeated","type":"string","id":3}}},
    "GetBackupScheduleRequest": {"fields":{"name":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},
    "GetBackupScheduleResponse": {"fields":{"backupSchedule":{"type":"BackupSchedule","id":1},"read":{"type":"ReadInfo","id":2}}},
    "GetBackupStoreRequest": {"fields":{"name":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},

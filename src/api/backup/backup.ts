@@ -3,7 +3,13 @@ import { setImmediate } from "node:timers/promises";
 import { getErrorCode, invalid, RoostError } from "../../base/errors.ts";
 import { MINUTE_MS } from "../../base/units.ts";
 import { pick } from "../../base/pick.ts";
-import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
+import type {
+  Backup,
+  Backup__Output,
+  BackupChoice,
+  GetBackupChoicesRequest__Output,
+  GetBackupRequest__Output,
+} from "../../gen/roost/v1/backup.ts";
 import {
   getOriginalId,
   indexBackupUses,
@@ -28,7 +34,7 @@ import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
-import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../lookup.ts";
+import { findVm, MAX_PAGE_SIZE, paginateByKey } from "../lookup.ts";
 import { shareWithLaterPages } from "../pages.ts";
 import { asState } from "../../state/state.ts";
 import { BackupChooser, findBackupToInspect, findBackupToUse, toSkippedMessages } from "./choice.ts";
@@ -130,11 +136,14 @@ function findBackups(texts: readonly string[], find: (text: string) => VmBackup)
   return [...new Set(requireBatch(texts).map(find))];
 }
 
-function findEvenInTrash(view: View, text: string, purpose: Purpose): VmBackup {
-  return (
-    findTrashedBackup(view, text, purpose)?.backup ??
-    (purpose === "use" ? findBackupToInspect(view, text) : findBackupById(view, text, purpose))
-  );
+function getBackup(view: View, { backup: text }: GetBackupRequest__Output) {
+  const trashed = findTrashedBackup(view, text)?.backup;
+  const { backup, warnings } = trashed === undefined ? findBackupToInspect(view, text) : { backup: trashed, warnings: [] };
+  return { backup: toBackup(view, backup), warnings };
+}
+
+function findBackupToDelete(view: View, text: string): VmBackup {
+  return findTrashedBackup(view, text, "destroy")?.backup ?? findBackupById(view, text, "destroy");
 }
 
 function listRequested(view: View, { vm, trash }: { vm: string; trash: boolean }): VmBackup[] {
@@ -215,7 +224,7 @@ export const backupService: ApiHandlers<"BackupService"> = {
     return { backups: rows.map((backup) => toBackup(view, backup, uses)), nextPageToken };
   }),
 
-  GetBackup: serveRead((view, request) => ({ backup: toBackup(view, findEvenInTrash(view, request.backup, "use")) })),
+  GetBackup: serveRead(getBackup),
 
   GetBackupChoices: serveRead(getChoices),
 
@@ -248,7 +257,7 @@ export const backupService: ApiHandlers<"BackupService"> = {
   async DeleteBackups({ backups, now, ifInTrash, requestId }, context) {
     const { ids, taskIds } = await proposeOnce(context, requestId, (view) => ({
       type: "backup.delete",
-      backupIds: findBackups(backups, (text) => findEvenInTrash(view, text, "destroy")).map(({ id }) => id),
+      backupIds: findBackups(backups, (text) => findBackupToDelete(view, text)).map(({ id }) => id),
       now,
       ifInTrash,
     }));
@@ -268,7 +277,7 @@ export const backupService: ApiHandlers<"BackupService"> = {
   VerifyBackups: ({ backups, store, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {
       if (backups.length === 0) return { type: "backup.verify", storeId: chooseStore(view, store).id };
-      const found = findBackups(backups, (text) => findBackupToInspect(view, text));
+      const found = findBackups(backups, (text) => findBackupToInspect(view, text).backup);
       const { storeId } = found[0]!;
       if (found.some((backup) => backup.storeId !== storeId)) throw invalid("backups", "expected backups from a single store");
       return { type: "backup.verify", storeId, backupIds: found.map(({ id }) => id) };

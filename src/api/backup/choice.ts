@@ -113,10 +113,14 @@ export async function findBackupToUse(context: CallContext, view: View, text: st
 }
 
 /** For showing and verifying, which do no harm, and help most if no backup can be chosen. A name then stands for the VM's newest. */
-export function findBackupToInspect(view: View, text: string): VmBackup {
+export function findBackupToInspect(view: View, text: string): FoundBackup {
   const backups = listIfName(view, text);
   const newest = backups.find(({ vmId }) => view.vms.has(vmId)) ?? backups[0];
-  return newest === undefined ? findBackupById(view, text) : (chooseBackup(toChoiceView(view), text, backups).backup ?? newest);
+  if (newest === undefined) return { backup: findBackupById(view, text), warnings: [] };
+  const choiceView = toChoiceView(view);
+  const choice = chooseBackup(choiceView, text, backups);
+  if (choice.backup === null) return { backup: newest, warnings: [] };
+  return { backup: choice.backup, warnings: describeSkipped(toSkippedMessages(choiceView, choice)) };
 }
 
 /** A backup that was named by its id is never replaced by its copy, but the error names that. */

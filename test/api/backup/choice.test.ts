@@ -252,3 +252,12 @@ await t.test("a takeover may be in any store", async (t) => {
   const scanned = [...state.tasks.values()].filter(({ action }) => action === "scan-backups").map(({ object }) => object.name);
   t.same(scanned.toSorted(), ["far", "nas"]);
 });
+
+await t.test("show and verify say which backups they have skipped for a VM's name", async (t) => {
+  const { backUp, run } = await setUp(t);
+  backUp(NEW, 2_000, { damaged: ["vda"] });
+  for (const verb of ["show", "verify"]) {
+    t.match(await run(`backup ${verb} db`), /warning: skipped backup b{12} in nas: damaged/);
+    t.notMatch(await run(`backup ${verb} ${OLD}`), /skipped/);
+  }
+});

@@ -5,8 +5,8 @@ import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { describeFreezeError } from "../../../model/backup/freeze.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { getObject, listObjects, showObjects } from "../../client/objects.ts";
-import { forEachItem, type Session } from "../../client/session.ts";
+import { getObject, listObjects } from "../../client/objects.ts";
+import { forEachItem, type Session, showEach } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { type Io, isDryRun, printWarnings, statePainter } from "../../io.ts";
 import { type Column, formatFields } from "../../output/format.ts";
@@ -18,7 +18,7 @@ import { addTestAndAttach } from "./test-attach.ts";
 import { KEY_FILE, readKey } from "../../input/secrets.ts";
 import { addFileCommands } from "./files.ts";
 import { addDeleteCommands } from "./delete.ts";
-import { findBackups, toBatches } from "./select.ts";
+import { findBackups, getBackup, toBatches } from "./select.ts";
 import { expiryColumn } from "../../output/expiry.ts";
 
 const STORE = ["--store <name>", "Backup store, if there are several"] as const;
@@ -63,7 +63,13 @@ export function addBackupCommands(program: RoostCommand, io: Io): void {
     .command("show <backup...>")
     .summary("Show the details of backups")
     .description("Show the details of backups. The name of a VM stands for its newest intact backup.")
-    .sessionAction((session, names: string[]) => showObjects(session, "backup", names, (one) => formatBackup(io, one)));
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, {
+        find: (name) => getBackup(session, name),
+        json: session.json("Backup"),
+        text: (one) => formatBackup(io, one),
+      }),
+    );
 
   backup
     .command("verify [backup...]")

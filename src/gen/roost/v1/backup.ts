@@ -235,6 +235,8 @@ export type GetBackupRequest = Sent<GetBackupRequest__Output>;
 export interface GetBackupResponse__Output {
   backup: Backup__Output | null;
   read: ReadInfo__Output | null;
+  /** The newer backups that were skipped for the name of a VM, and why. */
+  warnings: string[];
 }
 export type GetBackupResponse = Sent<GetBackupResponse__Output>;
 
