@@ -157,7 +157,10 @@ function suspendedError(tx: Transaction, vm: Vm): RoostError {
     const hint = `resume it with \`roost vm resume ${name} --wait\`, or ${formatDiscardHint(name)}`;
     return precondition("vm-suspended", `VM ${name} is suspended, and its saved memory depends on its disks and hardware`, hint);
   }
-  const hint = `wait for that with \`roost task watch ${task.id}\``;
+  const hint =
+    vm.claim === null
+      ? `see what it is waiting for with \`roost explain ${name}\`, or leave it suspended with \`roost task cancel ${task.id}\``
+      : `wait for that with \`roost task watch ${task.id}\``;
   return precondition("suspend-in-progress", `VM ${name} is being ${isSaved(vm) ? "resumed" : "suspended"}`, hint);
 }
 

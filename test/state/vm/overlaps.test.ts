@@ -226,3 +226,8 @@ t.test("a definition can be applied again beside any operation that the VM outla
     t.equal(attempt(log, set(log, {})), expected, name);
   }
 });
+
+t.test("the refusal for a VM that is waiting to be resumed says how to see why, and how to give up", async (t) => {
+  const { log } = [...listScenes()].find(({ operation }) => operation === "awaiting-resume")!;
+  t.match(log.apply(moveDisks("local")).outcome, { ok: false, hint: /roost explain v`.*roost task cancel/ });
+});
