@@ -2,6 +2,7 @@
 import { invalid } from "../../../base/errors.ts";
 import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
 import { MAX_BATCH } from "../../../model/backup/backup.ts";
+import { getObject } from "../../client/objects.ts";
 import { findAll, type Session } from "../../client/session.ts";
 import { printWarnings } from "../../io.ts";
 
@@ -14,7 +15,7 @@ export async function getBackup({ call, consistency, io }: Session, text: string
 
 export function findBackups(session: Session, texts: string[], destroys: boolean): Promise<(Backup__Output & { name: string })[]> {
   const find = async (text: string) => {
-    const backup = await getBackup(session, text);
+    const backup = destroys ? await getObject(session, "backup", text) : await getBackup(session, text);
     if (destroys && !backup.id.startsWith(text))
       throw invalid("", `${text} is a VM, not the ID of a backup`, `list its backups with \`roost backup list ${text}\``);
     return { ...backup, name: backup.id };
