@@ -480,7 +480,7 @@ t.test("no image is made of a disk that a rollback is replacing", async (t) => {
 });
 
 t.test("a tenant keeps no way into a public file once another vdc writes to it", (t) => {
-  const log = cluster("shared");
+  const log = cluster("shared", { disks: [{ ...diskIn("shared"), sizeBytes: 512 }] });
   const volume = { id: "f", pool: "shared", file: "db.raw", source: "/srv/db.raw", vdc: "default" };
   log.ok({ type: "volume.import", volume, nodeId: "n1" });
   log.done("f", "copy-image");
@@ -562,7 +562,7 @@ t.test("a file stays private after the VM that wrote to it has given it up", (t)
 });
 
 t.test("going back does not share a file between vdcs", (t) => {
-  const log = cluster("shared");
+  const log = cluster("shared", { disks: [{ ...diskIn("shared"), sizeBytes: 512 }] });
   log.ok({ type: "volume.import", volume: { id: "f", pool: "shared", file: "f.raw", source: "/srv/f", vdc: "default" }, nodeId: "n1" });
   log.done("f", "copy-image");
   log.ok(createVdc("x"));
