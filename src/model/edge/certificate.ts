@@ -21,7 +21,17 @@ export const certificateSchema = object({
   webUi: flag,
   /** The chain and the private key. Absent until it is issued. */
   pem: optional(text),
-  issued: optional(object({ names: list(text), issuer: text, chainHash: text, startsAtMs: wholeNumber, expiresAtMs: wholeNumber })),
+  issued: optional(
+    object({
+      names: list(text),
+      issuer: text,
+      chainHash: text,
+      startsAtMs: wholeNumber,
+      expiresAtMs: wholeNumber,
+      /** It was uploaded, and serves only until the first order has succeeded. */
+      isStopgap: optional(flag),
+    }),
+  ),
   /** Absent if it was uploaded. */
   acme: optional(
     object({
@@ -105,6 +115,7 @@ function getPauseMs({ lastOrder }: Certificate): number {
 
 /** It is renewed after two thirds of its lifetime, however short the CA makes that. */
 function getRenewalMs({ acme, issued }: Certificate): number {
-  if (issued === undefined || acme?.domains.some((domain) => !issued.names.includes(domain)) === true) return -Infinity;
+  if (issued === undefined || issued.isStopgap === true || acme?.domains.some((domain) => !issued.names.includes(domain)) === true)
+    return -Infinity;
   return issued.expiresAtMs - (issued.expiresAtMs - issued.startsAtMs) / 3;
 }

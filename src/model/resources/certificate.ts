@@ -99,7 +99,8 @@ export const CERTIFICATE: ResourceKind<Certificate, Certificate__Output, Omit<Ce
     const order = { domains, email, directory, ...readBinding(input, acme), ...readDns(input, acme) };
     // An account stays bound to its first key ID.
     const keepsAccount = account !== undefined && (order.binding === undefined || order.binding.keyId === acme?.binding?.keyId);
-    return { ...common, ...(pem && issued && { pem, issued }), ...(keepsAccount && { account }), ...pause, acme: order };
+    const serving = pem && issued && { pem, issued: acme === undefined ? { ...issued, isStopgap: true } : issued };
+    return { ...common, ...serving, ...(keepsAccount && { account }), ...pause, acme: order };
   },
   toMessage({ id, name, vdc, webUi, acme, issued, lastOrder, revision = 0 }) {
     const { domains = [], email = "", directory: acmeDirectory = "", binding, dns } = acme ?? {};
