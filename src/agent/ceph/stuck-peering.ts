@@ -5,7 +5,7 @@
 import { backoffMs } from "../../base/backoff.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
-import type { CephClient } from "../../storage/ceph/client.ts";
+import { type CephClient, CephError } from "../../storage/ceph/client.ts";
 import { listPeeringGroups } from "../../storage/ceph/maps.ts";
 import type { Observation } from "../../storage/ceph/plan.ts";
 
@@ -38,8 +38,18 @@ export class StuckPeering {
       .toSorted(([, a], [, b]) => a.beganMs - b.beganMs);
     for (const [pgid, { restarts }] of overdue.slice(0, MAX_RESTARTS_PER_ROUND)) {
       this.#attempts.set(pgid, { beganMs: nowMs, restarts: restarts + 1 });
-      await client.command({ prefix: "pg repeer", pgid });
-      this.#log.warn("restarted the peering of a stuck placement group", { pgid });
+      if (await restartPeering(client, pgid)) this.#log.warn("restarted the peering of a stuck placement group", { pgid });
     }
+  }
+}
+
+/** False if the group has no primary, because all its OSDs are down. */
+async function restartPeering(client: CephClient, pgid: string): Promise<boolean> {
+  try {
+    await client.command({ prefix: "pg repeer", pgid });
+    return true;
+  } catch (error) {
+    if (error instanceof CephError && error.code === "EAGAIN") return false;
+    throw error;
   }
 }

@@ -145,12 +145,19 @@ export async function readStats(client: CephClient): Promise<CephStats | null> {
   };
 }
 
-/** The ids of the placement groups that are peering, such as `1.e`. It asks the manager only if `stats` shows that there are any. */
+/**
+ * The ids of the placement groups that are peering, such as `1.e`. That includes the `unknown` ones: a new primary reports nothing until another
+ * OSD has told it of the group. It asks the manager only if `stats` shows that there are any.
+ */
 export async function listPeeringGroups(client: CephClient, stats: CephStats): Promise<string[]> {
-  const states = ["peering", "activating"];
-  if (!stats.groups.num_pg_by_state.some(({ name }) => states.some((state) => name.includes(state)))) return [];
-  const { pg_stats: groups = [] } = await client.query<{ pg_stats?: { pgid: string }[] }>({ prefix: "pg ls", states }, TO_MANAGER);
-  return groups.map(({ pgid }) => pgid);
+  const ids: string[] = [];
+  // Ceph combines the states of a query as bits, and `unknown` has none.
+  for (const states of [["peering", "activating"], ["unknown"]]) {
+    if (!stats.groups.num_pg_by_state.some(({ name }) => states.some((state) => name.includes(state)))) continue;
+    const { pg_stats: groups = [] } = await client.query<{ pg_stats?: { pgid: string }[] }>({ prefix: "pg ls", states }, TO_MANAGER);
+    ids.push(...groups.map(({ pgid }) => pgid));
+  }
+  return ids;
 }
 
 /** `ok-to-stop`: I/O continues without these OSDs. `safe-to-destroy`: they hold nothing that is still needed. */

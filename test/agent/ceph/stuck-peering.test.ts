@@ -1,9 +1,12 @@
 import t from "tap";
 import { StuckPeering } from "../../../src/agent/ceph/stuck-peering.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import type { CephClient, CephCommand } from "../../../src/storage/ceph/client.ts";
+import { type CephClient, type CephCommand, CephError } from "../../../src/storage/ceph/client.ts";
 import type { CephStats } from "../../../src/storage/ceph/maps.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
+
+/** All its OSDs are down. */
+const ORPHAN = "2.0";
 
 /** The function runs a round that many seconds after the last one, and resolves to the groups that it has restarted. */
 function createRounds(): (seconds: number, peering: string[], options?: { isSettled: boolean }) => Promise<unknown[]> {
@@ -13,7 +16,7 @@ function createRounds(): (seconds: number, peering: string[], options?: { isSett
     const restarted: unknown[] = [];
     const client = {
       query: async () => ({ pg_stats: peering.map((pgid) => ({ pgid })) }),
-      command: async ({ pgid }: CephCommand) => restarted.push(pgid),
+      command: async ({ pgid }: CephCommand) => (pgid === ORPHAN ? Promise.reject(new CephError("EAGAIN", "")) : restarted.push(pgid)),
     } as unknown as CephClient;
     const stats = { groups: { num_pg_by_state: [{ name: "remapped+peering", num: peering.length }] } } as CephStats;
     clock.advance(seconds * 1_000);
@@ -46,4 +49,10 @@ await t.test("many groups take turns", async (t) => {
   await runRound(0, groups);
   t.same(await runRound(30, groups), ["1.0", "1.1", "1.2", "1.3"]);
   t.same(await runRound(60, groups), ["1.4", "1.0", "1.1", "1.2"]);
+});
+
+await t.test("a group without a primary does not fail the round", async (t) => {
+  const runRound = createRounds();
+  await runRound(0, [ORPHAN, "1.0"]);
+  t.same(await runRound(30, [ORPHAN, "1.0"]), ["1.0"]);
 });
