@@ -50,6 +50,7 @@ await t.test("growing an RBD image", { skip: cephMissing }, async (t) => {
   await t.test("a thick volume keeps its data through several steps, and grows without a lock too", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph, { managed: true });
     await a.create("disk", SMALL, THICK);
+    t.equal(a.computeAllocation?.({ ...SMALL, ...THICK }), (await a.stat("disk"))?.allocatedBytes);
     const at = await a.attach("disk", START);
     await RBD_BYTES.write(at, 5 * MIB - 3, "end");
     t.match(await a.resize("disk", 264 * MIB), { sizeBytes: 264 * MIB, allocatedBytes: 264 * MIB });
