@@ -23,6 +23,7 @@ import type { Task } from "../../src/model/task/task.ts";
 import type { TableRows } from "../../src/state/table.ts";
 import { IDENTITY_INVARIANTS } from "./identity.ts";
 import { RESTART_INVARIANTS } from "./restarts.ts";
+import { WAIT_INVARIANTS } from "./waits.ts";
 import { watchAlerts } from "./health.ts";
 import type { User } from "../../src/model/access/user.ts";
 
@@ -482,6 +483,7 @@ export const INVARIANTS = [
   watchInstances,
   ...IDENTITY_INVARIANTS,
   ...RESTART_INVARIANTS,
+  ...WAIT_INVARIANTS,
 ];
 
 /** True if the VM's vdc uses more than its quota of something that a deletion frees at once. */

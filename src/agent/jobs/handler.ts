@@ -64,7 +64,7 @@ export interface JobContext extends NodeServices {
   signal: AbortSignal;
   step: (name: string, detail: string) => void;
   progress: (progress: JobProgress) => void;
-  /** Rejects unless this is still the job's current attempt. A node that has just restarted may be acting on an old state. */
+  /** Rejects unless this is still the job's current attempt. A node that is cut off may be acting on an old state. */
   confirmAttempt: () => Promise<void>;
   /** Proposes an idempotent command as this node, and retries it while the cluster is unavailable. */
   report: (command: Command) => Promise<void>;

@@ -70,6 +70,8 @@ export class JobWorker {
   readonly #effects: Effects;
   #loop: ControllerHandle | undefined;
   #isStopped = false;
+  /** Until the cluster has confirmed a job, this node's state may be from before its start, and show jobs that have ended since. */
+  #isCurrent = false;
 
   constructor(nodeId: string, store: Store, effects: Effects) {
     this.#nodeId = nodeId;
@@ -151,6 +153,8 @@ export class JobWorker {
       confirmAttempt: () => this.#retry(work, () => this.#reportProgress(work)),
       report: (command) => this.#retry(work, async () => void (await this.#store.propose(command, { actor: `node:${this.#nodeId}` }))),
     };
+    if (!this.#isCurrent) await context.confirmAttempt();
+    this.#isCurrent = true;
     const result = await runHandler(context);
     if (job.state === "sent") await recordNewFiles(context, this.#nodeId);
     return result;

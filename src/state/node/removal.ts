@@ -18,7 +18,7 @@ import { removeVm as deleteVm } from "../task/effects.ts";
 import { hasOnlySharedStorage, reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { removeNodeDisks } from "../ceph/ceph.ts";
-import { forgetNodeVolumes, listOnlyCopies } from "../volume/volumes.ts";
+import { forgetNodeVolumes, describeVolume, listOnlyCopies } from "../volume/volumes.ts";
 import { markDropped } from "./inherited-pools.ts";
 import { recordRemains, releaseAdoptedVms } from "./succession.ts";
 import { findClaimHold } from "../../model/ha/holds.ts";
@@ -65,6 +65,15 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
   if (served !== undefined) {
     const hint = `move its volumes to another pool, then run \`roost pool delete ${served.name}\``;
     throw precondition("storage-node", `node ${node.name} is the storage node of pool ${served.name}`, hint);
+  }
+  // A replica or a further copy of an image is made again elsewhere.
+  const [arriving] = tx.rows(
+    "volumes",
+    (one) => one.nodeId === node.id && one.state === "making" && one.role.kind !== "replica" && one.copy !== true,
+  );
+  if (arriving !== undefined) {
+    const hint = "wait for the task that copies it, or cancel that task; `roost task list --open` shows it";
+    throw precondition("node-receiving-data", `node ${node.name} is receiving ${describeVolume(arriving)}`, hint);
   }
   const running = tx.listNodeVms(node.id);
   const bound = listNodeBoundVms(tx, node).filter((vm) => vm.claim === null);

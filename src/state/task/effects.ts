@@ -127,6 +127,12 @@ export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }
 
+/** Withdraws a stop that has been cancelled. If it was part of a restart and the guest has been asked already, the VM still comes back. */
+export function withdrawStop(tx: Transaction, vm: Vm, stop: Task, why: Message): void {
+  const mayRestart = vm.restartsAfterStop === true && stop.jobs.some(({ name, attempt }) => name === "shutdown" && attempt > 0);
+  revertToRunning(tx, mayRestart ? updateGuest(vm, { shutdownTimedOutAtMs: tx.atMs }) : vm, why);
+}
+
 /** The last rollback step of a start, which needs no worker: everything after `place` is undone, so the claim ends. */
 export function releaseIfDue(tx: Transaction, task: Task): void {
   const place = findPlaceJob(task);

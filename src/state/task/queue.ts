@@ -1,6 +1,6 @@
 /** The task queue. Every task is created and advanced here, so that each step passes the reducer and emits its events. */
 import { exhausted, formatNoun, notFound, precondition } from "../../base/errors.ts";
-import { volumeName, type Volume } from "../../model/volume/volume.ts";
+import { needsSource, volumeName, type Volume } from "../../model/volume/volume.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
 import type { ServiceSpec } from "../../model/service/service.ts";
 import { newTaskJobs } from "../../model/task/definitions.ts";
@@ -70,8 +70,10 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
 }
 
 /** The volumes that starting the VM reads, which must not be deleted until then. */
-function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
-  const ids = new Set(definition.disks.flatMap(({ sourceId }) => sourceId ?? []));
+function listSourceUses(tx: Transaction, vm: Vm): ResourceUse[] {
+  const ids = new Set(
+    vm.definition.disks.flatMap((disk) => (disk.sourceId !== undefined && needsSource(tx.state, vm, disk) ? disk.sourceId : [])),
+  );
   return [...ids].flatMap((sourceId) =>
     tx.state.volumes
       .find("bySourceId", sourceId)

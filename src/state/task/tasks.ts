@@ -20,7 +20,7 @@ import {
 } from "../../model/task/task.ts";
 import { isVmJob, isWorkerJob, validateJobData } from "../../model/task/worker-jobs.ts";
 import type { CommandResult } from "../outcome.ts";
-import { onJobResult, onJobDispatched, releaseIfDue, revertToRunning } from "./effects.ts";
+import { onJobResult, onJobDispatched, releaseIfDue, withdrawStop } from "./effects.ts";
 import { updateTask, enqueue, requireTask } from "./queue.ts";
 import { type JobOutcome, reduce, RETRY_MAX_MS } from "./reduce.ts";
 import type { Transaction } from "../transaction.ts";
@@ -268,7 +268,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
         : row,
     );
   } else if (isStopTask(task) && vm.claim !== null)
-    revertToRunning(tx, vm, msg("task-cancelled-by", { task: task.id, actor: tx.envelope.actor }));
+    withdrawStop(tx, vm, task, msg("task-cancelled-by", { task: task.id, actor: tx.envelope.actor }));
   releaseIfDue(tx, after);
   return { taskIds: [task.id] };
 }

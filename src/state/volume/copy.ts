@@ -131,6 +131,7 @@ function chooseNode(
   const check = (nodeId: string): string | null => {
     const node = tx.requireNode(nodeId);
     if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
+    if (node.removing !== undefined) return `node ${node.name} is being removed`;
     for (const pool of pools) {
       const { id, shared } = getVolumePool(tx, { pool });
       if (!shared && "vdc" in wish && !canUseNode(tx.get("vdcs", wish.vdc), node))

@@ -197,6 +197,7 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
   const statusOf = (node: Node, { id }: Pool) => node.info?.pools.find(({ poolId, available }) => poolId === id && available);
   const whyNot = (node: Node): string | null => {
     if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
+    if (node.removing !== undefined) return `node ${node.name} is being removed`;
     const missing = pools.find((pool) => statusOf(node, pool) === undefined);
     return missing === undefined ? null : `node ${node.name} cannot reach pool ${missing.name}`;
   };

@@ -9,7 +9,7 @@ import { FINISHED_STATES, type Job, type Task, toStoredError } from "../../model
 import { formatVmState, isAsleep } from "../../model/vm/lifecycle.ts";
 import { type DiskDefinition, type Vm, type VmDefinition, type VmState } from "../../model/vm/vm.ts";
 import { isNodeLost } from "../node/transitions.ts";
-import { cancelVmTasks, revertToRunning } from "../task/effects.ts";
+import { cancelVmTasks, withdrawStop } from "../task/effects.ts";
 import { enqueue, tryUpdateTask, updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardImage } from "../vm/suspend.ts";
@@ -21,7 +21,6 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
-import { updateGuest } from "../../model/vm/guest.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { listSources, type Source } from "../../model/volume/sources.ts";
@@ -178,7 +177,5 @@ export function cancelRestart(tx: Transaction, { id }: Task, vmId: string): void
   if (stop === undefined || tx.requireVm(vmId).desired.power === "off") return;
   const { state } = tryUpdateTask(tx, stop, { kind: "cancel", by: id });
   if (state !== "rolling-back" && !FINISHED_STATES.has(state)) return;
-  const wasAsked = stop.jobs.some(({ name, attempt }) => name === "shutdown" && attempt > 0);
-  const vm = tx.requireVm(vmId);
-  revertToRunning(tx, wasAsked ? updateGuest(vm, { shutdownTimedOutAtMs: tx.atMs }) : vm, msg("task-ended", { task: id }));
+  withdrawStop(tx, tx.requireVm(vmId), stop, msg("task-ended", { task: id }));
 }

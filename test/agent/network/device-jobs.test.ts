@@ -3,10 +3,12 @@ import t from "tap";
 import { JobWorker } from "../../../src/agent/jobs/worker.ts";
 import { NetworkReconciler } from "../../../src/agent/network/networks.ts";
 import { systemClock, type Clock } from "../../../src/base/clock.ts";
+import { precondition } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { Controllers } from "../../../src/cluster/controller.ts";
 import type { JobName, Task } from "../../../src/model/task/task.ts";
 import type { Fabric, NodeNetworks } from "../../../src/network/fabric.ts";
+import type { Command } from "../../../src/state/commands.ts";
 import { listSlotPools } from "../../../src/controllers/task/queue-view.ts";
 import { addPortForward, createDeviceFactory, PROTECTED } from "../../support/cluster/devices.ts";
 import { NO_RESTORES } from "../../support/fakes/restores.ts";
@@ -148,6 +150,23 @@ t.test("the next agent finishes a job that its predecessor began", async (t) => 
   startWorker();
   await settle();
   t.match(task(1), { state: "done", jobs: [{}, { attempt: 1 }] });
+});
+
+t.test("an agent that has just started runs no job before the cluster has confirmed that it is still due", async (t) => {
+  let runs = 0;
+  const { factory, worker, startWorker, settle, jobs } = await serve({}, {}, async () => ++runs > 0);
+  worker.stop();
+  factory.deploy("n1", "default", 1, "web", PROTECTED);
+  await settle();
+  t.equal(jobs(1)[1], "register-firewall sent");
+  // The cluster has finished the job, which this node's copy of the state does not show yet.
+  const refusals = t.capture(factory.store, "propose", async (command: Command) => {
+    throw precondition("job-not-sent", `${command.type} came too late`);
+  });
+  startWorker();
+  await new Promise((resolve) => void setImmediate(resolve));
+  t.not(refusals().length, 0);
+  t.equal(runs, 0);
 });
 
 t.test("a delete closes the port forward first, and broken rules do not stop it", async (t) => {

@@ -6,6 +6,7 @@ import { listExcludedNodes } from "../../../src/model/node/node.ts";
 import { mentions } from "../../support/messages.ts";
 import { nodeRequestId } from "../../../src/state/requests/request-id.ts";
 import { CommandLog, diskIn, joining, pool } from "../log.ts";
+import { cluster, stop } from "../volume/copy-steps.ts";
 import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createToken } from "../../support/cluster/commands.ts";
 
@@ -135,4 +136,15 @@ t.test("of two voters that stop for an upgrade at the same time, the second is r
   log.ok({ ...park, nodeId: "n2" }, { origin: "n2" });
   t.match(log.refused({ ...park, nodeId: "n3" }, { origin: "n3" }), { code: "disruption-refused" });
   log.ok({ ...park, nodeId: "n3", keepsQuorum: false }, { origin: "n3" });
+});
+
+t.test("a node cannot leave while a disk is on its way to it, and none sets out for a node that is leaving", async (t) => {
+  const remove = { type: "node.delete", nodeId: "n2", dead: false, proof: null } as const;
+  const move = { type: "vm.move-disks", vmId: "v", pool: "local", targets: [] } as const;
+  const [moving, leaving] = [cluster("shared"), cluster("shared")];
+  for (const log of [moving, leaving]) stop(log);
+  moving.ok(move);
+  t.match(moving.refused(remove), { code: "node-receiving-data", reason: mentions("n2") });
+  leaving.ok(remove);
+  t.match(leaving.refused(move), { reason: /n2 is being removed/ });
 });

@@ -106,6 +106,17 @@ t.test("reverting a pending change leaves no restart pending", async (t) => {
   t.notOk("nextDefinition" in log.vm("v"));
 });
 
+t.test("a restart that is cancelled after the guest was asked still brings the VM back", async (t) => {
+  const log = cluster();
+  log.running("v", "n1");
+  log.ok(to(log, "v", { cpus: 2 }));
+  log.ok({ type: "vm.desire", vmId: "v", action: "restart", nodeId: null });
+  log.done("v", "shutdown");
+  log.ok({ type: "task.cancel", taskId: log.head("v").id });
+  log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
+  t.match(log.vm("v"), { state: "pending", desired: { power: "on" } });
+});
+
 t.test("a restart applies pending changes, however the guest shuts down", async (t) => {
   for (const end of ["answer", "report"] as const) {
     const log = cluster();

@@ -80,7 +80,7 @@ t.test("a volume that a VM needs is not deleted", async (t) => {
   t.match(log.refused({ type: "volume.delete", volumeId: "vol" }), { reason: /in use by w$/ }, "v has its copy, w uses the file itself");
 });
 
-t.test("a deletion waits for starts in progress, and blocks new ones", async (t) => {
+t.test("a deletion and the starts of VMs that have their own copies do not wait for each other", async (t) => {
   const log = imported();
   for (const id of ["a", "b"]) {
     log.running(id, "n1", { disks: [fromBase] });
@@ -90,13 +90,8 @@ t.test("a deletion waits for starts in progress, and blocks new ones", async (t)
     log.place(id, "n1");
   }
   const due = (): string[] => [...log.state.tasksDue].map((id) => (log.state.tasks.get(id) as Task).object.id).toSorted();
-  t.same(due(), ["a", "b"], "two that only read it go side by side");
   log.ok({ type: "volume.delete", volumeId: "vol" });
-  t.same(due(), ["a", "b"]);
-  log.done("a", "power-on");
-  t.same(due(), ["b"]);
-  log.done("b", "power-on");
-  t.same(due(), ["vol"]);
+  t.same(due(), ["a", "b", "vol"]);
   log.sent("vol");
   log.answer("vol");
   t.notOk(log.state.volumes.has("vol"));

@@ -1,0 +1,36 @@
+/** Work that is under way must not depend on something that is going away. */
+import { findBlockingTask } from "../../src/model/task/conflicts.ts";
+import { isStartTask } from "../../src/model/task/flow.ts";
+import { isResponsive } from "../../src/model/node/node.ts";
+import type { View } from "../../src/model/view.ts";
+import type { Watcher } from "./state.ts";
+
+type Fail = (violation: string) => void;
+
+/** An image can be deleted only once no VM needs it, so no start has a reason to wait for that. */
+function watchDeletedImages(view: View, fail: Fail): Watcher {
+  const isDeleted = (image: string): boolean => [...view.volumes.values()].every((one) => one.image !== image || one.state === "deleting");
+  return () =>
+    ({ changes }) => {
+      for (const { table, row } of changes) {
+        if (table !== "tasks" || row === null || !isStartTask(row)) continue;
+        const image = view.volumes.get(findBlockingTask(view, row)?.object.id ?? "")?.image;
+        if (image !== undefined && isDeleted(image)) fail(`start: ${row.object.name} waits for the deletion of image ${image}`);
+      }
+    };
+}
+
+/** A node that leaves in good order has no VM's disk on its way to it. */
+function watchLeavingNodes(view: View, fail: Fail): Watcher {
+  return () => () => {
+    for (const node of view.nodes.values()) {
+      if (node.removing === undefined || !isResponsive(node) || node.stateWhy?.code !== "removal-requested") continue;
+      const arriving = [...view.volumes.values()].find(
+        ({ nodeId, state, role }) => nodeId === node.id && state === "making" && role.kind === "copy",
+      );
+      if (arriving !== undefined) fail(`removal: ${arriving.file} is being copied to ${node.name}, which is leaving`);
+    }
+  };
+}
+
+export const WAIT_INVARIANTS = [watchDeletedImages, watchLeavingNodes];
