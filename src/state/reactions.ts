@@ -41,6 +41,7 @@ import { assignVmWorkers, assignWorker, followNodeAbilities } from "./task/assig
 import { followLinkReports } from "./node/link-losses.ts";
 import { recordFormerAddress } from "./node/former-addresses.ts";
 import { followIncidents } from "./node/quarantine.ts";
+import { followVdcChange } from "./vm/move-to-vdc.ts";
 import { recordFormerName } from "./vm/former-names.ts";
 import { revokeVmRoles } from "./access/vdcs.ts";
 
@@ -97,12 +98,14 @@ export const REACTIONS: Reactions = {
     releaseUserData: releaseUserData("vms"),
     meterVm,
     revokeVmRoles: (tx, { key, before }) => revokeVmRoles(tx, key, before),
+    followVdcChange: (tx, { key, before }) => followVdcChange(tx, key, before),
   },
   trash: {
     updateReplica: (tx, { key }) => updateReplica(tx, key),
     releaseUserData: releaseUserData("trash"),
     releaseSources: releaseSources("trash"),
     revokeVmRoles: (tx, { key, before }) => revokeVmRoles(tx, key, before?.vm),
+    followVdcChange: (tx, { key, before }) => followVdcChange(tx, key, before?.vm),
   },
   volumes: {
     markCanary: markCanary("volumes"),

@@ -170,6 +170,9 @@ export async function testDirectoryLogins(t: Test, directory: TestDirectory) {
     await set();
     await sync();
     t.match((await whoIs(token)).grants, { role: "viewer" }, "new settings keep the mapping of a renamed group");
+    const namesake = await directory.addGroup("staff", [ann!]);
+    t.match((await set()).warnings, [/staff is now the name of another group/]);
+    await directory.admin.del(namesake);
     await directory.admin.modifyDN(staff.replace("staff", "everyone"), "cn=staff");
   });
 

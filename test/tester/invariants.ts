@@ -376,6 +376,18 @@ function watchTrash(view: View, fail: Fail): Watcher {
   };
 }
 
+/** What holds a VM's data is in the VM's vdc, however the VM has got there. */
+function watchOwners(view: View, fail: Fail): Watcher {
+  return () => () => {
+    const check = (what: string, vdc: string, vmId: string | undefined): void => {
+      const vm = view.vms.get(vmId ?? "");
+      if (vm !== undefined && getVdcName(vm.definition) !== vdc) fail(`leak: ${what} of ${vm.definition.name} is in vdc ${vdc}`);
+    };
+    for (const { vdc, vmId, foreign } of view.vmBackups.values()) if (foreign !== true) check("a backup", vdc, vmId);
+    for (const volume of view.volumes.values()) check("the replica", volume.vdc, findOwnerId(volume, "replica"));
+  };
+}
+
 /** A copy does not join a load balancer by the labels that it has inherited. Nor does a VM that was replaced while it was in the trash. */
 function watchCopies(view: View, fail: Fail): Watcher {
   const check = (vmId: string, inherited?: Vm["definition"]["labels"]): void => {
@@ -465,6 +477,7 @@ export const INVARIANTS = [
   watchPrivateFiles,
   watchWrittenFiles,
   watchTrash,
+  watchOwners,
   watchBulkActions,
   watchCopies,
   watchTenants,

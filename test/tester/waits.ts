@@ -2,6 +2,7 @@
 import { findBlockingTask } from "../../src/model/task/conflicts.ts";
 import { isStartTask } from "../../src/model/task/flow.ts";
 import { isResponsive } from "../../src/model/node/node.ts";
+import { isDispatched } from "../../src/model/task/task.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Watcher } from "./state.ts";
 
@@ -20,6 +21,17 @@ function watchDeletedImages(view: View, fail: Fail): Watcher {
     };
 }
 
+/** A task that reads a VM's disks lets go of the VM when its node is fenced. */
+function watchFencedReaders(view: View, fail: Fail): Watcher {
+  return () => () => {
+    for (const task of view.tasks.values()) {
+      if (task.endedAtMs !== null || !task.uses?.some(({ kind }) => kind === "vm")) continue;
+      const node = task.jobs.flatMap((job) => (isDispatched(job) ? (view.nodes.get(job.nodeId ?? "") ?? []) : [])).at(0);
+      if (node?.state === "fenced") fail(`start: ${task.action} on the fenced node ${node.name} keeps a VM from starting`);
+    }
+  };
+}
+
 /** A node that leaves in good order has no VM's disk on its way to it. */
 function watchLeavingNodes(view: View, fail: Fail): Watcher {
   return () => () => {
@@ -33,4 +45,4 @@ function watchLeavingNodes(view: View, fail: Fail): Watcher {
   };
 }
 
-export const WAIT_INVARIANTS = [watchDeletedImages, watchLeavingNodes];
+export const WAIT_INVARIANTS = [watchDeletedImages, watchFencedReaders, watchLeavingNodes];

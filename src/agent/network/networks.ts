@@ -190,7 +190,8 @@ export class NetworkReconciler {
   /** The revision of the state whose rules are in force, after a try to reach `wanted`. */
   async confirmRules(wanted: number): Promise<number> {
     if (this.#rulesRevision < wanted) await this.applied();
-    return this.#rulesRevision;
+    // A label or a deletion changes the rules too, without any firewall's revision showing it.
+    return (this.#deps.fabric.rulesProblem ?? "") === "" ? this.#rulesRevision : 0;
   }
 
   /** In the order of the networks' numbers. */

@@ -1,6 +1,7 @@
 /** Checks a directory's settings against its servers, and finds out what an admin need not type. */
 import { X509Certificate } from "node:crypto";
 import { asRoostError, invalid, precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import { ANY_ERROR, ignoring } from "../../base/failures.ts";
 import { splitPem } from "../../base/rpc/peer-certificate.ts";
 import { getDialect, requireValue } from "../../controllers/access/accounts.ts";
@@ -69,6 +70,11 @@ export async function inspectDirectory(
       const groupId = isKept ? storedId : await findGroupId(connection, layout, rule.value, `rules[${i}]`);
       if (!isKept && storedId !== undefined)
         warnings.push(`the group ${rule.value} no longer exists, so its role goes to the new one with that name`);
+      const namesakeId = isKept ? await findGroupId(connection, layout, rule.value, "").catch(ignore("invalid", groupId)) : groupId;
+      if (namesakeId !== groupId)
+        warnings.push(
+          `${rule.value} is now the name of another group; the role stays with the renamed one, unless you write the new group's DN`,
+        );
       rules.push({ ...rule, groupId });
     }
     const nameClaim = request.nameClaim || getDialect(layout).nameAttribute;

@@ -43,6 +43,8 @@ export interface CallLimits {
   acceptLoss?: readonly string[];
   /** Receives what the call has cost the protection of VMs. */
   protectionLosses?: ProtectionLoss[];
+  /** Another node could not tell that the call has begun, so it is not repeated after a failure that leaves this open. */
+  isOnce?: boolean;
 }
 
 export interface RpcClient extends Disposable {
@@ -193,7 +195,11 @@ export function createClient(options: ClientOptions): RpcClient {
     });
 
   /** Calls `attempt` on each endpoint in turn, until one is reachable and does not defer to another node. */
-  const tryEach = async <T>(deadlineMs: number, attempt: (client: grpc.Client, endpoint: string) => Promise<T>): Promise<T> => {
+  const tryEach = async <T>(
+    deadlineMs: number,
+    attempt: (client: grpc.Client, endpoint: string) => Promise<T>,
+    isOnce = false,
+  ): Promise<T> => {
     const failures = new Map<string, RoostError>();
     const all = order();
     while (failures.size < all.length) {
@@ -215,6 +221,8 @@ export function createClient(options: ClientOptions): RpcClient {
           client.close();
         }
         if (options.isOneServer === true || !(error instanceof RoostError) || !canTryOtherNode(error.fault)) throw error;
+        if (isOnce && error.fault.kind === "unavailable")
+          throw new RoostError(error.fault, error.hint ?? "it may have begun; check before you repeat it");
         failures.set(endpoint, error);
         if (Date.now() >= deadlineMs) break;
       }
@@ -258,8 +266,15 @@ export function createClient(options: ClientOptions): RpcClient {
     async call(service, method, request, limits) {
       const deadlineMs = Date.now() + limits.timeoutMs;
       const send = (message: typeof request) =>
-        tryEach(deadlineMs, (client, endpoint) =>
-          unary(client, endpoint, service, method, message, { ...limits, deadlineMs, metadata: buildMetadata(options, limits.acceptLoss) }),
+        tryEach(
+          deadlineMs,
+          (client, endpoint) =>
+            unary(client, endpoint, service, method, message, {
+              ...limits,
+              deadlineMs,
+              metadata: buildMetadata(options, limits.acceptLoss),
+            }),
+          limits.isOnce,
         );
       const answer = await send(request);
       return asksForOnePage(request as object)

@@ -365,9 +365,14 @@ class Adapter {
   #adaptDisks(originals: readonly DiskDefinition[]): DiskDefinition[] {
     const keep = (kept: DiskDefinition): DiskDefinition => {
       const { volumeId: _, save: _save, ...disk } = kept;
-      this.warnings.add(
-        `${disk.target} is ${this.#wasTakenOver(kept) ? "not part of the backup" : "left out of backups"}, and keeps its current data`,
+      const { manifest, backup, vmId } = this.#request;
+      const why = this.#wasTakenOver(kept) ? "not part of the backup" : "left out of backups";
+      const isDisplacing = manifest.disks.some(
+        ({ target, volumeId }) => target === disk.target && volumeId !== getBackupVolumeId(vmId, kept),
       );
+      const command = `roost restore --backup ${backup.id} --disk ${disk.target} --name NAME`;
+      const other = isDisplacing ? `; the backup has another disk as ${disk.target}, which \`${command}\` restores as a volume` : "";
+      this.warnings.add(`${disk.target} is ${why}, and keeps its current data${other}`);
       return disk;
     };
     const adapted = originals.flatMap((disk) => {
@@ -476,12 +481,18 @@ class Adapter {
     const found = findNetworkByName(this.#view, network ?? "");
     if (network !== undefined && found !== null && canUseNetwork(found, this.#chooseVdc())) return { network, bridge: "" };
     const hasBridge = [...this.#view.nodes.values()].some(({ state, info }) => state !== "removed" && info?.bridges.includes(bridge));
-    if (network === undefined && hasBridge) return { bridge };
+    if (network === undefined && hasBridge && !this.#hasLeftBridge(bridge)) return { bridge };
     const fallback = findDefaultNetwork(this.#view, this.#chooseVdc());
     const outcome = fallback === null ? "its NIC was removed" : `its NIC is in network ${fallback}`;
-    this.warnings.add(
-      `${network === undefined ? "bridge" : "network"} ${name} ${found === null ? "does not exist" : "belongs to another vdc"}, so ${outcome}`,
-    );
+    const why = found === null && !hasBridge ? "does not exist" : found === null ? "was for the VM's former vdc" : "belongs to another vdc";
+    this.warnings.add(`${network === undefined ? "bridge" : "network"} ${name} ${why}, so ${outcome}`);
     return fallback === null ? null : { network: fallback, bridge: "" };
+  }
+
+  /** Only an admin can put a VM on a host bridge, and did so for the vdc that it was in then. */
+  #hasLeftBridge(bridge: string): boolean {
+    const { backup, manifest } = this.#request;
+    const hasMoved = backup.foreign !== true && getVdcName(manifest.config.definition) !== backup.vdc;
+    return hasMoved && this.#current?.definition.nics.some((nic) => nic.bridge === bridge) !== true;
   }
 }

@@ -69,7 +69,7 @@ export const LIBVIRT_RULES: readonly Rule[] = [
   warn("os/nvram os/loader/@stateless", "the VM starts with new UEFI variables, and keeps them"),
   warn(`${TPM}/backend/(?:profile|active_pcr_banks|encryption|source|@debug)`, "roost sets up the VM's TPM itself"),
   warn(`${DISK}/(?:wwn|vendor|product)`, "the disk's name in the guest's /dev/disk/by-id changes"),
-  warn(`${NIC}/(?:portForward|backend/@logFile)`, "the VM has no port forwards until you create them; see `roost docs networks`"),
+  warn(`${NIC}/(?:portForward|backend/@logFile)`, "the VM has no port forwards until you create them; see `roost docs port-forwards`"),
   warn(`os/boot/@dev=(?:network|fd) ${NIC}/boot os/(?:bootmenu|bios)`, "the VM boots from its disks and CDs"),
   warn("on_(?:poweroff|reboot|crash|lockfailure)", "a guest that reboots keeps running, and the VM's `restart` policy decides the rest"),
   warn(

@@ -49,7 +49,7 @@ export const CONFIG_RULES = {
     flag: "--name <name>",
     initial: "",
     expected: "lowercase letters, digits and dashes",
-    about: "Name of the node. Defaults to the hostname and cannot be changed later.",
+    about: "Name of the node. Defaults to the hostname. To change it later, use `roost node rename`.",
     valid: isLabel,
   },
   listen: {

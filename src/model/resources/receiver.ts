@@ -29,7 +29,7 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
     server: {
       type: "text",
       label: "SMTP server",
-      help: "smtp://USER@HOST:PORT, or smtps:// for implicit TLS",
+      help: "the mail server: smtp://USER@HOST:PORT, or smtps:// for implicit TLS",
       example: "smtp://USER@HOST:587",
     },
     password: { type: "text", label: "SMTP password", help: "password for the SMTP server", secret: true },

@@ -3,6 +3,7 @@ import { precondition } from "../../base/errors.ts";
 import { findMoveHome } from "../../model/cloud/cloud.ts";
 import type { Cluster, ClusterShutdown } from "../../model/cluster/cluster.ts";
 import { isVmInactive, listMissingNodes, requireShutdownLimit, sortByPriority } from "../../model/cluster/shutdown.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import { startRestartTask } from "../ceph/tasks.ts";
@@ -24,7 +25,9 @@ export function shutDown(tx: Transaction, { limitMs, powersOff }: Command<"clust
   const cluster = tx.requireCluster();
   requireShutdownLimit(limitMs);
   const { phase, vms: before = [] } = cluster.shutdown ?? {};
-  if (cluster.shutdown !== undefined && phase !== "starting") {
+  // Once an agent has started again, the earlier shutdown is over, although the cluster may still wait for its other nodes.
+  const isOver = phase === "starting" || (phase === "off" && !isDeepEqual(getRuns(tx), cluster.shutdown?.runs));
+  if (cluster.shutdown !== undefined && !isOver) {
     // A UPS may run low during a shutdown that somebody else has begun.
     if (powersOff) tx.put("cluster", "self", { ...cluster, shutdown: { ...cluster.shutdown, powersOff } });
     return { ids: [cluster.id] };

@@ -46,16 +46,26 @@ function findChangedVdc({ state }: Transaction, change: RowChange): string | und
   return isSame ? undefined : getVdcName(after);
 }
 
-/** Firewalls follow a renamed VM, which would otherwise accept all connections. */
-export function onVmRenamed(tx: Transaction, before: string, after: string, vdc: string): void {
-  const rename = (vms: string[]): string[] => [...new Set(vms.map((name) => (name === before ? after : name)))].toSorted();
-  for (const firewall of tx.rows("firewalls", (row) => (row.vdc ?? vdc) === vdc && row.vms.includes(before))) {
-    tx.put("firewalls", firewall.name, { ...firewall, vms: rename(firewall.vms), revision: tx.index });
-    tx.emit("firewall.changed", firewall.name, firewall.name, msg("vm-renamed", { from: before, to: after }));
+export interface VmRename {
+  from: string;
+  to: string;
+  vdc: string;
+}
+
+/** Firewalls follow renamed VMs, which would otherwise accept all connections. All at once, because one may take another's name. */
+export function onVmsRenamed(tx: Transaction, renames: readonly VmRename[]): void {
+  const listOwn = ({ vdc, vms }: { vdc?: string; vms: string[] }): VmRename[] =>
+    renames.filter((one) => (vdc ?? one.vdc) === one.vdc && vms.includes(one.from));
+  const rename = (vms: string[], own: VmRename[]): string[] =>
+    [...new Set(vms.map((name) => own.find(({ from }) => from === name)?.to ?? name))].toSorted();
+  for (const firewall of tx.rows("firewalls", (row) => listOwn(row).length > 0)) {
+    const own = listOwn(firewall);
+    tx.put("firewalls", firewall.name, { ...firewall, vms: rename(firewall.vms, own), revision: tx.index });
+    for (const { from, to } of own) tx.emit("firewall.changed", firewall.name, firewall.name, msg("vm-renamed", { from, to }));
   }
   for (const table of ["floatingIps", "loadBalancers"] as const)
-    for (const row of tx.rows(table, (one) => one.vdc === vdc && one.vms.includes(before)))
-      tx.put(table, row.id, { ...row, vms: rename(row.vms), revision: tx.index });
+    for (const row of tx.rows(table, (one) => listOwn(one).length > 0))
+      tx.put(table, row.id, { ...row, vms: rename(row.vms, listOwn(row)), revision: tx.index });
 }
 
 /** For a VM that leaves the trash under another name. The old one stays, because another VM may have it by now. */

@@ -20,7 +20,7 @@ export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefiniti
   }
 }
 
-function detachFloatingIps(tx: Transaction, vm: Vm, ip: string): void {
+export function detachFloatingIps(tx: Transaction, vm: Vm, ip: string): void {
   for (const { target: _, ...rest } of tx.rows("floatingIps", ({ target }) => target?.ip === ip)) {
     const row = { ...rest, revision: tx.index };
     tx.put("floatingIps", row.id, row);

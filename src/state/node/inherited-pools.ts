@@ -4,6 +4,8 @@
  * Only what has not been replaced meanwhile comes back. A VM that has failed over or was restored has another home and other files, so its old files
  * get no rows here, and `roost doctor` offers them as volumes.
  */
+import { getVdcName } from "../../model/access/vdc.ts";
+import { REPLICA_SERIES } from "../../model/replica/replica.ts";
 import { isOfPresentVdc } from "../../model/access/vdc-identity.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { listLocalPoolNames } from "../../model/health/removed-nodes.ts";
@@ -166,9 +168,12 @@ function restoreVolume(tx: Transaction, { row: old, hadCopy }: RemainingPool["vo
   if ((current !== undefined && !isPlaceholder(current)) || rivals.some(({ nodeId }) => nodeId === heirId)) return null;
   for (const { id } of placeholders) tx.put("volumes", id, null);
   const isTaken = old.name !== undefined && holdsName(old) && isNameTaken(tx, old.vdc, old.name);
+  // The next syncs fill a replica with the data of the vdc that its VM is in now.
+  const owner = tx.get("vms", findOwnerId(old, "replica") ?? "");
   const volume: Volume = {
     ...old,
     nodeId: heirId,
+    ...(owner !== undefined && { vdc: getVdcName(owner.definition) }),
     ...(isTaken && { name: toFreeName(tx, old.name!) }),
     ...(old.removed !== undefined && { removed: { ...old.removed, atMs: tx.atMs } }),
     // A replica's revision tells whether it predates a state recovery.
@@ -254,7 +259,14 @@ function restoreReplicas(tx: Transaction, { replicas }: NodeRemains, restored: r
       return restored.some(({ id }) => id === volumeId) && (source === undefined || volumeReference(source) === sourceFile);
     };
     if (row?.point !== null || tx.get("vms", vmId)?.homeNodeId === heirId || !point.disks.every(isIntact)) continue;
-    tx.put("diskReplicas", vmId, { ...row, nodeId: row.nodeId ?? heirId, point: { ...point, nodeId: heirId }, revision: tx.index });
+    // The files may come from an older copy of the disk. No bitmap has this name, so the next sync compares them in full.
+    const checkpoint = `${REPLICA_SERIES}-returned`;
+    tx.put("diskReplicas", vmId, {
+      ...row,
+      nodeId: row.nodeId ?? heirId,
+      point: { ...point, nodeId: heirId, checkpoint },
+      revision: tx.index,
+    });
     for (const { volumeId } of point.disks) kept.add(volumeId);
   }
   for (const volume of restored)

@@ -14,7 +14,7 @@ import { newVm } from "../../model/vm/new-vm.ts";
 import { listDefinitions, type Vm, type VmDefinition, VM_LIMITS } from "../../model/vm/vm.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 import type { Command } from "../commands.ts";
-import { onVmRenamed } from "../network/firewalls.ts";
+import { onVmsRenamed } from "../network/firewalls.ts";
 import { reallocateLeases, relinkLeases } from "../network/leases.ts";
 import { releaseLeases } from "../network/release.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -107,7 +107,13 @@ function applyPlan(tx: Transaction, plan: TakeOverPlan): void {
     if (vm !== undefined) releaseLeases(tx, vm, planned.power === "trash" ? [] : listPlannedDefinitions(planned));
   }
   const numbers = new Set([...tx.rows("vms"), ...tx.rows("trash").map(({ vm }) => vm)].map(({ number }) => number));
+  const known = plan.vms.flatMap(({ record }) => tx.get("vms", record.id) ?? []);
   for (const planned of plan.vms) takeOverVm(tx, planned, numbers);
+  const renames = known.flatMap(({ id, definition: { name: from } }) => {
+    const { definition } = tx.get("vms", id) ?? {};
+    return definition === undefined || definition.name === from ? [] : { from, to: definition.name, vdc: getVdcName(definition) };
+  });
+  onVmsRenamed(tx, renames);
   for (const planned of plan.vms) if (planned.power !== "trash") connectVm(tx, planned);
 }
 
@@ -143,7 +149,6 @@ function takeOverVm(tx: Transaction, planned: PlannedVm, numbers: Set<number>): 
   tx.put("trash", id, null);
   for (const policy of (trashed?.policyIds ?? []).flatMap((policyId) => tx.get("policies", policyId) ?? []))
     tx.put("policies", policy.id, { ...policy, members: [...policy.members, id], revision: tx.index });
-  if (live !== undefined && live.definition.name !== name) onVmRenamed(tx, live.definition.name, name, getVdcName(vm.definition));
   tx.putVm(vm);
 }
 

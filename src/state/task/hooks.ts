@@ -25,7 +25,7 @@ import { abandonSave, keepUnsavedVm, recordSaves } from "../volume/save.ts";
 import { advanceSwitches } from "../volume/switch.ts";
 import { skipUndoOnLostNode, failIfHomeRemoved } from "./background.ts";
 import { failDoneTask, findEndedTask } from "./queue.ts";
-import { onVolumeCreationEnded, onVolumeDeletionEnded } from "./volumes.ts";
+import { cancelLostCapture, onVolumeCreationEnded, onVolumeDeletionEnded, releaseSourceVms } from "./volumes.ts";
 import { releaseImageWaiters } from "./slots.ts";
 
 interface TaskHooks {
@@ -74,6 +74,8 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
       onVolumeCreationEnded(tx, task);
       discardStagedFiles(tx, task);
     },
+    onChange: releaseSourceVms,
+    onNodeLost: cancelLostCapture,
   },
   "copy-image": { onEnd: onVolumeCreationEnded, onChange: releaseImageWaiters },
   "create-volume": { onEnd: onVolumeCreationEnded },

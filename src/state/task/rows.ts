@@ -83,7 +83,7 @@ export class TaskIndex {
     this.#count(after, 1);
     if (before !== null && before.endedRevision !== null) this.#drop(before);
     if (after !== null && after.endedRevision !== null) this.#append(after, after.endedRevision);
-    this.#queue(tasks, task, after !== null && !FINISHED_STATES.has(after.state) ? after : null);
+    this.#queue(tasks, before ?? task, after !== null && !FINISHED_STATES.has(after.state) ? after : null);
   }
 
   #count(task: Task | null, by: 1 | -1): void {
@@ -95,6 +95,7 @@ export class TaskIndex {
     }
   }
 
+  /** @param task its row before the write, if it had one. It may give up uses, but gains none. */
   #queue(tasks: ReadonlyMap<string, Task>, task: Task, open: Task | null): void {
     const key = queueKey(task);
     const queue = this.byObject.get(key) ?? [];
@@ -109,12 +110,12 @@ export class TaskIndex {
     if (queue.length === 0) this.byObject.delete(key);
     else this.byObject.set(key, queue);
     const uses = task.uses?.map(useKey) ?? [];
-    reindex(this.byUse, task.id, uses, open === null ? [] : uses);
+    reindex(this.byUse, task.id, uses, open?.uses?.map(useKey) ?? []);
     const rowOf = { get: (id: string): Task | undefined => (id === task.id ? (open ?? undefined) : tasks.get(id)) };
     for (const id of [before, task.id, queue[0]]) if (id !== undefined) this.#updateDue(id, rowOf);
-    // Adding or finishing a task may block or unblock others.
+    // Adding a task, finishing it or ending one of its uses may block or unblock others.
     if (this.byUse.size === 0 && task.uses === undefined) return;
-    if ((open !== null) === at >= 0) return;
+    if ((open !== null) === at >= 0 && (open === null || open.uses?.length === task.uses?.length)) return;
     for (const use of listTaskUses(task)) for (const id of conflictingTaskIds(use, this.#queues)) this.#updateDue(id, rowOf);
   }
 

@@ -6,7 +6,7 @@ import { backgroundQueue, isCaptureTask, useKey } from "../../model/task/conflic
 import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import type { Transaction } from "../transaction.ts";
-import { enqueue } from "./queue.ts";
+import { enqueue, requireTask, tryUpdateTask } from "./queue.ts";
 import { toTimerKey } from "../../model/retention/trash.ts";
 
 /** A volume whose creation has failed has no data, so its row is dropped. */
@@ -72,4 +72,17 @@ export function listCaptures(tx: Transaction, vmId: string): Task[] {
 /** An unfinished task that reads or writes the volume, although it is about something else. */
 export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined {
   return tx.find("tasks", "byUsed", volume.id)[0];
+}
+
+/** An image that is being rolled back is discarded, so the VMs that it was made from need not wait for its node. */
+export function releaseSourceVms(tx: Transaction, { id }: Task): void {
+  const task = requireTask(tx, id);
+  if (task.state !== "rolling-back" || task.uses?.some(({ kind }) => kind === "vm") !== true) return;
+  tx.put("tasks", id, { ...task, uses: task.uses.filter(({ kind }) => kind !== "vm") });
+}
+
+/** It is not abandoned, because its row must keep the file's name until the node has deleted the file. */
+export function cancelLostCapture(tx: Transaction, task: Task, nodeId: string, why: Message): void {
+  if (task.targetNodeId === nodeId && task.uses?.some(({ kind }) => kind === "vm") === true)
+    tryUpdateTask(tx, task, { kind: "cancel", by: why });
 }

@@ -19,6 +19,7 @@ import { findOwnerId, holdsName, type Volume } from "../../model/volume/volume.t
 import { requireVdc } from "../access/quotas.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Rows, TableName } from "../tables.ts";
+import { detachFloatingIps } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { isNameTaken } from "../volume/names.ts";
 import { listVolumeUses, toVolumeRows } from "../volume/uses.ts";
@@ -95,7 +96,6 @@ export function moveToVdc(
   requireIdle(move, volumes);
   tx.emit("vm.changed", vm.id, vm.definition.name, msg("vm-left-vdc", { vdc: move.from }));
   for (const volume of volumes) moveVolume(move, volume);
-  moveBackups(move);
   const { definition, nextDefinition, fallbackDefinition } = vm;
   tx.putVm({
     ...vm,
@@ -172,8 +172,18 @@ function moveVolume({ tx, vm, vdc }: Move, volume: Volume): void {
   tx.put("volumes", id, { ...volume, vdc, ...(writerVdc !== undefined && { writerVdc: vdc }), revision: tx.index });
 }
 
+/** A reaction, because the review after a recovery moves VMs too. The old vdc keeps nothing that leads to the VM or its data. */
+export function followVdcChange(tx: Transaction, vmId: string, before: Vm | undefined): void {
+  const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
+  if (before === undefined || vm === undefined || vm.definition.vdc === before.definition.vdc) return;
+  const from = getVdcName(before.definition);
+  moveBackups({ tx, vm, from, vdc: getVdcName(vm.definition) });
+  for (const { target } of tx.rows("floatingIps", (row) => row.vdc === from && row.target?.vmId === vmId))
+    detachFloatingIps(tx, vm, target!.ip);
+}
+
 /** Including those of the VMs whose place it has taken. */
-function moveBackups({ tx, vm, from, vdc }: Move): void {
+function moveBackups({ tx, vm, from, vdc }: Omit<Move, "userDataIds">): void {
   const formerIds = (vm.formerIds ?? []).filter((id) => tx.get("vms", id) === undefined && tx.get("trash", id) === undefined);
   const isOwn = (backup: VmBackup): boolean => backup.foreign !== true && backup.vdc === from;
   for (const vmId of [vm.id, ...formerIds]) {
@@ -240,13 +250,15 @@ function moveFilesInPlace(move: Move, moved: Vm): void {
   }
 }
 
-/** A rollback must not lead back into a network of the old vdc, so it keeps the NIC that the VM has in its place. */
+/** A rollback must not lead back into a network of the old vdc or onto a host bridge, so it keeps the NIC that the VM has in its place. */
 function moveSnapshot(move: Move, snapshot: Snapshot, presentNics: readonly NicDefinition[]): void {
   const { tx, vdc } = move;
   const moveConfig = (config: VmConfig): VmConfig => {
     const earlier = config.definition.nics;
     const spare = presentNics.filter(({ mac }) => earlier.every((nic) => nic.mac !== mac));
-    const nics = earlier.flatMap((nic) => (isUsable(move, nic) ? nic : (spare.shift() ?? [])));
+    const isKept = (nic: NicDefinition): boolean =>
+      nic.network === undefined ? presentNics.some(({ bridge }) => bridge === nic.bridge) : isUsable(move, nic);
+    const nics = earlier.flatMap((nic) => (isKept(nic) ? nic : (spare.shift() ?? [])));
     return { ...config, definition: { ...moveDefinition(move, config.definition), nics } };
   };
   tx.put("snapshots", snapshot.id, { ...snapshot, vdc, config: snapshot.config && moveConfig(snapshot.config), revision: tx.index });

@@ -1,5 +1,6 @@
 /** Gives a VM a copy of its UEFI variables with Microsoft's current certificates. As after a rollback, the old ones go to the trash. */
 import { precondition } from "../../base/errors.ts";
+import { backgroundQueue, isDiskReader } from "../../model/task/conflicts.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { isSecureBootVariables, listNvramDisks } from "../../model/volume/nvram.ts";
 import type { Command } from "../commands.ts";
@@ -21,6 +22,14 @@ export function enrollCertificates(tx: Transaction, { vmId }: Command<"vm.enroll
     const hint = `suspend BitLocker if the guest uses it, then stop the VM with \`roost vm stop ${name} --wait\``;
     throw precondition("vm-not-stopped", `VM ${name} is ${formatVmState(state)}, so its UEFI variables are in use`, hint);
   }
+  // Unlike a restore, this is not urgent, so it does not displace a backup.
+  const reader = tx.listOpenTasks(backgroundQueue(vmId)).find(isDiskReader);
+  if (reader !== undefined)
+    throw precondition(
+      "task-unfinished",
+      `VM ${name} has an unfinished ${reader.action} task`,
+      `wait with \`roost task watch ${reader.id}\``,
+    );
   const own = getVmSource(tx, vmId, targets);
   // Nothing writes to the volume, so it needs no capture.
   const disks = own.disks.map((disk) => ({ ...disk, from: disk.volumeId }));

@@ -81,7 +81,7 @@ async function serve(settings: Record<string, string | number> = {}, errors: Job
   const desire = (vmId: string, action: "delete" | "shutdown" | "force-shutdown"): void =>
     factory.do({ type: "vm.desire", vmId, action, nodeId: null });
   const block = (): void => void (fabric.gate = Promise.withResolvers());
-  return { factory, state: store.state, fabric, worker: startWorker(), startWorker, settle, task, jobs, desire, block };
+  return { factory, state: store.state, fabric, networks, worker: startWorker(), startWorker, settle, task, jobs, desire, block };
 }
 
 t.test("a VM starts only once its rules are loaded, and a VM without devices does not wait", async (t) => {
@@ -111,6 +111,15 @@ t.test("rules that cannot be loaded fail the deploy with the reason, and it roll
     claim: null,
     reason: { code: "start-failed", values: { detail: { code: "quote", values: { text: /nftables rejected a rule/ } } } },
   });
+});
+
+t.test("a node confirms no rules while it cannot load the latest ones", async (t) => {
+  const { factory, fabric, networks, settle } = await serve();
+  factory.deploy("n1", "default", 1, "web", PROTECTED);
+  await settle();
+  t.ok((await networks.confirmRules(1)) >= 1);
+  fabric.rulesProblem = "nftables rejected a rule";
+  t.equal(await networks.confirmRules(1), 0);
 });
 
 t.test("a time limit names its setting, and a cancel ends the wait", async (t) => {

@@ -141,6 +141,18 @@ t.test("a disk that was taken over since a backup that lacks it keeps its data",
   t.same([vm("app").definition.disks[1]?.volumeId, state.volumes.get(volume.id)?.file], [volume.id, volume.file]);
 });
 
+t.test("a restore says when a disk that is left out of backups has taken the place of one in the backup", async (t) => {
+  const { root, state, vm, original, backUp } = await setUp(t);
+  const [first, second] = original.definition.disks;
+  backUp("early", {}).disks[1]!.volumeId = "an earlier volume";
+  const definition = { ...original.definition, disks: [first!, { ...second!, backup: false }] };
+  state.write({ table: "vms", key: original.id, row: { ...vm("app"), definition } });
+  const { warnings } = await root("RestoreBackup", { backup: "early", replace: true });
+  t.match(warnings, [
+    /keeps its current data; the backup has another disk as vdb, which `roost restore .* --disk vdb --name NAME` restores/,
+  ]);
+});
+
 t.test("a VM's own copy of a CD is restored without its source", async (t) => {
   const { ann, vm, original, backUp } = await setUp(t);
   const [first, second] = original.definition.disks;

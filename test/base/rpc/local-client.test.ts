@@ -37,6 +37,20 @@ t.test("another cluster cannot send its client to this node's socket, where the 
   await t.resolves(list({ localSocket: host.socket }));
 });
 
+t.test("a call that must not run twice is not repeated at another node", async (t) => {
+  const socket = `${host.folder}/failing.sock`;
+  const failing = createHttp2Server().listen(socket);
+  failing.on("stream", (stream: ServerHttp2Stream) => stream.session!.destroy());
+  t.teardown(() => failing.close());
+  await once(failing, "listening");
+  const list = async (more: object): Promise<unknown> => {
+    using client = createClient({ endpoints: [socket, host.socket] });
+    return await client.call("VmService", "ListVms", {}, { timeoutMs: 15_000, ...more });
+  };
+  await t.resolves(list({}));
+  t.match(await list({ isOnce: true }).catch(asRoostError), { fault: { kind: "unavailable" } });
+});
+
 t.test("responses, errors and a missing socket", async (t) => {
   const userData = `#!${"x".repeat(15_900)}`;
   host.files.set("-", JSON.stringify({ name: "web", cpus: 1, memory: 64, context: { "user-data": userData } }));

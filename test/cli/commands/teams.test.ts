@@ -69,7 +69,7 @@ async function openOffice(t: Test) {
   await define("web1", `context: {user-data: "#!/bin/sh\\n#${"x".repeat(5_000)}"}`);
   const manifest = storeBackup(state, findVm("web1"), { id: "0a0a0a0a0a0a", atMs: store.nowMs - 1_000 });
   server.subsystems.backupStores = { ...server.subsystems.backupStores, readManifest: async () => manifest };
-  return { host, root, state, store, roost, succeed, define, findVm };
+  return { host, root, state, store, server, roost, succeed, define, findVm };
 }
 
 t.test("one command makes a team that can work", async (t) => {
@@ -160,6 +160,23 @@ t.test("a VM moves with its volumes, snapshots and backups", async (t) => {
   t.match(await roost("vm export web1", "bob"), "x".repeat(5_000));
   t.match(await roost("vm set web1 --vdc default --remove-nic dev"), /^ok/);
   t.same(state.vdcUsage("dev"), { ...ZERO_USAGE, networks: 1 });
+});
+
+t.test("neither a rollback nor a restore puts a VM that has moved back on a host bridge", async (t) => {
+  const { state, store, server, succeed, define, findVm } = await openOffice(t);
+  await define("lan1", "nics: [{bridge: br0}]");
+  const manifest = storeBackup(state, findVm("lan1"), { id: "0b0b0b0b0b0b", atMs: store.nowMs - 1_000 });
+  server.subsystems.backupStores = { ...server.subsystems.backupStores, readManifest: async () => manifest };
+  await succeed(
+    "vdc create dev --team",
+    "vm stop lan1 --wait",
+    "snapshot create lan1 first --wait",
+    `vm set lan1 --vdc dev --remove-nic ${findVm("lan1").definition.nics[0]!.mac} --add-nic dev`,
+  );
+  for (const line of ["snapshot rollback lan1/first --yes --wait", "restore lan1 --yes --wait"]) {
+    await succeed(line);
+    t.match(findVm("lan1").definition.nics, { length: 1, 0: { network: "dev" } }, line);
+  }
 });
 
 t.test("each refusal names the command that fixes it", async (t) => {

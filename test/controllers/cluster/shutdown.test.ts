@@ -152,6 +152,17 @@ t.test("a node that does not return does not block the startup forever", async (
   t.equal(store.view().cluster?.shutdown?.vms.length, 3);
 });
 
+t.test("a second shutdown, while the cluster waits for a node after the first, stops the new agents", async (t) => {
+  const { leader, phase, boot, shutDown, ends, store } = await off();
+  await shutDown();
+  t.equal(phase(), "off", "a repeated request changes nothing");
+  for (const id of ["n1", "n2"]) await boot(id);
+  await shutDown();
+  await reconcileAll(leader(), 1);
+  t.same([phase(), ends("n1"), ends("n2")], ["off", true, true]);
+  t.equal(store.view().cluster?.shutdown?.vms.length, 3, "the VMs still start afterward");
+});
+
 t.test("cancelling a shutdown halfway keeps running VMs on, and restarts the others", async (t) => {
   const { leader, shutDown, as, wanted, phase, run, work, vm } = await running();
   const service = leader();

@@ -8,6 +8,7 @@ import { findHold, isReviewClean } from "../../../src/model/recovery/holds.ts";
 import { listReachablePlaces } from "../../../src/model/recovery/places.ts";
 import type { StoredRecord, VmRecord, VolumeRecord } from "../../../src/model/recovery/records.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
+import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { type CommandLog, diskIn, fencing } from "../log.ts";
 import { CHANGES, cluster, finish, listRecords, restore, search, stop } from "./support.ts";
 import { listHeldTrash } from "../../../src/model/retention/trash.ts";
@@ -251,4 +252,36 @@ t.test("in a pool without records, the trash does not expire, and a replaced dis
   report(log, [{ name: `volume-${log.volume("v").id}`, absence: "replaced", file: future.volume("v").file }]);
   finish(search(log, stop(cluster("shared"))));
   t.match(log.refused(START), { code: "newer-generation", reason: /may be out of date/ });
+});
+
+t.test("a VM that has moved to another vdc since takes its backups along", async (t) => {
+  const future = cluster("shared");
+  const past = cluster("shared");
+  for (const log of [future, past]) log.ok(createVdc("lab"));
+  future.ok({ type: "vm.set", vmId: "v", definition: { ...future.vm("v").definition, vdc: "lab" }, move: { userDataIds: {} } });
+  const log = search(restore(past), future);
+  storeBackup(log.state, log.vm("v"), { id: "scanned", atMs: 1 });
+  finish(log);
+  t.same([log.vm("v").definition.vdc, log.state.vmBackups.get("scanned")!.vdc], ["lab", "lab"]);
+});
+
+t.test("what names a VM follows it, although two VMs have exchanged their names since", async (t) => {
+  const [past, future] = [cluster("shared"), cluster("shared")];
+  for (const log of [past, future]) log.running("w", "n3", { vdc: "shop", disks: [{ ...diskIn("shared"), sizeBytes: 512 }] });
+  for (const [vmId, name] of [
+    ["v", "old"],
+    ["w", "v"],
+    ["v", "w"],
+  ] as const)
+    future.ok({ type: "vm.set", vmId, definition: { ...future.vm(vmId).definition, name } });
+  const log = search(restore(past), future);
+  for (const name of ["v", "w"]) {
+    const row = { name: `of-${name}`, vms: [name], labels: {}, inbound: [], outbound: [], revision: 1 };
+    log.state.write({ table: "firewalls", key: row.name, row: row as never });
+  }
+  finish(log);
+  t.same(
+    ["of-v", "of-w"].map((name) => log.state.firewalls.get(name)!.vms),
+    [["w"], ["v"]],
+  );
 });

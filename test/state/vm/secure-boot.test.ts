@@ -2,6 +2,7 @@
 import t from "tap";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
+import { STORE_ID, storeBackup } from "../../support/fakes/stored-backups.ts";
 import type { CommandLog } from "../log.ts";
 import { answer, cluster, desire, dispatch, request, rollback, run, stop } from "../volume/copy-steps.ts";
 
@@ -31,4 +32,14 @@ t.test("enrolling certificates replaces only the UEFI variables of a stopped VM,
   );
   run(log, rollback(trashed.id));
   t.same(listFiles(log).toSpliced(1, 1), [disk, tpm]);
+});
+
+t.test("enrolling certificates does not cancel a backup", async (t) => {
+  const log = cluster("shared", { firmware: "uefi-secure" });
+  stop(log);
+  storeBackup(log.state, log.vm("v"), { id: "aaaaaaaaaaaa", atMs: 1 });
+  const store = log.state.backupStores.get(STORE_ID)!;
+  log.state.write({ table: "backupStores", key: STORE_ID, row: { ...store, vdcs: ["shop"] } });
+  log.ok({ type: "backup.create", vmId: "v", backupId: "bbbbbbbbbbbb", storeId: STORE_ID, description: "" });
+  t.match(log.refused({ type: "vm.enroll-certificates", vmId: "v" }), { code: "task-unfinished" });
 });

@@ -15,7 +15,7 @@ import type { Handlers } from "../../handlers.ts";
 import { type Io, isDryRun } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { type Column, formatFields } from "../../output/format.ts";
-import type { Session } from "../../client/session.ts";
+import { type Session, withDefaultWait } from "../../client/session.ts";
 import { type UploadResult, uploadFile, uploadStream } from "../../client/upload.ts";
 import type { OptionValues } from "../../../base/text/option-values.ts";
 
@@ -105,9 +105,12 @@ async function captureImage(session: Session, name: string, source: string | und
 }
 
 /** Prints the result of an import, optionally waiting for it first. */
+/** A download can take hours, and has a time limit of its own. */
+const IMPORT_WAIT_MS = 86_400_000;
+
 async function reportImport(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
   const { io } = session;
-  if (wait) await followTask(session, { id: taskId, name });
+  if (wait) await followTask(withDefaultWait(session, IMPORT_WAIT_MS), { id: taskId, name });
   if (session.isStructured)
     return await session.print(session.json("ImportImageResponse")({ image: await getObject(session, "image", name), taskId }));
   io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${taskId}\``}\n`);

@@ -68,7 +68,7 @@ async function exec(session: Session, vm: string, command: string[], options: Ex
   const stdin = options.stdin && io.askSecret === null ? await readInput(io) : Buffer.alloc(0);
   const request = addRequestId(io, { vm, command, stdin, timeLimitMs, shell: options.shell === true });
   const limits = getCallLimits(session, Math.min(timeLimitMs, EXEC_LIMITS.mostMs) + CALL_MARGIN_MS);
-  const result = await client.call("GuestService", "ExecGuest", request, limits);
+  const result = await client.call("GuestService", "ExecGuest", request, { ...limits, isOnce: true });
   if (session.isStructured) await session.print(session.json("ExecGuestResponse")(result));
   else {
     // A terminal gets text, whose control characters are escaped.
