@@ -9,7 +9,8 @@ import { join } from "node:path";
 import { VERSION } from "../src/base/version.ts";
 import { PROGRAM_LEVEL } from "../src/state/feature-levels.ts";
 import { TOOLS_DIR } from "../test/support/client-tools.ts";
-import { RELEASE_FILES, RELEASES_DIR } from "../test/support/releases/files.ts";
+import { listDocumentedCommands } from "../test/support/documented-commands.ts";
+import { MANUAL_PAGES, RELEASE_FILES, RELEASES_DIR } from "../test/support/releases/files.ts";
 import { listPublicNames } from "../test/support/releases/names.ts";
 import { bootHost, createSampleCluster, listJsonFields, WAIT_FOR_AGENT_EXIT } from "../test/support/releases/sample-host.ts";
 import { CHECKOUT } from "./lab/paths.ts";
@@ -33,4 +34,5 @@ await copyFile(host.path("/root/host.tar.gz"), join(directory, RELEASE_FILES.hos
 await writeFile(join(directory, RELEASE_FILES.level), `${PROGRAM_LEVEL}\n`);
 await writeFile(join(directory, RELEASE_FILES.json), `${fields.join("\n")}\n`);
 await writeFile(join(directory, RELEASE_FILES.names), `${(await listPublicNames()).join("\n")}\n`);
+await writeFile(join(directory, RELEASE_FILES.commands), `${listDocumentedCommands(CHECKOUT, MANUAL_PAGES).join("\n")}\n`);
 await run([join(TOOLS_DIR, "node_modules/.bin/buf"), "build", CHECKOUT, "--exclude-source-info", "-o", join(directory, RELEASE_FILES.api)]);

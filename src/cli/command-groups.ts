@@ -23,6 +23,7 @@ const ROOT: Overview = {
         vm: "Create, run and manage virtual machines",
         image: "Import and manage VM images and ISOs",
         snapshot: "Create and roll back to snapshots",
+        trash: "List and purge deleted VMs and backups",
         ui: "Print a login link for the web UI",
         apply: "Create or update resources from a manifest",
       },
@@ -31,7 +32,6 @@ const ROOT: Overview = {
         service: "Deploy and scale groups of VMs",
         schedule: "Start, stop, snapshot or scale at set times",
         template: "Manage templates for new VMs",
-        trash: "List and purge deleted VMs and backups",
         retention: "Show or end a hold on automatic deletion",
       },
     },
@@ -68,9 +68,9 @@ const ROOT: Overview = {
         restore: "Restore VMs and disks from backups",
         network: "Manage virtual networks",
         firewall: "Manage firewalls for VMs",
-        "port-forward": "Forward ports from the nodes to VMs",
       },
       rare: {
+        "port-forward": "Forward ports from the nodes to VMs",
         ip: "Manage floating IPs",
         "nat-gateway": "Manage NAT gateways for outbound traffic",
         lb: "Manage load balancers",
@@ -227,8 +227,12 @@ const VM: Overview = {
     },
     {
       heading: "Troubleshoot",
-      common: { logs: "Print the serial console log of a VM", history: "Show the state changes of a VM" },
-      rare: { tasks: "List the tasks of a VM", watch: "Print state changes of VMs as they happen" },
+      common: { logs: "Print the serial console log of a VM" },
+      rare: {
+        history: "Show the state changes of a VM",
+        tasks: "List the tasks of a VM",
+        watch: "Print state changes of VMs as they happen",
+      },
     },
   ],
   footer: `Examples:

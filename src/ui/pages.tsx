@@ -12,7 +12,7 @@ import { datacenter } from "./client/datacenter.ts";
 /** The sidebar's entries, by heading. */
 const SIDEBAR = {
   "": ["Overview", "Protection"],
-  Resources: ["VMs", "Services", "Nodes", "Storage", "Backups", "Networks"],
+  Resources: ["VMs", "Nodes", "Storage", "Backups", "Networks"],
   Operations: ["High availability", "Policies", "Alerts", "Activity"],
   Administration: ["Access", "Settings"],
 } as const;
@@ -27,6 +27,8 @@ export interface Page {
   entry?: (typeof SIDEBAR)[keyof typeof SIDEBAR][number];
   /** Its label in tabs and search results. */
   name?: string;
+  /** An office rarely needs it, so it is in the tabs' menu. */
+  isRare?: true;
   /** The document title of a page without a name. */
   title?: string;
   /** Other words that find it in the search. */
@@ -95,18 +97,18 @@ const PAGES: readonly Page[] = [
   { path: "/vms/:name", entry: "VMs", isVisible: always, docs: "how-to/updating-vms", view: lazyView("VmPage") },
   { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
   { path: "/import", entry: "VMs", name: "Import", keywords: "ova ovf vmx vma vmware proxmox", isVisible: isAdmin, docs: "how-to/import-vms", view: lazyView("ImportVm") },
-  { path: "/services", entry: "Services", name: "Services", keywords: "roles autoscaling groups", docs: "how-to/services", view: lazyView("ServiceList") },
-  { path: "/services/:name", entry: "Services", docs: "how-to/services", view: lazyView("ServicePage") },
+  { path: "/services", entry: "VMs", name: "Services", isRare: true, keywords: "roles autoscaling groups", docs: "how-to/services", view: lazyView("ServiceList") },
+  { path: "/services/:name", entry: "VMs", docs: "how-to/services", view: lazyView("ServicePage") },
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: lazyView("NodeList"), count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
-  { path: "/rebalancing", entry: "Nodes", name: "Rebalancing", keywords: "drs load balance recommendations", isVisible: canViewCluster, docs: "how-to/policies#rebalance", view: lazyView("Rebalancing") },
+  { path: "/rebalancing", entry: "Nodes", name: "Rebalancing", isRare: true, keywords: "drs load balance recommendations", isVisible: canViewCluster, docs: "how-to/policies#rebalance", view: lazyView("Rebalancing") },
   { path: "/self-test", entry: "Nodes", name: "Self-test", keywords: "canary prove check watchdog", isVisible: canViewCluster, docs: "how-to/self-test", view: lazyView("SelfTestPage") },
   { path: "/reboot", entry: "Nodes", name: "Rolling reboot", keywords: "update patch kernel hosts maintenance", isVisible: canViewCluster, docs: "how-to/maintenance#rolling-reboot", view: lazyView("RebootPage") },
-  { path: "/host-devices", entry: "Nodes", name: "Host devices", keywords: "gpu pci usb passthrough", isVisible: canViewCluster, docs: "how-to/vm-hardware#host-devices", kinds: ["host-device"], view: lazyView("KindTables") },
+  { path: "/host-devices", entry: "Nodes", name: "Host devices", isRare: true, keywords: "gpu pci usb passthrough", isVisible: canViewCluster, docs: "how-to/vm-hardware#host-devices", kinds: ["host-device"], view: lazyView("KindTables") },
   { path: "/discovery/:name", entry: "Nodes", isVisible: isAdmin, docs: "how-to/import-vms#discover-hosts", view: lazyView("NodeDiscovery") },
-  { path: "/clouds", entry: "Nodes", name: "Clouds", keywords: "ec2 aws burst vmware vsphere esxi vcenter", isVisible: canViewCluster, docs: "how-to/clouds", kinds: ["cloud"], view: lazyView("Clouds") },
+  { path: "/clouds", entry: "Nodes", name: "Clouds", isRare: true, keywords: "ec2 aws burst vmware vsphere esxi vcenter", isVisible: canViewCluster, docs: "how-to/clouds", kinds: ["cloud"], view: lazyView("Clouds") },
   { path: "/clouds/:name", entry: "Nodes", isVisible: isAdmin, docs: "how-to/clouds#vsphere", view: lazyView("CloudInventory") },
-  { path: "/datacenters", entry: "VMs", name: "Datacenters", keywords: "clusters sites", isVisible: () => datacenter === "" && hasRoleAnywhere("viewer"), docs: "how-to/datacenters", view: lazyView("Datacenters") },
+  { path: "/datacenters", entry: "VMs", name: "Datacenters", isRare: true, keywords: "clusters sites", isVisible: () => datacenter === "" && hasRoleAnywhere("viewer"), docs: "how-to/datacenters", view: lazyView("Datacenters") },
   { path: "/pools", entry: "Storage", name: "Pools", key: "s", docs: "how-to/pools", kinds: ["pool"], view: lazyView("Pools") },
   { path: "/cluster-storage", entry: "Storage", name: "Cluster storage", keywords: "ceph osd disks hyperconverged", isVisible: canViewCluster, docs: "how-to/cluster-storage", view: lazyView("ClusterStorage") },
   { path: "/volumes", entry: "Storage", name: "Volumes", keywords: "disks", docs: "how-to/volumes", view: lazyView("Volumes") },
@@ -122,13 +124,13 @@ const PAGES: readonly Page[] = [
   { path: "/networks", entry: "Networks", name: "Networks", keywords: "subnets vlans", docs: "how-to/networks", kinds: ["network"], view: lazyView("KindTables") },
   { path: "/reachability", entry: "Networks", name: "Reachability", keywords: "why blocked paths connection test", docs: "how-to/networks#reachability", view: lazyView("Reachability") },
   { path: "/firewalls", entry: "Networks", name: "Firewalls", keywords: "security rules", docs: "how-to/firewalls", kinds: ["firewall"], view: lazyView("KindTables") },
-  { path: "/floating-ips", entry: "Networks", name: "Floating IPs", keywords: "public addresses", docs: "how-to/floating-ips", kinds: ["floating-ip"], view: lazyView("KindTables") },
-  { path: "/load-balancers", entry: "Networks", name: "Load balancers", keywords: "lb haproxy", docs: "how-to/load-balancers", kinds: ["load-balancer"], view: lazyView("KindTables") },
+  { path: "/floating-ips", entry: "Networks", name: "Floating IPs", isRare: true, keywords: "public addresses", docs: "how-to/floating-ips", kinds: ["floating-ip"], view: lazyView("KindTables") },
+  { path: "/load-balancers", entry: "Networks", name: "Load balancers", isRare: true, keywords: "lb haproxy", docs: "how-to/load-balancers", kinds: ["load-balancer"], view: lazyView("KindTables") },
   { path: "/certificates", entry: "Networks", name: "Certificates", keywords: "tls ssl https acme", docs: "how-to/certificates", kinds: ["certificate"], view: lazyView("KindTables") },
-  { path: "/port-forwards", entry: "Networks", name: "Port forwards", keywords: "dnat", isVisible: canViewCluster, docs: "how-to/floating-ips#port-forwards", kinds: ["port-forward"], view: lazyView("KindTables") },
-  { path: "/nat-gateways", entry: "Networks", name: "NAT gateways", keywords: "outbound snat", docs: "how-to/floating-ips", kinds: ["nat-gateway"], view: lazyView("KindTables") },
-  { path: "/vpns", entry: "Networks", name: "VPNs", keywords: "wireguard peers", docs: "how-to/tenant-networks#vpn", kinds: ["vpn", "vpn-peer"], view: lazyView("KindTables") },
-  { path: "/peerings", entry: "Networks", name: "Peerings", keywords: "routing", docs: "how-to/tenant-networks", kinds: ["peering"], view: lazyView("KindTables") },
+  { path: "/port-forwards", entry: "Networks", name: "Port forwards", isRare: true, keywords: "dnat", isVisible: canViewCluster, docs: "how-to/floating-ips#port-forwards", kinds: ["port-forward"], view: lazyView("KindTables") },
+  { path: "/nat-gateways", entry: "Networks", name: "NAT gateways", isRare: true, keywords: "outbound snat", docs: "how-to/floating-ips", kinds: ["nat-gateway"], view: lazyView("KindTables") },
+  { path: "/vpns", entry: "Networks", name: "VPNs", isRare: true, keywords: "wireguard peers", docs: "how-to/tenant-networks#vpn", kinds: ["vpn", "vpn-peer"], view: lazyView("KindTables") },
+  { path: "/peerings", entry: "Networks", name: "Peerings", isRare: true, keywords: "routing", docs: "how-to/tenant-networks", kinds: ["peering"], view: lazyView("KindTables") },
   { path: "/failovers", entry: "High availability", name: "Failovers", key: "f", keywords: "ha", isVisible: canViewCluster, docs: "how-to/ha", view: lazyView("Failovers") },
   { path: "/failovers/:name", entry: "High availability", title: "Failover", isVisible: canViewCluster, view: lazyView("Failovers") },
   { path: "/proof", entry: "High availability", name: "HA checks", keywords: "proof quorum", isVisible: canViewCluster, view: lazyView("ProofPage") },

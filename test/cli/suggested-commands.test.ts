@@ -7,10 +7,10 @@ import { TASK_DEFINITIONS } from "../../src/model/task/definitions.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 import { COMMAND_GROUPS, listSuggestions } from "../../src/base/text/suggestions.ts";
+import { listDocumentedCommands, listRejectedCommands, PARSER_OPTIONS } from "../support/documented-commands.ts";
 
 const ROOT = join(import.meta.dirname, "../..");
-const OPTIONS = { io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] };
-const program = await buildProgram(OPTIONS);
+const program = await buildProgram(PARSER_OPTIONS);
 
 /** Returns the first unknown word. "roost" followed by a word that is no command is prose. */
 function findUnknownWord(line: string): string | undefined {
@@ -81,42 +81,9 @@ t.test("suggested commands exist", (t) => {
   t.end();
 });
 
-/** Splits a line of a shell into words, up to its first operator or comment. */
-function splitWords(line: string): string[] {
-  const words = line.replaceAll(/\$\([^()]*\)/g, "X").match(/(?:"[^"]*"|'[^']*'|[^\s"'])+/g) ?? [];
-  const end = words.findIndex((word) => /^(?:[|&<>#;]|2>)/.test(word));
-  return words.slice(0, end === -1 ? undefined : end).map((word) => word.replaceAll(/["']/g, ""));
-}
-
-/** Returns the parser's complaint, or null if it would run the command. */
-async function findUsageError(words: string[]): Promise<string | null> {
-  const accepted = new Error("accepted");
-  const parser = await buildProgram(
-    OPTIONS,
-    undefined,
-    ["help", "completion"].includes(words[0]!) || words[0]!.startsWith("-") ? undefined : words[0],
-  );
-  parser.hook("preAction", () => Promise.reject(accepted));
-  return await parser.parseAsync(words, { from: "user" }).then(
-    () => "it has no action",
-    (error: Error & { exitCode?: number }) => (error === accepted || error.exitCode === 0 ? null : error.message),
-  );
-}
-
 t.test("the parser accepts every command in the documentation's shell blocks", async (t) => {
-  t.match(await findUsageError(["state", "backup"]), "missing required argument");
-  const rejected: string[] = [];
-  for (const file of globSync(["docs/**/*.md", "*.md"], { cwd: ROOT })) {
-    const blocks = readFileSync(join(ROOT, file), "utf8").match(/```(?:sh|console)\n[^]*?```/g) ?? [];
-    for (const [, line = ""] of blocks
-      .join("\n")
-      .replaceAll("\\\n", "")
-      .matchAll(/(?:^ *|[$|&] )roost (.*)/gm)) {
-      const error = await findUsageError(splitWords(line));
-      if (error !== null) rejected.push(`${file}: roost ${line}: ${error}`);
-    }
-  }
-  t.equal(rejected.join("\n"), "");
+  t.match(await listRejectedCommands(["state backup"]), ["missing required argument"]);
+  t.same(await listRejectedCommands(listDocumentedCommands(ROOT, ["docs/**/*.md", "*.md"])), []);
 });
 
 t.test("the API splits a suggested command where the CLI does", async (t) => {

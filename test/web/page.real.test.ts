@@ -3,7 +3,7 @@ import "../support/real/private-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/access/user.ts";
 import { definition } from "../state/log.ts";
-import { codeBlocks, findA11yProblems, navigate, waitForRender, serveSite, type Tab } from "../support/web/browser.ts";
+import { codeBlocks, findA11yProblems, navigate, saveScreenshots, waitForRender, serveSite, type Tab } from "../support/web/browser.ts";
 import { addStorage } from "../support/web/sample-storage.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { SCENES } from "../support/web/scenarios.ts";
@@ -186,12 +186,26 @@ t.test("the sidebar groups its entries, and related pages are tabs of one entry"
   const { page } = tab;
   await navigate(tab.page, "/tasks/t1");
   t.same(await page.locator(".side p").allTextContents(), ["Resources", "Operations", "Administration"]);
-  t.equal(await page.locator(".side li").count(), 14);
+  t.equal(await page.locator(".side li").count(), 13);
   t.same(await page.locator("[aria-current=page]").allInnerTexts(), ["Activity"]);
   await page.click(".side a:has-text('Storage')");
   await page.click(".tabs a:text-is('Trash')");
   t.equal(new URL(page.url()).pathname, "/trash");
   await page.waitForSelector("header a[href='/docs/how-to/create-vms#delete-vms']");
+});
+
+t.test("what an office rarely needs is one step away, and becomes a tab while it is open", async (t) => {
+  const { page } = await web.open();
+  const listTabs = () => page.locator(".tabs > a").allInnerTexts();
+  await navigate(page, "/networks");
+  t.same(await listTabs(), ["Networks", "Reachability", "Firewalls", "Certificates"]);
+  await page.click(".tabs button:has-text('Advanced')");
+  t.same(await findA11yProblems(page), []);
+  await saveScreenshots(page, "advanced-tabs");
+  await page.click(".tabs a:text-is('VPNs')");
+  await page.waitForSelector(".tabs > a[aria-current]:text-is('VPNs')");
+  await page.goto(new URL("/docs/fencing", page.url()).href);
+  await t.resolves(page.waitForURL("**/docs/how-to/ha#fencing"), "a hint's topic opens its section");
 });
 
 t.test("the account menu works by keyboard, and fits on a phone", async (t) => {
@@ -337,7 +351,7 @@ t.test("a viewer sees no button that changes anything, and the API refuses the s
   await tab.page.keyboard.press("Enter");
   await tab.page.waitForSelector("button:has-text('Account: vera')");
   await goTo(tab, "/vms/web1");
-  t.equal(await tab.page.locator("main button").count(), 0);
+  t.equal(await tab.page.locator("main button:not(nav *)").count(), 0);
   const answer = await tab.page.evaluate(
     `fetch("/v1/vms/web1", { method: "DELETE", headers: { "roost-session-key": localStorage["roost-session-key"] } }).then((answer) => answer.text())`,
   );

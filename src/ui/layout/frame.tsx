@@ -7,9 +7,21 @@ import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { AccountMenu } from "./account-menu.tsx";
 import { PauseBanner } from "./pause-banner.tsx";
 import { KeyboardShortcuts } from "./shortcuts.tsx";
-import { entryPages, LazyOverlays, loadLazyPages, matchPage, Maturity, type Page, sidebarGroups, canDraw, canOpen } from "../pages.tsx";
+import {
+  entryPages,
+  LazyOverlays,
+  loadLazyPages,
+  matchPage,
+  Maturity,
+  type NamedPage,
+  type Page,
+  sidebarGroups,
+  canDraw,
+  canOpen,
+} from "../pages.tsx";
 import { openForm } from "../components/form/button.tsx";
 import { AllDatacentersLink, clock, DocsLink, Since, Prose, useScrollToCurrent, ErrorMessage, Skeleton } from "../components/basics.tsx";
+import { Menu } from "../components/menu.tsx";
 import { path } from "../router.ts";
 import { openSearch, Search } from "./search.tsx";
 import { cluster, hasQuorum, hasRoleAnywhere, nodes, canViewCluster, useQuery, unshownError, problem } from "../client/store.ts";
@@ -129,13 +141,21 @@ function EntryTabs({ current }: { current: Page }): JSX.Element | null {
   const pages = entryPages(current.entry);
   const bar = useScrollToCurrent(current.path);
   if (pages.length < 2) return null;
+  const isCurrent = (page: Page): boolean => `${current.path}/`.startsWith(`${page.path}/`);
+  const renderLink = (page: NamedPage): JSX.Element => (
+    <a key={page.path} href={page.path} aria-current={isCurrent(page) ? "page" : undefined}>
+      {page.name}
+    </a>
+  );
+  const { tabs = [], menu } = Object.groupBy(pages, (page) => (page.isRare && !isCurrent(page) ? "menu" : "tabs"));
   return (
     <nav ref={bar} class="tabs sections" aria-label={current.entry}>
-      {pages.map((page) => (
-        <a key={page.path} href={page.path} aria-current={`${current.path}/`.startsWith(`${page.path}/`) ? "page" : undefined}>
-          {page.name}
-        </a>
-      ))}
+      {tabs.map(renderLink)}
+      {menu !== undefined && (
+        <Menu label="Advanced" kind="plain">
+          {menu.map(renderLink)}
+        </Menu>
+      )}
     </nav>
   );
 }

@@ -11,11 +11,15 @@ export const RELEASE_FILES = {
   level: "level.txt",
   /** The lines of `listPublicNames`. */
   names: "names.txt",
+  /** The commands that its manual shows. */
+  commands: "commands.txt",
   /** The lines of `listJsonFields`. */
   json: "cli-json.txt",
   /** The data directory, state backup and backup store of a sample cluster, with its throwaway keys. */
   host: "host.tar.gz",
 } as const;
+
+export const MANUAL_PAGES = ["README.md", "docs/*.md", "docs/{first-week,how-to,explanation,reference}/*.md", "examples/*/README.md"];
 
 export function listReleases(): { version: string; directory: string }[] {
   return readdirSync(RELEASES_DIR).map((version) => ({ version, directory: join(RELEASES_DIR, version) }));
