@@ -8,7 +8,7 @@ import type { Vm } from "../../../src/model/vm/vm.ts";
 import type { State } from "../../../src/state/state.ts";
 import type { BackupManifest } from "../../../src/storage/backup/contract.ts";
 
-const STORE_ID = "store-1";
+export const STORE_ID = "store-1";
 
 /** Adds a backup of the VM as it is now to the store `nas`, and returns its manifest. */
 export function storeBackup(state: State, vm: Vm, row: Partial<VmBackup> & { id: string; atMs: number }): BackupManifest {
