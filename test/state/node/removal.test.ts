@@ -141,7 +141,8 @@ t.test("of two voters that stop for an upgrade at the same time, the second is r
 t.test("a node cannot leave while a disk is on its way to it, and none sets out for a node that is leaving", async (t) => {
   const remove = { type: "node.delete", nodeId: "n2", dead: false, proof: null } as const;
   const move = { type: "vm.move-disks", vmId: "v", pool: "local", targets: [] } as const;
-  const [moving, leaving] = [cluster("shared"), cluster("shared")];
+  const moving = cluster("shared");
+  const leaving = cluster("shared");
   for (const log of [moving, leaving]) stop(log);
   moving.ok(move);
   t.match(moving.refused(remove), { code: "node-receiving-data", reason: mentions("n2") });

@@ -266,7 +266,8 @@ t.test("a VM that has moved to another vdc since takes its backups along", async
 });
 
 t.test("what names a VM follows it, although two VMs have exchanged their names since", async (t) => {
-  const [past, future] = [cluster("shared"), cluster("shared")];
+  const past = cluster("shared");
+  const future = cluster("shared");
   for (const log of [past, future]) log.running("w", "n3", { vdc: "shop", disks: [{ ...diskIn("shared"), sizeBytes: 512 }] });
   for (const [vmId, name] of [
     ["v", "old"],

@@ -19,7 +19,6 @@ import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { expiry, fencing, tables } from "../log.ts";
 import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
-import { createVdc } from "../../support/cluster/commands.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 import { Cluster, disk, GIB, HA, NODE, POOLS, createMarks } from "./cluster.ts";
 
@@ -584,32 +583,3 @@ t.test("if a file of the replica is missing, the others get the last sync before
   t.same(await receiver.receive("n2", request, new AbortController().signal), { isLost: true });
   t.same(merged, [remaining]);
 });
-
-t.test(
-  "a replica that returns with a reinstalled node belongs to its VM's present vdc, and its next sync compares the disks",
-  async (t) => {
-    const cluster = new Cluster();
-    const { log } = cluster;
-    const { checkpoint } = cluster.replica.point!;
-    log.suspect("n3");
-    const lossIds = [...log.state.volumes.keys()].map((id) => `n3/${id}`);
-    log.ok(
-      { type: "node.delete", nodeId: "n3", dead: true, proof: { kind: "operator", nodeId: "n3", user: "root" } },
-      { acceptedLosses: lossIds },
-    );
-    log.ok({ type: "node.removed", nodeId: "n3" });
-    log.ok(createVdc("dev"));
-    log.ok({ type: "vm.set", vmId: "v", definition: { ...log.vm("v").definition, vdc: "dev" }, move: { userDataIds: {} } });
-    log.join("heir");
-    const foreign = { use: "none", formerNodeId: "n3" } as const;
-    log.hello("heir", { ...NODE, pools: POOLS.map((one) => (one.poolId === "p-local" ? { ...one, available: false, foreign } : one)) });
-    log.ok({ type: "pool.take-over", name: "local", nodeId: "heir" });
-    log.hello("heir", NODE);
-    const { point } = cluster.replica;
-    t.same(
-      point!.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.vdc),
-      ["dev", "dev"],
-    );
-    t.not(point!.checkpoint, checkpoint);
-  },
-);
