@@ -47,12 +47,20 @@ export function checkMacs(view: View, candidates: readonly VmCandidate[], done: 
 
 /** A misspelled bridge leaves the VM pending forever. But the bridge may be created later, so this is only a warning. */
 export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[]): string[] {
-  const known = new Set([...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? []))));
-  const there = known.size === 0 ? "no node has any bridges" : `available bridges: ${[...known].toSorted().join(", ")}`;
-  return candidates.flatMap(({ definition: { name, nics } }) =>
-    [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))]
-      .filter((bridge) => !known.has(bridge))
-      .map((bridge) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does; ${there}`),
+  const listKnown = (): string[] =>
+    [...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? [])));
+  const isKnown = (bridge: string): boolean =>
+    view.nodes.values().some(({ state, info }) => state !== "removed" && info?.bridges.includes(bridge));
+  const unknown = candidates.flatMap(({ definition: { name, nics } }) =>
+    [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))].flatMap((bridge) =>
+      isKnown(bridge) ? [] : { name, bridge },
+    ),
+  );
+  if (unknown.length === 0) return [];
+  const known = [...new Set(listKnown())].toSorted();
+  const there = known.length === 0 ? "no node has any bridges" : `available bridges: ${known.join(", ")}`;
+  return unknown.map(
+    ({ name, bridge }) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does; ${there}`,
   );
 }
 

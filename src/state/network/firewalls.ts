@@ -2,7 +2,7 @@
 import { exhausted } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type Firewall, listRules } from "../../model/network/firewall.ts";
-import { groupBySelectors } from "../../model/vm/selector.ts";
+import { groupBySelectors, matchesSelector } from "../../model/vm/selector.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -43,7 +43,13 @@ function findChangedVdc({ state }: Transaction, change: RowChange): string | und
   const before = state.vms.get(change.key)?.definition;
   const after = change.row.definition;
   const isSame = before?.name === after.name && before.vdc === after.vdc && isDeepEqual(before.labels, after.labels);
-  return isSame ? undefined : getVdcName(after);
+  if (isSame) return undefined;
+  const vdc = getVdcName(after);
+  if (before === undefined || before.vdc !== after.vdc) return vdc;
+  // A VM that keeps its firewalls adds no combination.
+  const hasChanged = (firewall: Firewall): boolean =>
+    firewall.vdc === vdc && matchesSelector(firewall, before) !== matchesSelector(firewall, after);
+  return state.firewalls.values().some(hasChanged) ? vdc : undefined;
 }
 
 export interface VmRename {
