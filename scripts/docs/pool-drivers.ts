@@ -9,7 +9,6 @@ const COLUMNS: Record<string, (driver: PoolDriver) => string> = {
   "Live migration": ({ isRemote, hasFiles }) => (isRemote ? "Yes" : hasFiles ? "Copies the disks, unless shared" : "Copies the disks"),
   "Snapshots and clones": describeCopies,
   "Thin provisioning": ({ hasForeignVolumes, isThick }) => (hasForeignVolumes || isThick ? "Up to the SAN" : "Yes"),
-  Backups: ({ hasForeignVolumes }) => (hasForeignVolumes ? "No" : "Yes"),
   Formats: ({ hasQcow2 }) => (hasQcow2 ? "qcow2, raw" : "raw"),
 };
 

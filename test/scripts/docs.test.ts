@@ -10,6 +10,8 @@ import { TRANSITIONS } from "../../src/model/vm/lifecycle.ts";
 const ROOT = join(import.meta.dirname, "../..");
 const SOURCE_PATHS = globSync("src/**/*.{ts,tsx}", { cwd: ROOT });
 const readSource = (path: string): string => readFileSync(join(ROOT, path), "utf8");
+const MAX_WORDS = 120_000;
+const MAX_LIMITATIONS = 100;
 const docs = readDocs();
 const pages = [...docs.keys()].filter((path) => path.endsWith(".md"));
 
@@ -58,6 +60,26 @@ t.test("the index lists every page of the manual, and no link is broken", async 
   );
   t.same(findBrokenLinks(buildDocsSite()), [], "in the binary");
   t.same(findBrokenLinks(buildDocsSite(readAllDocs())), [], "in the repository");
+});
+
+t.test("the manual stays short, and has one page of limitations", async (t) => {
+  const written = pages.map((path) => [path, String(docs.get(path))] as const).filter(([, text]) => !text.startsWith("<!-- Generated"));
+  const words = written.reduce((sum, [, text]) => sum + text.trim().split(/\s+/).length, 0);
+  t.ok(words <= MAX_WORDS, `${words} words`);
+  const entries = String(docs.get("known-limitations.md")).match(/^- /gm)!.length;
+  t.ok(entries <= MAX_LIMITATIONS, `${entries} limitations`);
+  t.same(
+    written.flatMap(([path, text]) => (/^##+ (?:Known l|L)imit(?:ation)?s$/m.test(text) ? path : [])),
+    [],
+  );
+});
+
+t.test("no page of the manual has an anchor twice", async (t) => {
+  const repeated = [...buildDocsSite()].flatMap(([path, html]) => {
+    const anchors = path.endsWith(".html") ? (html.toString().match(/(?<=<h\d id=")[^"]+/g) ?? []) : [];
+    return anchors.flatMap((anchor, i) => (anchors.indexOf(anchor) === i ? [] : `${path}#${anchor}`));
+  });
+  t.same(repeated, []);
 });
 
 t.test("the binary has no page for contributors, and nothing in it names one", async (t) => {
