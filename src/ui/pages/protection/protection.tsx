@@ -96,7 +96,7 @@ function CheckCell({ row, check }: { row: VmProtection__Output; check: Protectio
         </a>
       )}
       {check.kind === "disks-left-out" && remedies.length === 0 && (
-        <DocsLink page="how-to/backups#disks-that-are-left-out">How to include them</DocsLink>
+        <DocsLink page="how-to/backups#choose-the-disks">How to include them</DocsLink>
       )}
     </div>
   );
