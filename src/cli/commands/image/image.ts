@@ -104,10 +104,10 @@ async function captureImage(session: Session, name: string, source: string | und
     );
 }
 
-/** Prints the result of an import, optionally waiting for it first. */
 /** A download can take hours, and has a time limit of its own. */
 const IMPORT_WAIT_MS = 86_400_000;
 
+/** Prints the result of an import, optionally waiting for it first. */
 async function reportImport(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
   const { io } = session;
   if (wait) await followTask(withDefaultWait(session, IMPORT_WAIT_MS), { id: taskId, name });
