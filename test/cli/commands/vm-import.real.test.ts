@@ -109,7 +109,7 @@ t.test("a VMX with a snapshot, uploaded", async (test) => {
   await writeVmdk(dir, "db.vmdk", FIRST, "monolithicFlat");
   await run(dir, "qemu-img", "create", "-f", "vmdk", "-F", "vmdk", "-b", "db.vmdk", "db-000001.vmdk");
   await run(dir, "qemu-io", "-c", "write -P 7 4096 512", "db-000001.vmdk");
-  await write("db.vmx", `${VMX}sata0:0.fileName = "/vmfs/volumes/store/db/db-000001.vmdk"\n`);
+  await write("db.vmx", `${VMX}sata0:0.fileName = "db-000001.vmdk"\n`);
   await write("stale.vmx", `${VMX}sata0:0.fileName = "db.vmdk"\n`);
   await refuse("stale.vmx", /db.vmdk lacks the changes in its snapshot/);
   await refuse("db.vmdk", /db.vmdk is a disk, not a VM/);
@@ -242,15 +242,19 @@ t.test("disks on two datastores, whose files have the same names", async (test) 
 });
 
 t.test("two disks whose files are equal, one of which the description places elsewhere", async (test) => {
-  const { host, dir, write, start, expect } = await setUp(test);
+  const { host, dir, write, start, expect, refuse } = await setUp(test);
   // So they are uploaded, and equal files share an upload.
   host.cluster.server.subsystems.imports.permit = () => Promise.resolve("forged");
   await Promise.all(["db.vmdk", "db_1.vmdk"].map((name) => writeVmdk(dir, name, FIRST, "monolithicFlat")));
   const elsewhere = "/vmfs/volumes/two/db/db_1.vmdk";
   await write("db.vmx", `${VMX}sata0:0.fileName = "db.vmdk"\nsata0:1.present = "TRUE"\nsata0:1.fileName = "${elsewhere}"\n`);
-  const { out } = await start("db.vmx", "--dry-run");
-  test.match(out.replaceAll(/\s+/g, " "), `sata0:1: The data comes from db_1.vmdk next to db.vmx, which names ${elsewhere}`);
-  await expect("db.vmx", [], [FIRST, FIRST]);
+  test.match(await start("db.vmx", "--dry-run"), { code: 4, out: elsewhere });
+  await refuse("db.vmx", /db_1.vmdk next to it may be an old copy; say which file it is with `--disk sata0:1=FILE`/);
+  await expect("db.vmx", ["--disk", `sata0:1=${dir}/db_1.vmdk`], [FIRST, FIRST]);
+
+  await Promise.all([write("vm-100-disk-0.raw", FIRST), write("100.conf", PVE)]);
+  const { out } = await start("100.conf", "--dry-run");
+  test.match(out.replaceAll(/\s+/g, " "), "scsi0: The data comes from vm-100-disk-0.raw next to 100.conf, which names local:100/");
 });
 
 t.test("disks that a description gives the same address", async (test) => {

@@ -140,7 +140,15 @@ export async function readBundle(given: readonly GivenFile[], configuration: str
     if (description === main && !DISK_NAME.test(name))
       throw invalid("file", `${name} is not named like a disk`, `if it is one, pass \`--disk ${disk.address}=FILE\``);
     if (format === "ovf") return await findOvfDisk(description, disk);
-    return await findDisk(await requireSibling(description, disk.file, disk), disk);
+    const sibling = await requireSibling(description, disk.file, disk);
+    // VMware names the VM's own files without a directory. The other formats have a path for every disk.
+    if (format === "vmx" && disk.file !== name)
+      throw invalid(
+        "file",
+        `${description.name} names ${disk.file}, so the ${name} next to it may be an old copy`,
+        `say which file it is with \`--disk ${disk.address}=FILE\``,
+      );
+    return await findDisk(sibling, disk);
   };
   // Uploads with equal contents share a path, although they were different files.
   const uploads = new Map(given.filter(({ siblings }) => siblings === undefined).map((one) => [one.file, `${one.directory}/${one.name}`]));
