@@ -424,7 +424,7 @@ export interface DomainSpec extends DomainRef, Pick<VmDefinition, VmFieldUsedBy<
 }
 
 export type CpuPlacement =
-  /** Dedicated logical CPUs, one per vCPU, in order. Memory comes from `numaNode`, unless that is null. */
+  /** Dedicated logical CPUs, one per vCPU, in order. Memory comes from `numaNode`, unless that is null or out of huge pages. */
   | { kind: "pinned"; cpus: number[]; numaNode: number | null }
   /** CPUs that it shares with other VMs. The remaining ones are dedicated to pinned VMs. */
   | { kind: "shared"; cpus: number[] };

@@ -148,7 +148,7 @@ export type VmDefinition = Sent<VmDefinition__Output>;
 
 /** Dedicates logical CPUs of the node to the VM. */
 export interface CpuPinning__Output {
-  /** One of: one, any, or empty. `one`: all CPUs and the memory come from one NUMA node. The default is any. */
+  /** One of: one, any, or empty. `one`: all CPUs and the memory come from one NUMA node, except for huge pages that it lacks. The default is any. */
   numa: string;
 }
 export type CpuPinning = Sent<CpuPinning__Output>;

@@ -214,6 +214,8 @@ function placementXml(spec: DomainSpec): Record<string, unknown> {
   const vcpu = { "@_placement": "static", "@_cpuset": cpuset, ...count };
   if (placement.kind === "shared") return { vcpu };
   const { cpus, numaNode } = placement;
+  // The scheduler counts huge pages for the whole host, and any VM that is not pinned may have taken those of this NUMA node.
+  const mode = spec.hugePages === true ? "preferred" : "strict";
   return {
     vcpu,
     cputune: {
@@ -221,7 +223,7 @@ function placementXml(spec: DomainSpec): Record<string, unknown> {
       // Otherwise QEMU's own threads would run on CPUs that belong to other VMs.
       emulatorpin: { "@_cpuset": cpuset },
     },
-    ...(numaNode === null ? {} : { numatune: { memory: { "@_mode": "strict", "@_nodeset": String(numaNode) } } }),
+    ...(numaNode === null ? {} : { numatune: { memory: { "@_mode": mode, "@_nodeset": String(numaNode) } } }),
   };
 }
 

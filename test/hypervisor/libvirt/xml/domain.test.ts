@@ -213,6 +213,10 @@ t.test("the guest can see its threads on an AMD host", async (t) => {
   t.match(buildDomainXml(smt, TCG), 'vendor_id="GenuineIntel"');
 });
 
+t.test("a VM gets huge pages from other NUMA nodes if its own has too few", async (t) => {
+  t.match(buildDomainXml({ ...PINNED, hugePages: true }, TCG), '<memory mode="preferred" nodeset="1"/>');
+});
+
 void t.test("only the memory of the cluster's own VMs may be merged", async (t) => {
   t.match(buildDomainXml({ ...SMALL, isTenantOwned: true }, TCG), /<memoryBacking>\s*<nosharepages\/>\s*<\/memoryBacking>/);
   t.notMatch(buildDomainXml(SMALL, TCG), "nosharepages");
