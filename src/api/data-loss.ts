@@ -24,6 +24,7 @@ import type { CallContext } from "./context.ts";
 import { isExpected } from "../base/failures.ts";
 import { createCalendar } from "../controllers/schedule/cron.ts";
 import { listBackupRuleLosses } from "../model/retention/losses.ts";
+import { listPasswordLosses, POOL, type PoolSpec } from "../model/resources/pool.ts";
 import { pauseIfSlow } from "../base/async/time-slicing.ts";
 import { asState } from "../state/state.ts";
 
@@ -40,18 +41,27 @@ const NOT_PREVIEWED: ReadonlySet<CommandType> = new Set<CommandType>(["bench.put
  */
 export async function checkDataLoss(context: CallContext, command: Command): Promise<string[]> {
   if (NOT_PREVIEWED.has(command.type)) return [];
-  const { store, identity, nodeId, acceptLoss = [] } = context;
+  const { store, identity, nodeId } = context;
   const proposal = { command, origin: nodeId, actor: actorName(identity), atMs: context.nowMs(), requestId: "", term: 0 };
   const destruction = await pauseIfSlow(() => previewDestruction(asState(unfiltered(store.view())), proposal));
-  if (destruction.losses.length + destruction.closings.length + destruction.ruleChanges.length === 0) return [];
+  const isPoolChange = command.type === "resource.set" && command.kind === POOL.name;
+  const outages = isPoolChange ? listPasswordLosses(unfiltered(store.view()), command.spec as PoolSpec) : [];
+  if (destruction.losses.length + destruction.closings.length + destruction.ruleChanges.length + outages.length === 0) return [];
   // Only callers who may make the change learn what it would destroy.
   requireInVdcs(identity, store.view(), { command, what: command.type });
   const held = await Promise.all(destruction.closings.map((closing) => askNode(context, closing)));
   const expiring = destruction.ruleChanges.flatMap((change) => listBackupRuleLosses(unfiltered(store.view()), change, createCalendar));
-  const losses = [...held.flat(), ...expiring, ...destruction.losses];
+  return checkConsent(context, [...held.flat(), ...expiring, ...outages, ...destruction.losses]);
+}
+
+/**
+ * Returns the IDs of the losses that the caller has accepted.
+ * @throws RoostError `precondition` unless that is all of them that need consent
+ */
+export function checkConsent({ acceptLoss = [], onLosses }: CallContext, losses: readonly Loss[]): string[] {
   const accepted = acceptLoss.includes(computeConsentCode(losses)) ? [...new Set(losses.filter(needsConsent).map(({ id }) => id))] : [];
   requireConsent(losses, accepted);
-  context.onLosses?.(losses);
+  onLosses?.(losses);
   return accepted;
 }
 

@@ -116,7 +116,9 @@ export async function dryRun<Request, T>(
       // They are known only when the method has ended.
       protectionLosses: [],
       onLosses: (losses) =>
-        void result.losses.push(...losses.map(({ action, kind }) => ({ action, permanent: kind !== "recoverable" && kind !== "expiry" }))),
+        void result.losses.push(
+          ...losses.map(({ action, kind }) => ({ action, permanent: !["recoverable", "expiry", "outage"].includes(kind) })),
+        ),
       store,
       dialer: { ...dialer, connect: (nodeId, apiAddress) => readOnlyClient(dialer.connect(nodeId, apiAddress), skip) },
       subsystems: guard(context.subsystems, skip),

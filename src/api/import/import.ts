@@ -2,6 +2,7 @@
 import { precondition } from "../../base/errors.ts";
 import { isExpected } from "../../base/failures.ts";
 import { withDefaults } from "../../base/rpc/rpc.ts";
+import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { ImportVmRequest__Output, ImportVmResponse } from "../../gen/roost/v1/import.ts";
 import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
@@ -11,7 +12,9 @@ import { canUseNetwork } from "../../model/network/tenancy.ts";
 import { requirePreferredPool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
+import type { Loss } from "../../model/volume/data-loss.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
+import { checkConsent } from "../data-loss.ts";
 import { dryRun } from "../dry-run.ts";
 import { checkMacs, type VmCandidate, warnUnknownBridges } from "../vm/admission.ts";
 import { chooseImportTarget } from "../image/image.ts";
@@ -57,12 +60,24 @@ function admit(
   };
 }
 
-/** Not a blocker, because only the copy shows how much of a disk is in use. By then, an original in vSphere has been shut down. */
+/** Not a blocker, because only the copy shows how much of a disk is in use. */
 function warnAboutSpace(view: View, plans: readonly VmImportPlan[], { pool, nodeId }: Place): string[] {
   const bytes = plans.flatMap(({ disks }) => disks).reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
   const freeBytes = view.nodes.get(nodeId)?.info?.pools.find(({ poolId }) => poolId === view.poolIdByName.get(pool))?.freeBytes;
   if (!freeBytes || bytes <= freeBytes) return [];
   return [`the disks may not fit: their sizes add up to ${formatBytes(bytes)}, and pool ${pool} has only ${formatBytes(freeBytes)} free`];
+}
+
+/** By the time that the copy runs out of space, an original in vSphere has been shut down. */
+function listShutdownLosses(candidates: readonly ImportCandidate[], spaceWarnings: readonly string[]): Loss[] {
+  const running = candidates.flatMap(({ source, vm }) => (source.kind === "vsphere" && source.shutsDown ? vm.name : []));
+  if (running.length === 0) return [];
+  return spaceWarnings.map((warning) => ({
+    id: `${running.join()}/shutdown`,
+    kind: "outage",
+    action: `shut down ${formatList(running, 8)} in vSphere, although ${warning}`,
+    rescue: "free space in the pool, or choose another one with `--pool`",
+  }));
 }
 
 function isUnblocked({ blockers }: VmImportPlan): boolean {
@@ -126,6 +141,8 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
     if (reasons.length > 0)
       throw precondition("import-blocked", `cannot import ${originalName || "the VM"}: ${reasons.join(" ")}`, "nothing was created");
   }
+  const shutdowns = listShutdownLosses(candidates, spaceWarnings);
+  if (shutdowns.length > 0) checkConsent(context, shutdowns);
   return await start(context, plans);
 }
 

@@ -32,6 +32,7 @@ import { listPoolWarnings } from "../pool/warnings.ts";
 import { listOtherPoolFindings } from "../pool/other-pools.ts";
 import { listNodes } from "../node/choose.ts";
 import { parseWwid } from "../pool/wwid.ts";
+import type { Loss } from "../volume/data-loss.ts";
 
 export type PoolSpec = Omit<
   Pool,
@@ -357,6 +358,21 @@ function requireNoClaimedVms(view: View, pool: Pool): void {
     `the server of pool ${pool.name} cannot be changed while it is in use by ${names}`,
     "stop them first",
   );
+}
+
+/**
+ * QEMU cannot be given a new password. The change is not refused, because only with it can the VMs migrate, which makes them log in again.
+ * @param pool with its secrets encrypted. One that has not changed has kept its ciphertext.
+ */
+export function listPasswordLosses(view: View, pool: PoolSpec): Loss[] {
+  const before = view.pools.get(pool.id);
+  if (before?.settings?.["user"] === undefined || before.secrets?.["password"] === pool.secrets?.["password"]) return [];
+  const users = POOL.usedByVms!(before, view).filter(({ claim }) => claim !== null);
+  if (users.length === 0) return [];
+  const names = formatList(users.map(({ definition }) => definition.name).toSorted(), 8);
+  const action = `leave ${names} with the old CHAP password of pool ${pool.name}, with which I/O hangs at the next reconnect`;
+  const rescue = "stop the pool's VMs first, or migrate them right after the change";
+  return [{ id: `${pool.id}/password`, kind: "outage", action, rescue }];
 }
 
 /** Any node may format a LUN, and a guest's data on it need not have a signature. */

@@ -28,8 +28,9 @@ export interface Loss {
    * - `expiry`: a changed rule gives up recovery points that exist today. They go to the trash.
    * - `unknown`: a check has failed, so it may be an only copy.
    * - `redundancy`: nothing is gone, but the data survives fewer failures.
+   * - `outage`: nothing is gone, but guests may be left without their disks, or down in vain.
    */
-  kind: "recoverable" | "requested" | "only-copy" | "expiry" | "unknown" | "redundancy";
+  kind: "recoverable" | "requested" | "only-copy" | "expiry" | "unknown" | "redundancy" | "outage";
   /** The name of the VM whose deletion protection covers it. */
   protectedBy?: string;
   /** How to keep the data. */

@@ -82,6 +82,27 @@ await t.test("iSCSI pools", async (t) => {
   t.match(await consent("san"), { pool: { allowVolatileReservations: true } });
 });
 
+await t.test("a new CHAP password needs consent while guests are logged in with the old one", async (t) => {
+  const { root, cluster } = await openTestApi(t, 1);
+  const { store, nodeIds } = cluster;
+  const settings = { portal: "10.0.5.10", target: "iqn.2001-05.com.example:erp", lun: "1", user: "roost" };
+  await root.call("ResourceService", "CreatePool", { name: "erp", driver: "iscsi-san", settings, secrets: { password: "first" } }, LIMITS);
+  const definitions = [{ name: "db1", cpus: 1, memoryMib: 64, disks: [{ source: "erp/lun", clone: false }] }];
+  await root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS);
+  const setPassword = (password: string, acceptLoss: string[] = []) =>
+    root.call("ResourceService", "SetPool", { name: "erp", secrets: { password } }, { ...LIMITS, acceptLoss });
+  await t.resolves(setPassword("second"), "not while the VM is stopped");
+
+  const [db1] = store.view().vms.values();
+  const claim = { nodeId: nodeIds[0]!, generation: 1 } as Vm["claim"];
+  store.state.write({ table: "vms", key: db1!.id, row: { ...db1!, state: "running", claim } });
+  await t.resolves(setPassword("second"), "nor if a manifest repeats it");
+  const refusal = await catchError(setPassword("third"));
+  t.match(refusal, { code: "data-loss", reason: /leave db1 with the old CHAP password of pool erp/ });
+  await setPassword("third", [(refusal as { acceptLoss: string }).acceptLoss]);
+  await t.resolves(setPassword("third"), "it has been stored");
+});
+
 await t.test("an rbd pool's monitors can be changed", async (t) => {
   const { root } = await openTestApi(t, 1);
   const settings = { monitors: "10.0.0.1", pool: "roost", user: "roost" };

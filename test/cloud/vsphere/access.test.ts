@@ -73,3 +73,15 @@ await t.test("a dry run warns if the disks may not fit in the pool", async (t) =
   const { warnings } = await root.call("ImportService", "ImportVm", { ...request, name: "large", validateOnly: true }, LIMITS);
   t.match(warnings, [/add up to 1 ?TiB, and pool p has only 8 ?GiB free/]);
 });
+
+await t.test("a running original is shut down for disks that may not fit only with consent", async (t) => {
+  const importVm = (vm: string, name: string, acceptLoss: string[] = [], validateOnly = false) =>
+    root.call("ImportService", "ImportVm", { ...request, vms: [vm], name, newIdentity: true, validateOnly }, { ...LIMITS, acceptLoss });
+  server.subsystems.external.openCloud = async () => createInventoryDriver(2 ** 40);
+  t.same((await importVm("erp", "erp", [], true)).plans[0]?.blockers, [], "a dry run only warns");
+  const tasks = store.view().tasks.size;
+  const refusal = await catchError(importVm("erp", "erp"));
+  t.match(refusal, { code: "data-loss", reason: /shut down erp in vSphere, although the disks may not fit/ });
+  t.equal(store.view().tasks.size, tasks);
+  t.equal((await importVm("erp", "erp", [(refusal as { acceptLoss: string }).acceptLoss])).taskIds.length, 1);
+});

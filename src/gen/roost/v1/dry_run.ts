@@ -58,7 +58,7 @@ export type ProtectionLosses = Sent<ProtectionLosses__Output>;
 export interface DryRunLoss__Output {
   /** What the method would do, such as "move disk vdb of VM web1 to the trash". */
   action: string;
-  /** False if the data can be brought back for a while. */
+  /** False if the data can be brought back for a while, or none is lost. */
   permanent: boolean;
 }
 export type DryRunLoss = Sent<DryRunLoss__Output>;
