@@ -21,13 +21,13 @@ function watchDeletedImages(view: View, fail: Fail): Watcher {
     };
 }
 
-/** A task that reads a VM's disks lets go of the VM when its node is fenced. */
+/** When its node is fenced, a task lets go of whatever another task could be waiting for. */
 function watchFencedReaders(view: View, fail: Fail): Watcher {
   return () => () => {
     for (const task of view.tasks.values()) {
-      if (task.endedAtMs !== null || !task.uses?.some(({ kind }) => kind === "vm")) continue;
+      if (task.endedAtMs !== null || !task.uses?.some(({ kind, access }) => kind === "vm" || access === "exclusive")) continue;
       const node = task.jobs.flatMap((job) => (isDispatched(job) ? (view.nodes.get(job.nodeId ?? "") ?? []) : [])).at(0);
-      if (node?.state === "fenced") fail(`start: ${task.action} on the fenced node ${node.name} keeps a VM from starting`);
+      if (node?.state === "fenced") fail(`start: ${task.action} on the fenced node ${node.name} blocks other tasks`);
     }
   };
 }

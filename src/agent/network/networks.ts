@@ -190,8 +190,7 @@ export class NetworkReconciler {
   /** The revision of the state whose rules are in force, after a try to reach `wanted`. */
   async confirmRules(wanted: number): Promise<number> {
     if (this.#rulesRevision < wanted) await this.applied();
-    // A label or a deletion changes the rules too, without any firewall's revision showing it.
-    return (this.#deps.fabric.rulesProblem ?? "") === "" ? this.#rulesRevision : 0;
+    return this.#rulesRevision;
   }
 
   /** In the order of the networks' numbers. */
@@ -288,7 +287,8 @@ export class NetworkReconciler {
     this.#fullResync ||= clock.monotonicMs() >= this.#resyncAtMs;
     const { index } = store.view();
     await this.#apply();
-    if ((fabric.rulesProblem ?? "") === "") this.#rulesRevision = index;
+    // After a failure, no revision holds: a label or a deletion changes the rules too, without any firewall's revision showing it.
+    this.#rulesRevision = (fabric.rulesProblem ?? "") === "" ? index : 0;
     return { afterMs: Math.max(0, this.#resyncAtMs - clock.monotonicMs()) };
   }
 

@@ -59,8 +59,10 @@ function requireNotExiting({ subsystems }: CallContext): void {
 async function followsVoter({ store, nodeId, isDryRun }: CallContext, powerOff: boolean): Promise<boolean> {
   if (!powerOff || isDryRun === true || store.view().nodes.get(nodeId)?.role === "voter") return false;
   for (let waitedMs = 0; waitedMs < VOTER_WAIT_MS; waitedMs += POLL_MS) {
-    const { shutdown } = store.view().cluster ?? {};
-    if (shutdown?.powersOff === true && shutdown.phase !== "starting") return true;
+    const { cluster, nodes } = store.view();
+    const { phase, powersOff, runs } = cluster?.shutdown ?? {};
+    // One from before this agent's start is over.
+    if (powersOff === true && phase !== "starting" && runs?.[nodeId] === nodes.get(nodeId)?.run) return true;
     await sleep(POLL_MS);
   }
   return false;

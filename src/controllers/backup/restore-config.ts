@@ -3,6 +3,7 @@ import { damaged, denied, invalid, precondition, RoostError, type Violation } fr
 import { serviceDefinition } from "../../base/rpc/rpc.ts";
 import { validateSchema } from "../../base/schema.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
+import { nameDeletedVdc } from "../../model/access/vdc-identity.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { VmBackup } from "../../model/backup/backup.ts";
 import { checkLeasable, findNetworkByName, withBridges } from "../../model/network/network.ts";
@@ -484,7 +485,8 @@ class Adapter {
     if (network === undefined && hasBridge && !this.#hasLeftBridge(bridge)) return { bridge };
     const fallback = findDefaultNetwork(this.#view, this.#chooseVdc());
     const outcome = fallback === null ? "its NIC was removed" : `its NIC is in network ${fallback}`;
-    const why = found === null && !hasBridge ? "does not exist" : found === null ? "was for the VM's former vdc" : "belongs to another vdc";
+    const lack = network === undefined && hasBridge ? "was for the VM's former vdc" : "does not exist";
+    const why = found === null ? lack : "belongs to another vdc";
     this.warnings.add(`${network === undefined ? "bridge" : "network"} ${name} ${why}, so ${outcome}`);
     return fallback === null ? null : { network: fallback, bridge: "" };
   }
@@ -492,7 +494,9 @@ class Adapter {
   /** Only an admin can put a VM on a host bridge, and did so for the vdc that it was in then. */
   #hasLeftBridge(bridge: string): boolean {
     const { backup, manifest } = this.#request;
-    const hasMoved = backup.foreign !== true && getVdcName(manifest.config.definition) !== backup.vdc;
-    return hasMoved && this.#current?.definition.nics.some((nic) => nic.bridge === bridge) !== true;
+    const original = this.#current ?? this.#view.vms.get(backup.vmId) ?? this.#view.trash.get(backup.vmId)?.vm;
+    const then = getVdcName(manifest.config.definition);
+    const hasMoved = backup.foreign !== true && backup.vdc !== then && backup.vdc !== nameDeletedVdc(then);
+    return hasMoved && original?.definition.nics.some((nic) => nic.bridge === bridge) !== true;
   }
 }

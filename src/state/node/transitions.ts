@@ -118,6 +118,6 @@ export function cancelDrainRestart(tx: Transaction, vmId: string): void {
 }
 
 /** The nodes whose drains have yet to start the VM again. */
-function listRestartingNodes(tx: Transaction, vmId: string): Node[] {
+export function listRestartingNodes(tx: Transaction, vmId: string): Node[] {
   return tx.rows("nodes", ({ restarting, drain }) => restarting?.includes(vmId) === true || drain?.restarting.includes(vmId) === true);
 }

@@ -25,7 +25,7 @@ import { abandonSave, keepUnsavedVm, recordSaves } from "../volume/save.ts";
 import { advanceSwitches } from "../volume/switch.ts";
 import { skipUndoOnLostNode, failIfHomeRemoved } from "./background.ts";
 import { failDoneTask, findEndedTask } from "./queue.ts";
-import { cancelLostCapture, onVolumeCreationEnded, onVolumeDeletionEnded, releaseSourceVms } from "./volumes.ts";
+import { cancelLostCapture, onVolumeCreationEnded, onVolumeDeletionEnded, releaseCaptureSource } from "./volumes.ts";
 import { releaseImageWaiters } from "./slots.ts";
 
 interface TaskHooks {
@@ -74,7 +74,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
       onVolumeCreationEnded(tx, task);
       discardStagedFiles(tx, task);
     },
-    onChange: releaseSourceVms,
+    onChange: releaseCaptureSource,
     onNodeLost: cancelLostCapture,
   },
   "copy-image": { onEnd: onVolumeCreationEnded, onChange: releaseImageWaiters },

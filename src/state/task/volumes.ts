@@ -74,15 +74,13 @@ export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined
   return tx.find("tasks", "byUsed", volume.id)[0];
 }
 
-/** An image that is being rolled back is discarded, so the VMs that it was made from need not wait for its node. */
-export function releaseSourceVms(tx: Transaction, { id }: Task): void {
-  const task = requireTask(tx, id);
-  if (task.state !== "rolling-back" || task.uses?.some(({ kind }) => kind === "vm") !== true) return;
-  tx.put("tasks", id, { ...task, uses: task.uses.filter(({ kind }) => kind !== "vm") });
+/** An image that is being rolled back is discarded, and its undo touches only the new file. So nothing need wait for its node. */
+export function releaseCaptureSource(tx: Transaction, { id }: Task): void {
+  const { uses, ...task } = requireTask(tx, id);
+  if (task.state === "rolling-back" && uses !== undefined) tx.put("tasks", id, task);
 }
 
 /** It is not abandoned, because its row must keep the file's name until the node has deleted the file. */
 export function cancelLostCapture(tx: Transaction, task: Task, nodeId: string, why: Message): void {
-  if (task.targetNodeId === nodeId && task.uses?.some(({ kind }) => kind === "vm") === true)
-    tryUpdateTask(tx, task, { kind: "cancel", by: why });
+  if (task.targetNodeId === nodeId && task.uses !== undefined) tryUpdateTask(tx, task, { kind: "cancel", by: why });
 }

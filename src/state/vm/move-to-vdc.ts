@@ -19,6 +19,7 @@ import { findOwnerId, holdsName, type Volume } from "../../model/volume/volume.t
 import { requireVdc } from "../access/quotas.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Rows, TableName } from "../tables.ts";
+import { nameDeletedVdc } from "../../model/access/vdc-identity.ts";
 import { detachFloatingIps } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { isNameTaken } from "../volume/names.ts";
@@ -175,9 +176,12 @@ function moveVolume({ tx, vm, vdc }: Move, volume: Volume): void {
 /** A reaction, because the review after a recovery moves VMs too. The old vdc keeps nothing that leads to the VM or its data. */
 export function followVdcChange(tx: Transaction, vmId: string, before: Vm | undefined): void {
   const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
-  if (before === undefined || vm === undefined || vm.definition.vdc === before.definition.vdc) return;
-  const from = getVdcName(before.definition);
-  moveBackups({ tx, vm, from, vdc: getVdcName(vm.definition) });
+  if (vm === undefined || (before !== undefined && vm.definition.vdc === before.definition.vdc)) return;
+  const vdc = getVdcName(vm.definition);
+  // A scan during the review files backups there if the review has yet to bring their vdc back.
+  const from = before === undefined ? nameDeletedVdc(vdc) : getVdcName(before.definition);
+  if (before === undefined && !tx.state.review.has("self")) return;
+  moveBackups({ tx, vm, from, vdc });
   for (const { target } of tx.rows("floatingIps", (row) => row.vdc === from && row.target?.vmId === vmId))
     detachFloatingIps(tx, vm, target!.ip);
 }

@@ -118,8 +118,10 @@ t.test("a node confirms no rules while it cannot load the latest ones", async (t
   factory.deploy("n1", "default", 1, "web", PROTECTED);
   await settle();
   t.ok((await networks.confirmRules(1)) >= 1);
-  fabric.rulesProblem = "nftables rejected a rule";
-  t.equal(await networks.confirmRules(1), 0);
+  fabric.rulesProblem = "the rules are being loaded";
+  t.ok((await networks.confirmRules(1)) >= 1, "a load that is in progress is no failure");
+  await networks.applied();
+  t.equal(await networks.confirmRules(1), 0, "unless it ends with a problem");
 });
 
 t.test("a time limit names its setting, and a cancel ends the wait", async (t) => {

@@ -1,5 +1,6 @@
 /** A drain is a wish on the node's row: what it changes, and that the node is left as it was found. */
 import t from "tap";
+import { getGuest } from "../../../src/model/vm/guest.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog } from "../log.ts";
 import { mentions } from "../../support/messages.ts";
@@ -68,6 +69,16 @@ t.test("ending a drain aborts its migrations, but still restarts the VMs that it
   log.ok(report(false, ["w"]));
   t.equal(log.state.nodes.get("n1")?.restarting, undefined);
   t.end();
+});
+
+t.test("a drain's shutdown that is cancelled after the guest was asked is still followed by a start", async (t) => {
+  const log = cluster();
+  log.ok({ ...drain("n1"), allowRestart: true } as Command);
+  log.ok({ type: "node.evict", nodeId: "n1", vmId: "v" });
+  log.done("v", "shutdown");
+  log.ok(undrain);
+  log.ok({ type: "task.cancel", taskId: log.head("v").id });
+  t.ok(getGuest(log.vm("v")).shutdownTimedOutAtMs, "which keeps it on the node's list of VMs to start");
 });
 
 t.test("a drain is refused with invalid options, or if no other node is ready", (t) => {

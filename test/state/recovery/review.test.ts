@@ -2,6 +2,7 @@
 import t from "tap";
 import { describeDifferences, resolveSkipped } from "../../../src/api/recovery/differences.ts";
 import { judgeRecords } from "../../../src/api/recovery/verdicts.ts";
+import { nameDeletedVdc } from "../../../src/model/access/vdc-identity.ts";
 import { reviewFindings } from "../../../src/model/health/review.ts";
 import { listOpenDifferences } from "../../../src/model/recovery/compare.ts";
 import { findHold, isReviewClean } from "../../../src/model/recovery/holds.ts";
@@ -285,4 +286,11 @@ t.test("what names a VM follows it, although two VMs have exchanged their names 
     ["of-v", "of-w"].map((name) => log.state.firewalls.get(name)!.vms),
     [["w"], ["v"]],
   );
+});
+
+t.test("a VM that was created since with its vdc gets its backups, but none of another vdc", async (t) => {
+  const { records, future } = createLater();
+  const log = plant(search(restore(cluster("shared")), cluster("shared")), records);
+  for (const vdc of [nameDeletedVdc("lab"), "shop"]) storeBackup(log.state, future.vm("w"), { id: vdc.slice(0, 3), atMs: 1, vdc });
+  t.same([...finish(log).state.vmBackups.values()].map(({ vdc }) => vdc).toSorted(), ["lab", "shop"]);
 });
