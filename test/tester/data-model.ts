@@ -228,10 +228,13 @@ export class DataModel {
         const kept = (vm?.nextDefinition ?? vm?.definition)?.disks.filter(isExcluded).map(({ target }) => target) ?? [];
         const stored = [...disks.map(({ target }) => target), ...(this.#backups.get(getOriginalId(backupId))?.keys() ?? [])];
         const targets = (into.kind === "vm" ? into.targets : undefined) ?? stored.filter((target) => !kept.includes(target));
-        return onTaskEnd(
-          () => new Map(targets.map((target) => [target, read(target)])),
-          () => this.#listDisks(into.vmId),
-        );
+        const listRestored = (): Disks<string> => {
+          const now = this.#listDisks(into.vmId);
+          // A disk that comes back may get a new volume, whose data the backup has too.
+          this.#backedUpVolumes.get(getOriginalId(backupId))?.push(...disks.flatMap(({ target }) => now.get(target) ?? []));
+          return now;
+        };
+        return onTaskEnd(() => new Map(targets.map((target) => [target, read(target)])), listRestored);
       }
       default:
         return null;
