@@ -10,15 +10,8 @@ import { ProgramError } from "../../base/process/run.ts";
 import { MIB } from "../../base/units.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { CATALOG_BYTES } from "../block/catalog.ts";
-import {
-  parseSource,
-  requireEmptyDisk,
-  requireLocalDisk,
-  runHostTool,
-  TOOL_TIMEOUT_MS,
-  updateHostFile,
-  writeZeros,
-} from "../block/host.ts";
+import { formatLocalDisk } from "../block/format.ts";
+import { parseSource, requireLocalDisk, runHostTool, TOOL_TIMEOUT_MS, updateHostFile, writeZeros } from "../block/host.ts";
 import { openBlockPool } from "../block/pool.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../block/raw-device.ts";
 import type { BlockStore, DeviceSize, ForeignDevices, StoreHealth, ThinDevices } from "../block/store.ts";
@@ -250,9 +243,9 @@ class ThinPool implements BlockStore, ThinDevices {
     const group = this.#group;
     if (!(await group.report("vg", ["vg_name"])).some((row) => row.vg_name === group.name)) {
       if (this.#disk === null) throw unavailable("pool-unavailable", `this node has no volume group ${group.name}`);
-      await requireEmptyDisk(this.#disk);
       // Another host that sees the disk must not activate the thin pool when it boots.
-      await group.run("vgcreate", "--setautoactivation=n", `--addtag=${this.#toOwnerTag(this.#owner)}`, group.name, this.#disk);
+      const args = ["--setautoactivation=n", `--addtag=${this.#toOwnerTag(this.#owner)}`, group.name, this.#disk];
+      await formatLocalDisk(this.#disk, this.#owner, () => group.run("vgcreate", ...args));
     }
     const volumes = await group.listSizes();
     if (volumes.has(this.#catalog)) return;

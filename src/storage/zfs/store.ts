@@ -13,6 +13,7 @@ import { MIB } from "../../base/units.ts";
 import type { PoolWarning } from "../../model/node/node.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { CATALOG_BYTES, CatalogFile } from "../block/catalog.ts";
+import { formatLocalDisk } from "../block/format.ts";
 import { holdDevice, parseSource, requireEmptyDisk, runHostTool, TOOL_TIMEOUT_MS } from "../block/host.ts";
 import { openBlockPool } from "../block/pool.ts";
 import { openRawDevice, type RawDevice, roundUp } from "../block/raw-device.ts";
@@ -86,10 +87,12 @@ class ZfsDataset implements BlockStore, ThinDevices {
       if (!mayInitialise) throw unavailable("pool-unavailable", `dataset ${this.#name} has not been initialized`);
     };
     if (isBlank || (isImported && !(await this.#hasCatalog()))) requireConsent();
+    // Before anything on the host is changed.
     if (isBlank) await requireEmptyDisk(this.#disk!);
     await prepareHost();
     this.#hostWarnings = await hideZvolsFromLvm();
-    if (isBlank) await zpool("create", ...POOL_OPTIONS, `-ocomment=${toComment(this.#owner.nodeId ?? "")}`, this.#name, this.#disk!);
+    const comment = `-ocomment=${toComment(this.#owner.nodeId ?? "")}`;
+    if (isBlank) await formatLocalDisk(this.#disk!, this.#owner, () => zpool("create", ...POOL_OPTIONS, comment, this.#name, this.#disk!));
     else if (!isImported) await this.#import();
     if (!(await this.#hasCatalog())) {
       requireConsent();
