@@ -27,7 +27,7 @@ const SEEN_ON_NODE =
   /^(?:pool|pool-room|pool-degraded|network|clock|host|hypervisor|keeper|lost-volume|lost-detached-volume|damaged-volume|controller-failing)$/;
 
 const SEEN_BY_INSPECTION = /^(?:delete-file|truncate-file|swap-format|add-overlay|jump-clock|fill-system) /;
-const FILE_CODES = /^(?:lost-volume|lost-detached-volume|damaged-volume|detached-disk|external-snapshot)$/;
+const FILE_CODES = /^(?:lost-volume|unreadable-disk|lost-detached-volume|damaged-volume|detached-disk|external-snapshot)$/;
 
 interface Injected {
   name: FaultName;
