@@ -404,6 +404,8 @@ async function checkLeftovers(run: Run): Promise<void> {
     // A restored state does not know the instances that were created since.
     for (const { name, strays = [] } of view.clouds.values())
       if (strays.length > 0) await run.roost(`cloud terminate-strays ${name} --yes`);
+    // That is no task, so nothing else waits for it.
+    await run.waitUntil(() => view.clouds.values().every(({ strays = [] }) => strays.length === 0), 60_000);
     await settle(run);
     await deleteEverything(run);
     for (const { code, message } of await listFindings(run)) run.fail(`finding ${code}: it outlives what it was about: ${message}`);
