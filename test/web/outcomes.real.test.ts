@@ -107,6 +107,22 @@ t.test("a dialog's refusal has the focus, and a field's error is at its field", 
   t.equal(await page.evaluate(READ_FOCUS), "checksum");
 });
 
+t.test("a form that cannot be opened says why, in view and with the focus", async (t) => {
+  await navigate(page, "/vms/db");
+  const failures = [
+    [{ json: { pools: null } }, /^Could not open the form.*failed unexpectedly.*TypeError/s],
+    [{ status: 409, json: { detail: "the pools are busy" } }, /^Could not open the form.*The pools are busy/s],
+  ] as const;
+  for (const [response, message] of failures) {
+    await page.route("**/v1/pools?*", (route) => route.fulfill(response));
+    await page.getByRole("button", { name: "More", exact: true }).last().click();
+    await page.getByRole("button", { name: "Move disks" }).click();
+    await page.locator("[role=alert]", { hasText: message }).waitFor();
+    t.match(await page.evaluate(READ_FOCUS), message);
+  }
+  await saveScreenshots(page, "unopened-form");
+});
+
 t.test("a double click sends one request, and its late response does not change the page", async (t) => {
   const held = await holdChanges("**/v1/vms");
   await navigate(page, "/create?name=once");

@@ -39,11 +39,12 @@ export class ApiError extends Error {
   }
 }
 
-/** Gives what a form has refused itself the shape of the API's errors. Anything else is a bug, and is thrown again. */
+/** Gives what a form has refused itself the shape of the API's errors. Anything else is a bug, which the user must see too. */
 export function toApiError(error: unknown): ApiError {
   if (error instanceof ApiError) return error;
   if (error instanceof RoostError) return new ApiError(400, error.message, error.fault.kind === "invalid" ? error.fault : {});
-  throw error;
+  reportError(error);
+  return new ApiError(500, `The web UI failed unexpectedly (${String(error)}).`, { hint: "Reload the page, and try again." });
 }
 
 interface Problem {

@@ -4,7 +4,7 @@ import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useLayoutEffect } from "preact/hooks";
 import { ignore, runInBackground } from "../../base/failures.ts";
 import type { GetLoginMethodsResponse__Output } from "../../gen/roost/v1/user.ts";
-import { ApiError, send } from "../client/api.ts";
+import { type ApiError, send, toApiError } from "../client/api.ts";
 import { AllDatacentersLink, Code, ErrorMessage } from "../components/basics.tsx";
 import { TextField } from "../components/form/fields.tsx";
 import { datacenter } from "../client/datacenter.ts";
@@ -61,9 +61,9 @@ export function LoginForm({ again, onSuccess, children }: LoginFormProps): JSX.E
       await send("POST", "/session", { user: user.value.trim(), password: password.value, code: code.value });
       onSuccess();
     } catch (thrown) {
-      if (!(thrown instanceof ApiError)) throw thrown;
-      if (thrown.fields.some(({ field }) => field === "code")) needsCode.value = true;
-      else error.value = thrown;
+      const refusal = toApiError(thrown);
+      if (refusal.fields.some(({ field }) => field === "code")) needsCode.value = true;
+      else error.value = refusal;
       code.value = "";
     } finally {
       isBusy.value = false;

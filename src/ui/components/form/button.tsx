@@ -1,13 +1,14 @@
 /** A button that opens one of the forms of ../forms. */
 import { effect, signal } from "@preact/signals";
 import type { JSX } from "preact";
-import { ApiError } from "../../client/api.ts";
+import { ApiError, toApiError } from "../../client/api.ts";
 import type * as Forms from "../../forms/all.ts";
 import type { Form } from "../../forms/form.ts";
 import { path } from "../../router.ts";
 import { Action, type ActionProps, ErrorMessage } from "../basics.tsx";
 import { suggestions } from "../../client/suggestions.ts";
 import { waitForVms } from "../../client/store.ts";
+import { focusRefusal } from "./validity.ts";
 
 /** The frame renders the open dialog, so it survives an event that removes its button. */
 export const openForm = signal<JSX.Element | null>(null);
@@ -55,7 +56,10 @@ export async function showForm(choose: (forms: typeof Forms) => Form | Promise<F
     const dialog = <forms.FormDialog key={form} form={form} closed={closed} />;
     openForm.value = dialog;
   } catch (error) {
-    if (!(error instanceof ApiError)) throw error;
-    openForm.value = <ErrorMessage what="Could not open the form." error={error} />;
+    openForm.value = (
+      <div key={error} ref={focusRefusal}>
+        <ErrorMessage what="Could not open the form." error={toApiError(error)} />
+      </div>
+    );
   }
 }

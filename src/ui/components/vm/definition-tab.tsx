@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import { runInBackground } from "../../../base/failures.ts";
 import type { GetVmResponse__Output, SetVmResponse__Output } from "../../../gen/roost/v1/vm.ts";
-import { ApiError, send } from "../../client/api.ts";
+import { ApiError, send, toApiError } from "../../client/api.ts";
 import { type Vm, getVdcName, hasRole, useQuery } from "../../client/store.ts";
 import { Action, Code, Skeleton, ErrorMessage, Prose, StatusBadge } from "../basics.tsx";
 import { formatEstimate } from "../../../model/pricing/format.ts";
@@ -78,8 +78,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
       const answer = await send<SetVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
       return { plan: answer, changes: answer.vm === null ? [] : describeChanges(vm, answer.vm), refusal: null };
     } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      return { ...EMPTY_STATE, refusal: error };
+      return { ...EMPTY_STATE, refusal: toApiError(error) };
     }
   };
   const previewedText = useSignal(before);

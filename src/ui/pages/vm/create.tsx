@@ -111,7 +111,8 @@ export function CreateVm(): JSX.Element {
     localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKeys);
     // The VM's page may open before its event arrives. If the event came first, its row is newer and wins.
     vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
-    redirect(plan.vms.length === 1 ? objectPath({ kind: "vm", name: plan.vms[0]!.name }) : `/vms?q=${draft.value.name}-`);
+    const list = `/vms?q=${encodeURIComponent(draft.value.name)}-`;
+    redirect(plan.vms.length === 1 ? objectPath({ kind: "vm", name: plan.vms[0]!.name }) : list);
     return plan;
   };
   const name = draft.value.name && describeNames(draft.value);
