@@ -2,8 +2,8 @@
 import "../support/real/private-network.ts";
 import t from "tap";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
-import { navigate, serveSite, submitForm } from "../support/web/browser.ts";
-import { createShell } from "../support/web/shell.ts";
+import { navigate, saveScreenshots, serveSite, submitForm } from "../support/web/browser.ts";
+import { createMust, createShell } from "../support/web/shell.ts";
 
 t.setTimeout(240_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -84,4 +84,39 @@ t.test("a fraction of a CPU, and a date in another year, are shown as the CLI sh
   const { formatTime } = await import("../../src/ui/format/text.ts");
   const nextYear = new Date().getFullYear() + 1;
   t.equal(formatTime(new Date(nextYear, 0, 5, 11, 28).getTime()), `5 Jan ${nextYear} 11:28`);
+});
+
+t.test("the menu pauses and resumes VMs, moves their disks, and enrolls certificates where that is possible", async (t) => {
+  const must = createMust(shell, cluster);
+  const reportNodes = (): void => {
+    for (const node of state.nodes.values().toArray()) {
+      const pools = [...state.pools.keys()].map((poolId) => ({ ...node.info!.pools[0]!, poolId }));
+      state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools, firmwares: ["uefi-secure"] } } });
+    }
+  };
+  reportNodes();
+  await must("roost vm create win1 --memory 128MiB --disk 1GiB --firmware uefi-secure");
+  await must("roost vm create win2 --memory 128MiB --disk 1GiB");
+  await must("roost pool create other --path /srv/other --shared");
+  reportNodes();
+  const act = async (from: string, button: string, result: string, values = {}): Promise<void> => {
+    await navigate(page, "/vms?q=win");
+    await page.locator(`tbody .st:text-is('${from}')`).nth(1).waitFor();
+    await page.getByLabel("Select all").check();
+    await bar.getByRole("button", { name: "More" }).click();
+    await saveScreenshots(page, "bulk-menu");
+    await bar.getByRole("button", { name: button, exact: true }).click();
+    await submitForm(page, values);
+    await bar.getByText(result).waitFor();
+    await cluster.settle();
+  };
+  await act("running", "Pause", "Pausing win1 and win2.");
+  await act("paused", "Resume", "Resuming win1 and win2.");
+  await must("roost vm stop win1 win2 --yes");
+  await act("stopped", "Enroll certificates 1", "Enrolling certificates in win1.");
+  await act("stopped", "Move disks", "Moving the disks of win1 and win2.", { pool: "other" });
+  const listVmsWith = (action: string): string[] =>
+    [...state.tasks.values()].flatMap((task) => (task.action === action ? task.object.name : []));
+  t.same(listVmsWith("enroll-certificates"), ["win1"]);
+  t.same(listVmsWith("move-disks").toSorted(), ["win1", "win2"]);
 });

@@ -34,7 +34,7 @@ const ROW = [
   "lastRestoreTestAtMs",
   "revision",
 ] as const;
-const ROW_DEFINITION = ["cpus", "cpuShare", "memoryMib", "vdc", "labels", "protected", "hugePages", "backup"] as const;
+const ROW_DEFINITION = ["cpus", "cpuShare", "memoryMib", "vdc", "labels", "protected", "hugePages", "backup", "firmware"] as const;
 const ROW_FIELDS = [...ROW, "addresses.ip", "definition.ha.maxLoss", ...ROW_DEFINITION.map((field) => `definition.${field}`)].map(
   (field) => `vms.${field}`,
 );

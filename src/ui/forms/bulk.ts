@@ -2,16 +2,19 @@
 import { invalid } from "../../base/errors.ts";
 import type { DryRunResult } from "../../base/rpc/dry-run-result.ts";
 import { splitList } from "../../base/text/option-values.ts";
-import { formatCount } from "../../base/text/words.ts";
+import { capitalize, formatCount } from "../../base/text/words.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { desiredDefinition } from "../../model/vm/definition-diff.ts";
 import { applySetOptions } from "../../model/vm/definition-options.ts";
+import { BITLOCKER_WARNING } from "../../model/vm/secure-boot.ts";
+import { read } from "../client/api.ts";
 import { type BatchResult, sendBatch, type VmRequest } from "../client/batch.ts";
 import { fetchVm, type VmRow } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatNames } from "../format/text.ts";
 import { listVmLabels } from "../view-models/labels.ts";
 import { createBackup } from "./backup.ts";
-import { choices, type Form, listHostNames } from "./form.ts";
+import { choices, describePools, type Form, listHostNames } from "./form.ts";
 import { listPairs, parsePairs } from "./pairs.ts";
 import { formatProtectionLoss, mergeByAction } from "../../base/rpc/protection-losses.ts";
 
@@ -25,7 +28,7 @@ interface BulkForm extends Pick<Form, "about" | "confirms"> {
   command: (names: string[], values: Texts) => string;
 }
 
-function powerForm(verb: "start" | "stop" | "restart" | "suspend", about: string): () => BulkForm {
+function powerForm(verb: "start" | "stop" | "restart" | "suspend" | "pause" | "unpause", about: string): () => BulkForm {
   return () => ({
     about,
     request: () => ({ field: `${verb}Vm` }),
@@ -38,11 +41,27 @@ const FORMS = {
   Stop: powerForm("stop", "Asks each guest to shut down cleanly."),
   Restart: powerForm("restart", "Asks each guest to reboot cleanly."),
   Suspend: powerForm("suspend", "Saves each VM's memory to disk, and stops the VM."),
+  Pause: powerForm("pause", "Stops each VM's CPUs. Its memory stays allocated."),
+  Resume: powerForm("unpause", "Each guest continues from where it was paused."),
   Migrate: () => ({
     about: "The VMs keep running. Any local disks are copied to the target node.",
     fields: { node: { label: "Target node", value: "", options: { "": "Automatic", ...choices(listHostNames()) }, isWide: true } },
     request: (values) => ({ field: "migrateVm", body: () => values }),
     command: (names, { node }) => formatCommand(["vm", "migrate", ...names], { node: node || false }),
+  }),
+  async "Move disks of"() {
+    const { pools } = await read<ListPoolsResponse__Output>("/pools");
+    return {
+      about: "Moves each VM's own disks, and then the original files to the trash. Running VMs keep running.",
+      fields: { pool: { label: "Target pool", options: describePools(pools), isNeeded: true, isWide: true } },
+      request: (values) => ({ field: "moveDisks", body: () => values }),
+      command: (names, flags) => formatCommand(["vm", "move-disks", ...names], flags),
+    };
+  },
+  "Enroll certificates in": () => ({
+    about: `Adds Microsoft's Secure Boot certificates of 2023. ${capitalize(BITLOCKER_WARNING)}.`,
+    request: () => ({ field: "enrollCertificates" }),
+    command: (names) => formatCommand(["vm", "enroll-certificates", ...names]),
   }),
   Snapshot: () => ({
     about: "Creates a snapshot of each VM. They do not show the same instant.",

@@ -13,11 +13,17 @@ import { Action, ErrorMessage } from "../basics.tsx";
 import { showForm } from "../form/button.tsx";
 import { focusRefusal } from "../form/validity.ts";
 import { type Refusal, useLateRefusals } from "../late-refusals.ts";
+import { Menu } from "../menu.tsx";
 
 interface BulkAction {
+  /** Precedes the VMs in titles and messages. */
   name: BulkVerb;
+  /** The button's text, if it is not the name. */
+  label?: string;
   /** What the VM's state must allow. */
   action?: VmAction;
+  /** A further condition. */
+  appliesTo?: (vm: VmRow) => boolean;
   progress: string;
   /** Follows the VMs that were accepted, but got no task. */
   withoutTask?: string;
@@ -36,6 +42,18 @@ const BULK_ACTIONS: readonly BulkAction[] = [
   { name: "Back up", progress: "Backing up" },
   { name: "Label", progress: "Labeled" },
   { name: "Delete", action: "delete", progress: "Deleting" },
+];
+
+const MENU_ACTIONS: readonly BulkAction[] = [
+  { name: "Pause", action: "pause", progress: "Pausing", isPower: true },
+  { name: "Resume", action: "unpause", progress: "Resuming", isPower: true },
+  { name: "Move disks of", label: "Move disks", progress: "Moving the disks of", withoutTask: "had no disk to move" },
+  {
+    name: "Enroll certificates in",
+    label: "Enroll certificates",
+    appliesTo: ({ state, definition }) => definition?.firmware === "uefi-secure" && ["stopped", "failed"].includes(state),
+    progress: "Enrolling certificates in",
+  },
 ];
 
 interface Batch {
@@ -64,30 +82,32 @@ export function BulkActions({ selected, shown }: { selected: Signal<ReadonlySet<
     showForm((forms) => forms.bulkForm(action.name, targets, (request) => void run({ action, targets, request })));
   if (result.value !== null && all.length === 0) return <Outcome result={result.value} retry={run} close={() => (result.value = null)} />;
   if (all.length === 0) return null;
+  const renderButton = (action: BulkAction): JSX.Element => {
+    const targets = all.filter((vm) => disabledReason(vm, action) === null && action.appliesTo?.(vm) !== false);
+    const blocked = busy.value
+      ? "another action is in progress"
+      : targets.length === 0
+        ? "this action does not apply to any of the selected VMs"
+        : null;
+    return (
+      <Action
+        key={action.name}
+        vdc={findCommonVdc(all)}
+        uses={action.isPower && all}
+        blocked={blocked}
+        onClick={() => void begin(action, targets)}
+      >
+        {action.label ?? action.name}
+        {targets.length < all.length && targets.length > 0 ? ` ${targets.length}` : ""}
+      </Action>
+    );
+  };
   return (
     <div class="float" role="region" aria-label="Actions for the selected VMs">
       <b>{all.length} selected</b>
       {hidden > 0 && <span class="soft">{hidden} more hidden by the filter, and left out</span>}
-      {BULK_ACTIONS.map((action) => {
-        const targets = all.filter((vm) => disabledReason(vm, action) === null);
-        const blocked = busy.value
-          ? "another action is in progress"
-          : targets.length === 0
-            ? "this action does not apply to any of the selected VMs"
-            : null;
-        return (
-          <Action
-            key={action.name}
-            vdc={findCommonVdc(all)}
-            uses={action.isPower && all}
-            blocked={blocked}
-            onClick={() => void begin(action, targets)}
-          >
-            {action.name}
-            {targets.length < all.length && targets.length > 0 ? ` ${targets.length}` : ""}
-          </Action>
-        );
-      })}
+      {BULK_ACTIONS.map(renderButton)}
+      <Menu label="More">{MENU_ACTIONS.map(renderButton)}</Menu>
       <button type="button" class="plain" onClick={() => (selected.value = new Set())}>
         Clear
       </button>
