@@ -96,6 +96,7 @@ const PAGES: readonly Page[] = [
   { path: "/vms", entry: "VMs", name: "VMs", key: "v", keywords: "virtual machines guests", isVisible: always, docs: "how-to/create-vms", view: VmList, count: () => (areVmsLoaded.value ? vms.value.size : null) },
   { path: "/vms/:name", entry: "VMs", isVisible: always, docs: "how-to/updating-vms", view: lazyView("VmPage") },
   { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
+  { path: "/performance", entry: "VMs", name: "Performance", keywords: "top busiest slow cpu iops latency space", docs: "how-to/monitoring", view: lazyView("TopVms") },
   { path: "/import", entry: "VMs", name: "Import", keywords: "ova ovf vmx vma vmware proxmox", isVisible: isAdmin, docs: "how-to/import-vms", view: lazyView("ImportVm") },
   { path: "/services", entry: "VMs", name: "Services", isRare: true, keywords: "roles autoscaling groups", docs: "how-to/services", view: lazyView("ServiceList") },
   { path: "/services/:name", entry: "VMs", docs: "how-to/services", view: lazyView("ServicePage") },

@@ -248,6 +248,32 @@ t.test("with 4 GiB VMs on 256 GiB hosts, the overview names the VMs and shows me
   await page.locator("tbody tr", { hasText: /^n1.*34d.*rack=r1/ }).waitFor();
 });
 
+t.test("the Performance tab lists the VMs of roost top, busiest first, and sorts by any measure", async (t) => {
+  const { page } = await web.open();
+  await navigate(page, "/vms");
+  await page.getByRole("link", { name: "Performance" }).click();
+  await page.waitForSelector("th.cpu[aria-sort=descending]");
+  const readColumn = async (nth: number): Promise<number[]> =>
+    (await page.locator(`td:nth-child(${nth})`).allInnerTexts()).map(Number.parseFloat);
+  const cpu = await readColumn(3);
+  t.ok(new Set(cpu).size > 3);
+  t.same(
+    cpu,
+    cpu.toSorted((a, b) => b - a),
+  );
+  t.match(await page.locator("tbody tr").first().innerText(), /\s24\s+30 ms\s+63%/);
+  await saveScreenshots(page, "performance");
+  await page.getByRole("button", { name: "Network" }).click();
+  await page.getByRole("button", { name: "Network ↓" }).click();
+  await page.waitForSelector("th.net[aria-sort=ascending]");
+  const net = await readColumn(6);
+  t.same(
+    net,
+    net.toSorted((a, b) => a - b),
+  );
+  t.match(page.url(), /order=net$/);
+});
+
 t.test("a VM is created by the form, whose YAML is its export; the command and the call make an equal one", async (t) => {
   const tab = await web.open();
   await navigate(tab.page, "/create");

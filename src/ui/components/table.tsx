@@ -3,20 +3,28 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import type { ApiError } from "../client/api.ts";
 import { formatTime } from "../format/text.ts";
+import { query } from "../router.ts";
 import { Skeleton, ErrorMessage } from "./basics.tsx";
 import { Filter, filter, matches } from "./filter.tsx";
+import { SortHeader, type SortOrder } from "./sort-header.tsx";
 
 /** Rows shown at first, and added by each click on "Show more". */
 const PAGE_SIZE = 100;
 export const FILTER_THRESHOLD = 10;
+
+/** `name` identifies the column in the URL. */
+type SortKey<Row> = readonly [name: string, value: (row: Row) => number];
+
+/** `kind` holds CSS classes: `n` for numbers, `lo` to hide the column on phones, `text` to let it wrap (with `words`, only at spaces). */
+export type Column<Row> = readonly [head: string, cell: (row: Row) => ComponentChildren, kind?: string, sortKey?: SortKey<Row>];
 
 interface TableProps<Row> {
   /** Undefined while loading. */
   rows: readonly Row[] | undefined;
   error?: ApiError | null;
   rowKey: (row: Row) => string;
-  /** `kind` holds CSS classes: `n` for numbers, `lo` to hide the column on phones, `text` to let it wrap (with `words`, only at spaces). */
-  columns: readonly (readonly [head: string, cell: (row: Row) => ComponentChildren, kind?: string])[];
+  /** If some have a sort key, the rows are sorted by the one that the URL names, or else by the first, largest first. */
+  columns: readonly Column<Row>[];
   actions?: (row: Row) => ComponentChildren;
   /** The strings that the filter searches. Without it, the table has no filter. */
   searchTerms?: (row: Row) => readonly string[];
@@ -26,18 +34,23 @@ export function Table<Row>({ rows, error = null, rowKey, columns, actions, searc
   const limit = useSignal(PAGE_SIZE);
   if (rows === undefined) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load the list." error={error} />;
   if (rows.length === 0) return null;
-  const found = searchTerms === undefined ? rows : rows.filter((row) => matches(searchTerms(row)));
+  const { sorted, order } = sortRows(rows, columns);
+  const found = searchTerms === undefined ? sorted : sorted.filter((row) => matches(searchTerms(row)));
   return (
     <div class="stack">
       {searchTerms !== undefined && (rows.length >= FILTER_THRESHOLD || filter.value !== "") && <Filter />}
       <table class="listed" hidden={found.length === 0}>
         <thead>
           <tr>
-            {columns.map(([head, , kind]) => (
-              <th key={head} class={kind}>
-                {head}
-              </th>
-            ))}
+            {columns.map(([head, , kind, sortKey]) =>
+              sortKey === undefined ? (
+                <th key={head} class={kind}>
+                  {head}
+                </th>
+              ) : (
+                <SortHeader key={head} column={sortKey[0]} text={head} order={order} kind={kind} />
+              ),
+            )}
             {actions !== undefined && <td />}
           </tr>
         </thead>
@@ -71,6 +84,15 @@ export function Table<Row>({ rows, error = null, rowKey, columns, actions, searc
       )}
     </div>
   );
+}
+
+function sortRows<Row>(rows: readonly Row[], columns: readonly Column<Row>[]): { sorted: readonly Row[]; order: SortOrder } {
+  const keys = columns.flatMap(([, , , sortKey]) => (sortKey === undefined ? [] : [sortKey]));
+  if (keys.length === 0) return { sorted: rows, order: { column: "", down: false } };
+  const text = query.value.get("order");
+  const [column, value] = keys.find(([name]) => text === name || text === `-${name}`) ?? keys[0]!;
+  const down = text !== column;
+  return { sorted: rows.toSorted((a, b) => (down ? value(b) - value(a) : value(a) - value(b))), order: { column, down } };
 }
 
 export function Timestamp({ ms }: { ms: number }): JSX.Element {

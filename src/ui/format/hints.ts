@@ -28,6 +28,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "vm console": ["Console", "/vms", "", "/vms/%"],
   "vm import": ["Import", "/import"],
   "vm undelete": ["Trash", "/trash"],
+  "top": ["Performance", "/performance"],
   "explain": ["Placement", "/vms", "", "/vms/%?tab=where"],
   "restore": ["Backups", "/backups", "", "/vms/%?tab=recovery"],
   "service": ["Services", "/services", "apply scale stop", "/services/%"],

@@ -26,6 +26,7 @@ export { Settings } from "./settings.tsx";
 export { Snapshots } from "./snapshots.tsx";
 export { TaskPage } from "./task/detail.tsx";
 export { Templates } from "./templates.tsx";
+export { TopVms } from "./vm/top.tsx";
 export { Trash } from "./vm/trash.tsx";
 export { UsageReport } from "./usage-report.tsx";
 export { Users } from "./access/users.tsx";

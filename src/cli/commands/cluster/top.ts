@@ -16,22 +16,10 @@ import { formatTime } from "../../output/time.ts";
 import { type Column, formatColumns, formatFields, isHumanFormat } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
 import { formatPercent, listPerformanceFields } from "../../output/usage.ts";
+import { USAGE_SORTS, type UsageRow } from "../../../model/health/usage-sorts.ts";
 import { formatBottleneck, formatLatency } from "../../../model/health/bottlenecks.ts";
 
 const REFRESH_MS = 5_000;
-
-type UsageRow = Pick<VmUsage__Output, "cpus" | "usage">;
-
-/** Sort keys. Rows are sorted in descending order. */
-const SORTS: Record<string, (row: UsageRow) => number> = {
-  cpu: ({ cpus, usage }) => (usage?.cpuPercent ?? 0) * cpus,
-  memory: ({ usage }) => usage?.memoryBytes ?? 0,
-  disk: ({ usage }) => (usage?.diskReadRate ?? 0) + (usage?.diskWriteRate ?? 0),
-  net: ({ usage }) => (usage?.netRxRate ?? 0) + (usage?.netTxRate ?? 0),
-  wait: ({ usage }) => usage?.cpuWaitPercent ?? 0,
-  iops: ({ usage }) => usage?.diskOpsRate ?? 0,
-  latency: ({ usage }) => usage?.diskLatencyMs ?? 0,
-};
 
 const rateColumn = (header: string, field: Extract<keyof Usage__Output, `${string}Rate`>): Column<UsageRow> =>
   measuredColumn(header, (usage) => `${formatBytes(usage[field])}/s`);
@@ -91,13 +79,13 @@ export function addTopCommand(program: RoostCommand, io: Io): void {
     .option("--node <node...>", "Show only these nodes and their VMs")
     .option("--vm <vm>", "Show only this VM, with its disks, its file systems and what it is waiting for")
     .option("--disks", "Show a row for each disk instead of each VM")
-    .option("--sort <by>", `Sort by one of: ${Object.keys(SORTS).join(", ")}`, "cpu")
+    .option("--sort <by>", `Sort by one of: ${Object.keys(USAGE_SORTS).join(", ")}`, "cpu")
     .option("--once", "Print all VMs once and exit")
     .addHelpText("after", "\nExamples:\n  roost top --sort latency --disks\n  roost top --vm db1\n  roost top -o json | jq '.vms[0]'\n")
     .sessionAction(async (session, options: TopOptions) => {
-      const by = Object.hasOwn(SORTS, options.sort) ? SORTS[options.sort] : undefined;
+      const by = new Map(Object.entries(USAGE_SORTS)).get(options.sort);
       if (by === undefined)
-        throw invalid("--sort", `expected one of ${Object.keys(SORTS).join(", ")}, not ${JSON.stringify(options.sort)}`);
+        throw invalid("--sort", `expected one of ${Object.keys(USAGE_SORTS).join(", ")}, not ${JSON.stringify(options.sort)}`);
       const look = (): Promise<ListUsageResponse__Output> => fetchSorted(session, { nodes: options.node ?? [], vm: options.vm ?? "" }, by);
       if (!isHumanFormat(session.format)) return await session.print(session.json("ListUsageResponse")(await look()));
       if (io.screen === null || options.once === true) return io.out(formatScreen(io, await look(), options));

@@ -7,13 +7,14 @@ import type { ListUsageResponse__Output } from "../../../gen/roost/v1/usage.ts";
 import type { DiskReplica__Output, HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { HA_EVENTS } from "../../view-models/forecasts.ts";
 import { Filter, filter } from "../../components/filter.tsx";
+import { SortHeader } from "../../components/sort-header.tsx";
 import { VirtualRows } from "../../components/virtual-table.tsx";
 import { Since, StatusBadge } from "../../components/basics.tsx";
 import { BulkActions } from "../../components/vm/bulk-actions.tsx";
-import { query, updateQuery } from "../../router.ts";
+import { query } from "../../router.ts";
 import { hasRoleAnywhere, nodes, canViewCluster, PERIODIC, readAll, useLoader, useQuery, type VmRow, vms } from "../../client/store.ts";
 import { formatNumber } from "../../format/text.ts";
-import { type Column, parseFilter, sortVms, parseSortOrder } from "../../view-models/vm-list.ts";
+import { parseFilter, sortVms, parseSortOrder } from "../../view-models/vm-list.ts";
 import { vmAddresses, isPending, vmBadge, pendingReason } from "../../view-models/vm-state.ts";
 import { formatReplicaAge } from "../../../model/replica/status.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
@@ -187,30 +188,6 @@ function Chips(): JSX.Element {
           ),
       )}
     </span>
-  );
-}
-
-interface SortHeaderProps {
-  column: Column;
-  text: string;
-  order: { column: Column; down: boolean };
-  kind?: string;
-}
-
-const LARGEST_FIRST: readonly Column[] = ["cpus", "memory", "disk", "load", "uptime"];
-
-function SortHeader({ column, text, order, kind = "" }: SortHeaderProps): JSX.Element {
-  const isThis = order.column === column;
-  return (
-    <th class={`${column} ${kind}`} aria-sort={isThis ? (order.down ? "descending" : "ascending") : undefined}>
-      <button
-        type="button"
-        onClick={() => updateQuery({ order: (isThis ? !order.down : LARGEST_FIRST.includes(column)) ? `-${column}` : column })}
-      >
-        {text}
-        {isThis ? (order.down ? " ↓" : " ↑") : ""}
-      </button>
-    </th>
   );
 }
 
