@@ -14,6 +14,7 @@ import { PERIODIC, useQuery } from "../../client/store.ts";
 import { ErrorMessage, NodeName, Prose, Skeleton, StatusBadge } from "../../components/basics.tsx";
 import { DeleteButton, FormButton } from "../../components/form/button.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
+import { ObjectHistory } from "../../components/timeline.tsx";
 import { formatActor, formatNames } from "../../format/text.ts";
 import { getServiceShape, SERVICE_EVENTS } from "../../view-models/service-state.ts";
 
@@ -38,6 +39,7 @@ export function ServicePage({ name }: { name: string }): JSX.Element {
         <RoleSection key={role.name} service={service} role={role} load={load?.roles.find((one) => one.role === role.name)} />
       ))}
       {service.scalings.length > 0 && <ScalingHistory scalings={service.scalings} />}
+      <ObjectHistory object={service.id} triggers={["service", "task.done", "task.failed"]} />
     </>
   );
 }
