@@ -10,6 +10,7 @@ import { childElements, type Element, findChild, getAttributes, parseDomain, tag
 import { buildDimmXml, findSlotBus, MEMORY_SLOTS, NVME_ALIAS } from "./xml/hardware.ts";
 import { chownForQemu, qemuOwner } from "./file-ownership.ts";
 import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
+import { MEMORY_BLOCK_MIB } from "../../model/vm/hotplug.ts";
 import { defineSecrets } from "./secrets.ts";
 import { canUseIoUring } from "./io-uring.ts";
 
@@ -17,8 +18,6 @@ const LIVE = constants.VIR_DOMAIN_AFFECT_LIVE;
 /** A guest that is still booting, or does not support hot plug, never responds. */
 const UNPLUG_TIMEOUT_MS = 10_000;
 const POLL_MS = 200;
-/** Linux brings memory online in blocks of this size, and ignores a module that is not aligned to them. */
-const MEMORY_BLOCK_MIB = 128;
 
 type Calls = Pick<LibvirtDriverContext, "client">;
 

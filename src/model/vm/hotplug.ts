@@ -5,6 +5,9 @@ import { findHotAdd, withoutLiveFields } from "./hardware.ts";
 import { isDeepEqual } from "./validate.ts";
 import type { Devices, DiskDefinition, NicDefinition, VmDefinition } from "./vm.ts";
 
+/** Linux brings memory online in blocks of this size, and ignores a module that is not aligned to them. */
+export const MEMORY_BLOCK_MIB = 128;
+
 /** Compares two disks with the same target. Limits and the backup setting need no hot plug. */
 export function classifyDiskChange(before: DiskDefinition, after: DiskDefinition): "none" | "medium" | "grow" | "restart" {
   const isSame = (other: DiskDefinition): boolean => isDeepEqual(withoutLiveFields(other), withoutLiveFields(after));
@@ -30,7 +33,9 @@ export function needsRestartForNic(before: GuestNic, after: GuestNic, isReconnec
  */
 export function predictHotplug(running: VmDefinition, wanted: VmDefinition): VmDefinition {
   const left = new Set([...listColdDisks(running, wanted), ...listColdNics(running, wanted)]);
-  return { ...running, ...findHotAdd(running, wanted), ...resolveDevices(running, wanted, left) };
+  const added = findHotAdd(running, wanted);
+  if ((wanted.memoryMib - running.memoryMib) % MEMORY_BLOCK_MIB !== 0) delete added.memoryMib;
+  return { ...running, ...added, ...resolveDevices(running, wanted, left) };
 }
 
 function listColdDisks(running: Devices, wanted: Devices): string[] {

@@ -28,6 +28,12 @@ t.test("disks", async (t) => {
   for (const disks of [[], [{ ...nvme, sizeBytes: 2 ** 31 }]]) t.same(listLeft({ disks }, { ...running, disks: [nvme] }), ["vda"]);
 });
 
+t.test("memory is added only in whole blocks, and vCPUs regardless", async (t) => {
+  const before = { ...running, cpus: 1, maxCpus: 2, memoryMib: 200, maxMemoryMib: 1024 };
+  t.has(predictHotplug(before, { ...before, cpus: 2, memoryMib: 456 }), { cpus: 2, memoryMib: 456 });
+  t.has(predictHotplug(before, { ...before, cpus: 2, memoryMib: 512 }), { cpus: 2, memoryMib: 200 });
+});
+
 t.test("NICs", async (t) => {
   t.same(listLeft({ nics: [{ ...nic, model: "e1000" }] }), [nic.mac]);
   t.same(listLeft({ nics: [{ ...nic, slot: 192 }] }), [nic.mac]);
