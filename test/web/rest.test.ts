@@ -156,7 +156,7 @@ t.test("a viewer is told which permission is missing, and the refusal is audited
   const cookie = await login({ kind: "user", name: "vic", grants: { role: "viewer" }, endsMs: Infinity });
   t.match(await call("DELETE", "/v1/pools/a", { cookie }), {
     status: 403,
-    body: { detail: /DeletePool requires the admin role in the cluster; vic has viewer/ },
+    body: { detail: /^deleting a pool requires the admin role in the cluster; vic has viewer/ },
   });
   t.match((await cluster.server.localAudit.read()).at(-1), { actor: "user:vic", action: "DeletePool", refused: /requires the admin role/ });
 });

@@ -16,6 +16,7 @@ import {
 import { listAdmins, findUserByName } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
 import { type Identity, RECENT_LOGIN_MS, type UserIdentity } from "./authenticate.ts";
+import { describeAction } from "./describe-action.ts";
 import { findMethodRule } from "../methods.ts";
 
 /** What an agent may call as itself, in addition to the API's own methods. */
@@ -66,7 +67,7 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
     const hint = "use a context with a certificate, or run the command as root on a node";
     throw denied("token-not-allowed", `${method} cannot be called with an API token (${identity.name}'s token ${token})`, hint);
   }
-  if (rule.proof !== undefined) requireStrongAuth(identity, method, rule.proof);
+  if (rule.proof !== undefined) requireStrongAuth(identity, describeAction(method), rule.proof);
   if (right === "user" || right === "self") return;
   if (only !== undefined && right !== "viewer" && !only.includes(method)) {
     throw denied(
@@ -78,7 +79,7 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   if (hasRole(grants, right, null)) return;
   if (rule.inVdc === true && listVdcsWithRole(grants, right).length > 0) return;
   if (rule.vmUsers === true && hasUserRole(grants)) return;
-  throw permissionError(identity, view, { right, scope: rule.inVdc === true ? ANY_VDC : null, what: method });
+  throw permissionError(identity, view, { right, scope: rule.inVdc === true ? ANY_VDC : null, what: describeAction(method) });
 }
 
 /** In place of a scope, for a method that a role in one vdc is enough for. No vdc can have this name. */

@@ -14,6 +14,7 @@ import { findSnapshot } from "../snapshot/snapshot.ts";
 import { findTemplate } from "../snapshot/template.ts";
 import { findTask } from "../task/task.ts";
 import type { UserIdentity } from "./authenticate.ts";
+import { describeAction } from "./describe-action.ts";
 import { requireRole } from "./authorize.ts";
 import { findVolumes } from "../../model/volume/volume.ts";
 import { canAdminister, canRevoke, findUser } from "./user-admin.ts";
@@ -87,7 +88,7 @@ function selfOr(mayManage: typeof canAdminister): Rule {
   return (text, { identity, all, method }) => {
     const user = findUser(all, text, identity);
     if (user.name !== identity.name && !mayManage(identity, user))
-      requireRole(identity, all, { right: "admin", scope: null, what: `${method} for another user` });
+      requireRole(identity, all, { right: "admin", scope: null, what: `${describeAction(method)} for another user` });
   };
 }
 
@@ -95,7 +96,8 @@ function selfOr(mayManage: typeof canAdminister): Rule {
 export const USER = selfOr(canAdminister);
 export const REVOKED_USER = selfOr(canRevoke);
 
-export const VDC: Rule = (vdc, { identity, all, right, method }) => requireRole(identity, all, { right, scope: vdc, what: method });
+export const VDC: Rule = (vdc, { identity, all, right, method }) =>
+  requireRole(identity, all, { right, scope: vdc, what: describeAction(method) });
 
 /** Every tenant sees the pools. The applier checks the grant of the vdc that gets the volume. */
 export const POOL: Rule = (pool, { identity, all }) => {

@@ -20,6 +20,7 @@ import type { Command } from "../../state/commands.ts";
 import type { Event } from "../../state/outcome.ts";
 import { State, asState } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
+import { describeAction } from "./describe-action.ts";
 import { listAffectedVdcs, listRequestedDefinitions } from "./command-scopes.ts";
 import { requireDefinitionReferences, requireSanAccess } from "./definition-references.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
@@ -279,14 +280,15 @@ export function isEventVisible(identity: Identity, view: View, event: Event): bo
   return isAboutUsableVm(whole, identity.grants, isOfVmTask ? objectId : subjectId, event);
 }
 
-/** Throws `denied` unless the caller may make this change. */
+/** Throws `denied` unless the caller may make this change. `what` is the name of the method, or the type of the command. */
 export function requireInVdcs(identity: Identity, callerView: View, { command, what }: { command: Command; what: string }): void {
   if (identity.kind !== "user") return;
   // Other tenants' volumes are hidden from the caller, but they decide what the caller may use.
   const view = unfiltered(callerView);
   if (command.type === "volume.import") requireSanAccess(identity, view, parseCaptureSource(command.volume.source)?.reference ?? "");
   if (!hasRole(identity.grants, "operator", null) && !isPowerOfUsableVm(identity, view, command)) {
-    for (const vdc of new Set(listAffectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
+    for (const vdc of new Set(listAffectedVdcs(view, command)))
+      requireRole(identity, view, { right: "operator", scope: vdc, what: describeAction(what) });
     if (command.type === "vm.set") requireFirewallsKept(identity, view, view.vms.get(command.vmId), command.definition.name);
     if (command.type === "vm.undelete") requireFirewallsKept(identity, view, view.trash.get(command.vmId)?.vm, command.name);
   }

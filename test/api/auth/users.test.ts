@@ -38,7 +38,7 @@ tap.test("any certificate is an admin's until a user exists, and then the same c
   t.match(await catchError(createVm(bob, "a")), {
     kind: "denied",
     code: "role-required",
-    reason: mentions("CreateVm", "operator", "the cluster", "bob", "viewer"),
+    reason: mentions("creating a VM", "operator", "the cluster", "bob", "viewer"),
     hint: "ask alice to run `roost user set bob --vdc VDC=operator`",
   });
 });
