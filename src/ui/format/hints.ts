@@ -32,7 +32,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "explain": ["Placement", "/vms", "", "/vms/%?tab=where"],
   "restore": ["Backups", "/backups", "", "/vms/%?tab=recovery"],
   "service": ["Services", "/services", "apply scale stop", "/services/%"],
-  "node": ["Nodes", "/nodes", "drain undrain fence discover", "/nodes/%"],
+  "node": ["Nodes", "/nodes", "drain undrain fence discover rename", "/nodes/%"],
   "token create": ["Nodes", "/nodes"],
   "cluster show": ["Nodes", "/nodes"],
   "cluster rebalance": ["Rebalancing", "/rebalancing"],
