@@ -2,12 +2,12 @@
  * Full Debian hosts, with systemd as PID 1 and libvirt from packages, for testing installation, boot, upgrade and shutdown. Needs root.
  * Only hosts with this machine's release can `install` packages, because it downloads them. Each host writes to its own overlay.
  */
-import { spawn } from "node:child_process";
+import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
 import { copyFile, mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { updateLists } from "../packages.ts";
-import { ensureDebianRoot, getMachineRelease } from "./debian-root.ts";
+import { ensureDebianRoot, getMachineRelease, type RootOptions } from "./debian-root.ts";
 import { freeSubnet, createPort, createSwitch, labNamespaces, networkNames, removeNetwork } from "./network.ts";
 import type { Progress } from "./paths.ts";
 import { readProcess } from "./processes.ts";
@@ -30,8 +30,8 @@ export class DebianHosts {
   }
 
   /** Creates `h1`, `h2` and so on, powered off. They share /srv/shared. */
-  static async make(base: string, count: number, progress: Progress, release = getMachineRelease()): Promise<DebianHosts> {
-    const root = await ensureDebianRoot({ release }, progress);
+  static async make(base: string, count: number, progress: Progress, system?: RootOptions): Promise<DebianHosts> {
+    const root = await ensureDebianRoot(system ?? { release: getMachineRelease() }, progress);
     const names = networkNames(base);
     const subnet = freeSubnet(base);
     await mkdir(join(base, "shared"), { recursive: true });
@@ -130,6 +130,14 @@ export class DebianHost {
     return tryRun(this.#enter(words), options);
   }
 
+  /** Starts a script on a terminal of its own, whose keyboard and screen are the standard input and output of the result. */
+  openTerminal(script: string): ChildProcessWithoutNullStreams {
+    const command = ["env", "SHELL=/bin/bash", "TERM=dumb", "script", "--quiet", "--return", "--command", script, "/dev/null"];
+    // In a scope, it ends early in a shutdown, as a login does. The last phase would stop nsenter for good, and the host could not power off.
+    const [program, ...words] = this.#enter(["systemd-run", "--scope", "--quiet", "--expand-environment=no", ...command]);
+    return spawn(program!, words);
+  }
+
   /** Runs a line in root's shell and returns its output. @throws CommandError */
   async type(line: string): Promise<string> {
     return (await this.run(["sh", "-c", line], { timeoutMs: LINE_MS })).trim();
@@ -171,18 +179,18 @@ export class DebianHost {
   }
 
   async waitForPowerOff(limitMs: number): Promise<void> {
-    await waitFor(`${this.name} to power off`, () => !this.#isOn(), limitMs);
+    await waitFor(`${this.name} to power off`, () => !this.isOn(), limitMs);
     await this.cutPower();
   }
 
   async cutPower(): Promise<void> {
-    if (this.#isOn()) process.kill(this.#pid!, "SIGKILL");
-    await waitFor(`${this.name}'s processes to exit`, () => !this.#isOn(), 20_000);
+    if (this.isOn()) process.kill(this.#pid!, "SIGKILL");
+    await waitFor(`${this.name}'s processes to exit`, () => !this.isOn(), 20_000);
     this.#pid = null;
     await removeCgroup(this.#cgroup);
   }
 
-  #isOn(): boolean {
+  isOn(): boolean {
     return this.#pid !== null && existsSync(`/proc/${this.#pid}/ns/pid`);
   }
 

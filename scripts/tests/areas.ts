@@ -53,7 +53,7 @@ export const SOURCES_BY_AREA = {
     "src/daemon/{host,startup,systemd}/**",
     "scripts/{bundle,package}{.ts,/**}",
     "{bin/roost,package.json,pkg.config.json,scripts/prepare.sh}",
-    "docs/how-to/install.md",
+    "docs/{tutorial.md,first-week/*,how-to/install.md}",
   ],
   "self-test": [...feature("self-test")],
   volume: [
