@@ -10,12 +10,12 @@ export const EXCUSES = {
   "failure over a damaged chunk":
     "Nobody can know of a damaged chunk before it is read. Once it has been, the backup must be called damaged.",
   "start after a failed detach":
-    "On shared LVM, no other node may take the volume until the previous one has released it at its next check (docs/known-limitations.md).",
+    "On shared LVM, no other node may take the volume until the previous one has released it at its next check.",
   "failure in a broken pool":
     "A pool whose disk was replaced stays unusable until an admin takes it over, and nodes report free space only periodically.",
   "restore test without a pattern": "Its simulated guest has no guest agent and no network, so a restore test cannot see it boot.",
   "task that waits for a user":
-    "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/known-limitations.md). A service waits for a member that it may not touch. Both say so.",
+    "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/troubleshooting.md). A service waits for a member that it may not touch. Both say so.",
   "rebalance from a failed node":
     "The command follows a migration until its source is back or known to be off, and an alert says so. Only a later step can do either.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
@@ -103,12 +103,12 @@ export const EXCUSES = {
   "leftover of a fault": "What a crash has left is the doctor's to find, and `roost doctor --fix` must then move it to the trash.",
   "service that fits nowhere": "Only its author can correct its definition, so the ending deletes it instead of following a remedy.",
   "resume that fits nowhere":
-    "No hint promises capacity. The VM cannot be changed while it waits (docs/known-limitations.md), so the ending discards its saved memory.",
+    "No hint promises capacity. The VM cannot be changed while it waits, so the ending discards its saved memory.",
   "VM whose source never existed":
     "The operator went on after a failed import. The finding names the missing file, which only they can supply.",
   "interrupted upload": "It can be resumed for a day, and is then deleted.",
   "checkpoint after a recovery":
-    "A node that never saw a lost disk in the state cannot tell it from one that the recovery has forgotten. Its checkpoints may be the last copy, so they stay (docs/known-limitations.md).",
+    "A node that never saw a lost disk in the state cannot tell it from one that the recovery has forgotten. Its checkpoints may be the last copy, so they stay.",
   "generation mark after a recovery": "These marks are kept for good, because they protect what the state may not know of.",
 } as const satisfies Record<string, string>;
 
