@@ -76,7 +76,7 @@ t.test("the manual stays short, and has one page of limitations", async (t) => {
 
 t.test("no page of the manual has an anchor twice", async (t) => {
   const repeated = [...buildDocsSite()].flatMap(([path, html]) => {
-    const anchors = path.endsWith(".html") ? (html.toString().match(/(?<=<h\d id=")[^"]+/g) ?? []) : [];
+    const anchors: string[] = path.endsWith(".html") ? (html.toString().match(/(?<=<h\d id=")[^"]+/g) ?? []) : [];
     return anchors.flatMap((anchor, i) => (anchors.indexOf(anchor) === i ? [] : `${path}#${anchor}`));
   });
   t.same(repeated, []);

@@ -53,7 +53,7 @@ t.test("a read of a disk marks the backups that share the damage, and the next r
     await t.rejects(readExport(disk.location as NbdAddress));
     await disk[ending]();
     t.same(listDamage(), [null, ["vda"], ["vda"]], ending);
-    t.equal(findBackupToInspect(log.state, "v").id, "b1");
+    t.equal(findBackupToInspect(log.state, "v").backup.id, "b1");
     await disk.close();
   }
 });
