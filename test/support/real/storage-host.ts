@@ -9,11 +9,12 @@ import { copyFile, mkdir, mkdtemp, rename, rm, writeFile } from "node:fs/promise
 import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { build } from "esbuild";
+import { build, type Plugin } from "esbuild";
 import { cpioArchive } from "../../../scripts/guest/cpio.ts";
 import { ensureDebianRoot, type RootOptions } from "../../../scripts/lab/debian-root.ts";
 import type { Progress } from "../../../scripts/lab/paths.ts";
 import { run } from "../../../scripts/lab/run.ts";
+import { ASSETS, readAsset } from "../../../src/base/assets.ts";
 import { installZfs } from "../../../scripts/lab/zfs.ts";
 import { baseSystem, findKernel } from "../../../scripts/machine/files.ts";
 import { Machine, type MachineOptions } from "../../../scripts/machine/machine.ts";
@@ -22,6 +23,17 @@ import type { StoragePool } from "../../../src/storage/pool.ts";
 import type { VolumeBytes } from "../../contract/pool.ts";
 import type { DataOptions, Members, StorageServer } from "./fixtures/storage-server.ts";
 import { RemoteObjects } from "./remote-objects.ts";
+
+/** The server is a plain script, which has no assets of its own as the binary has. */
+const EMBED_ASSETS: Plugin = {
+  name: "embed-assets",
+  setup(bundler) {
+    const texts = Object.fromEntries(ASSETS.map((path) => [path, readAsset(path)]));
+    bundler.onLoad({ filter: /src\/base\/assets\.ts$/ }, () => ({
+      contents: `export const readAsset = (path) => (${JSON.stringify(texts)})[path];`,
+    }));
+  },
+};
 
 export const STORAGE_ROOT = {
   release: "13",
@@ -168,6 +180,7 @@ export class StorageHost implements AsyncDisposable {
       platform: "node",
       format: "esm",
       define: { __ROOST_VERSION__: JSON.stringify("0.0.0") },
+      plugins: [EMBED_ASSETS],
       banner: { js: 'const require = process.getBuiltinModule("module").createRequire(import.meta.url);' },
       outfile: join(this.work, "server.mjs"),
     });
