@@ -47,21 +47,17 @@ export function checkMacs(view: View, candidates: readonly VmCandidate[], done: 
 
 /** A misspelled bridge leaves the VM pending forever. But the bridge may be created later, so this is only a warning. */
 export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[]): string[] {
-  const listKnown = (): string[] =>
-    [...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? [])));
-  const isKnown = (bridge: string): boolean =>
-    view.nodes.values().some(({ state, info }) => state !== "removed" && info?.bridges.includes(bridge));
+  // Nodes have a bridge for each network, so a list of them all is long, and only a warning needs it.
+  const byNode = [...view.nodes.values()].map(({ state, info }) => (state === "removed" ? [] : (info?.bridges ?? [])));
   const unknown = candidates.flatMap(({ definition: { name, nics } }) =>
-    [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))].flatMap((bridge) =>
-      isKnown(bridge) ? [] : { name, bridge },
-    ),
+    [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))]
+      .filter((bridge) => !byNode.some((bridges) => bridges.includes(bridge)))
+      .map((bridge) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does`),
   );
   if (unknown.length === 0) return [];
-  const known = [...new Set(listKnown())].toSorted();
+  const known = [...new Set(byNode.flat())].toSorted();
   const there = known.length === 0 ? "no node has any bridges" : `available bridges: ${known.join(", ")}`;
-  return unknown.map(
-    ({ name, bridge }) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does; ${there}`,
-  );
+  return unknown.map((warning) => `${warning}; ${there}`);
 }
 
 /** QEMU's NVMe controller has no error policy. @param before the VM's disks so far, which have had their warning */

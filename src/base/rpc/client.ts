@@ -43,7 +43,7 @@ export interface CallLimits {
   acceptLoss?: readonly string[];
   /** Receives what the call has cost the protection of VMs. */
   protectionLosses?: ProtectionLoss[];
-  /** Another node could not tell that the call has begun, so it is not repeated after a failure that leaves this open. */
+  /** The call is not idempotent across nodes, so it is not retried at another one after a failure in which it may have run. */
   isOnce?: boolean;
 }
 

@@ -290,10 +290,16 @@ class Adapter {
     return [...this.#request.wholeView.vms.values()].some((vm) => vm.id !== this.#request.vmId && listDefinitions(vm).some(uses));
   }
 
+  /** The VM that is being replaced, or else the one that was backed up. */
+  #findOriginal(): Vm | undefined {
+    const { vmId } = this.#request.backup;
+    return this.#current ?? this.#view.vms.get(vmId) ?? this.#view.trash.get(vmId)?.vm;
+  }
+
   adaptHardware(): string | undefined {
-    const { manifest, backup, isAdmin } = this.#request;
+    const { manifest, isAdmin } = this.#request;
     const { hardware } = manifest.config;
-    const original = this.#current ?? this.#view.vms.get(backup.vmId) ?? this.#view.trash.get(backup.vmId)?.vm;
+    const original = this.#findOriginal();
     if (hardware === undefined || hardware === this.#current?.hardware) return hardware;
     // libvirt acts on the XML as root, and not even an admin may run code on a host.
     const refused = findHostDependencies(hardware);
@@ -494,7 +500,7 @@ class Adapter {
   /** Only an admin can put a VM on a host bridge, and did so for the vdc that it was in then. */
   #hasLeftBridge(bridge: string): boolean {
     const { backup, manifest } = this.#request;
-    const original = this.#current ?? this.#view.vms.get(backup.vmId) ?? this.#view.trash.get(backup.vmId)?.vm;
+    const original = this.#findOriginal();
     const then = getVdcName(manifest.config.definition);
     const hasMoved = backup.foreign !== true && backup.vdc !== then && backup.vdc !== nameDeletedVdc(then);
     return hasMoved && original?.definition.nics.some((nic) => nic.bridge === bridge) !== true;

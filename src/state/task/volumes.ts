@@ -74,7 +74,7 @@ export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined
   return tx.find("tasks", "byUsed", volume.id)[0];
 }
 
-/** An image that is being rolled back is discarded, and its undo touches only the new file. So nothing need wait for its node. */
+/** An image that is being rolled back is discarded, and its undo touches only the new file. So no other task has to wait for its node. */
 export function releaseCaptureSource(tx: Transaction, { id }: Task): void {
   const { uses, ...task } = requireTask(tx, id);
   if (task.state === "rolling-back" && uses !== undefined) tx.put("tasks", id, task);

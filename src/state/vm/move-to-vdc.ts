@@ -173,7 +173,7 @@ function moveVolume({ tx, vm, vdc }: Move, volume: Volume): void {
   tx.put("volumes", id, { ...volume, vdc, ...(writerVdc !== undefined && { writerVdc: vdc }), revision: tx.index });
 }
 
-/** A reaction, because the review after a recovery moves VMs too. The old vdc keeps nothing that leads to the VM or its data. */
+/** Moves a VM's backups to its new vdc, and detaches the old one's floating IPs. A reaction, because the review after a recovery moves VMs too. */
 export function followVdcChange(tx: Transaction, vmId: string, before: Vm | undefined): void {
   const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
   if (vm === undefined || (before !== undefined && vm.definition.vdc === before.definition.vdc)) return;
