@@ -8,7 +8,7 @@ import { findRole, type Service } from "../model/service/service.ts";
 import { listRoleStatus } from "../model/service/status.ts";
 import { type CephDisk, findCeph } from "../model/ceph/ceph.ts";
 import { formatDisk } from "../model/ceph/progress.ts";
-import { checkLastCopy, STILL_CHECKING } from "../model/ceph/safety.ts";
+import { adviseOnLastCopy, checkLastCopy } from "../model/ceph/safety.ts";
 import { type Closing, describeDisk, type Loss, requireConsent } from "../model/volume/data-loss.ts";
 import { computeLossMs, type DiskReplica } from "../model/replica/replica.ts";
 import { isCopiedByMigration, listLocalDisks } from "../model/volume/disk-transfer.ts";
@@ -423,7 +423,7 @@ function listCephLosses(tx: Transaction, before: CephDisk, after: CephDisk | nul
   }
   const risk = checkLastCopy(findCeph(tx.state)?.status ?? null) ?? "no monitor can be reached";
   const action = `give up ${formatDisk(tx.state, before)}, which may hold the last copy of some data, because ${risk}`;
-  const rescue = risk === STILL_CHECKING ? "try again in a few seconds" : "bring the failed disks or nodes back (see `roost storage show`)";
+  const rescue = adviseOnLastCopy(risk, "bring the failed disks or nodes back (see `roost storage show`)");
   return [{ id: before.id, kind: "unknown", action, rescue }];
 }
 

@@ -12,6 +12,8 @@ import type { Observation } from "../../storage/ceph/plan.ts";
 
 /** An OSD that fails is noticed after its heartbeat grace, and the others report the effect within `mgr_stats_period`. */
 const SETTLE_MS = 6_000;
+/** Peering after a change takes a few seconds. */
+const BLOCKED_MS = 30_000;
 /** Keys and options have no epoch. */
 const MAPS_MAX_AGE_MS = 60_000;
 /** The weight of the newest sample. One slow commit does not make a slow disk. */
@@ -23,6 +25,7 @@ export class CephObserver {
   readonly #log: Logger;
   #maps: { epochs: string; readMs: number; maps: CephMaps } | null = null;
   #steady = { signature: "", sinceMs: 0 };
+  #inactiveSinceMs: number | null = null;
   #spare: { groups: string; nodeIds: string[] } | null = null;
   #latencyMs = new Map<number, number>();
 
@@ -60,7 +63,11 @@ export class CephObserver {
       this.#steady = { signature, sinceMs: this.#clock.monotonicMs() };
       this.#spare = null;
     }
-    return { summary, maps, manager, stats, isSettled: stats !== null && nowMs - this.#steady.sinceMs >= SETTLE_MS };
+    const hasInactiveGroups = (findCeph(view)?.status?.groups.inactive ?? 0) > 0;
+    this.#inactiveSinceMs = hasInactiveGroups ? (this.#inactiveSinceMs ?? nowMs) : null;
+    const isSettled = stats !== null && nowMs - this.#steady.sinceMs >= SETTLE_MS;
+    const isBlocked = nowMs - (this.#inactiveSinceMs ?? nowMs) >= BLOCKED_MS;
+    return { summary, maps, manager, stats, isSettled, isBlocked };
   }
 
   /** The nodes without which the monitors keep their quorum and all placement groups stay active. */

@@ -162,6 +162,8 @@ export interface CephStatus<T extends Text = Text> {
   spareNodes: string[];
   /** Something changed in the last few seconds, which `groups` and `recovery` may not reflect yet. No node is spare meanwhile. */
   unsettled?: true;
+  /** Groups have been inactive for longer than a change explains. Ceph never settles without a manager, or while a disk keeps failing. */
+  blocked?: true;
 }
 
 export type CephMonitor = Infer<typeof cephMonitorSchema>;
@@ -202,6 +204,7 @@ export const cephStatusSchema = objectSchema<CephStatus<string>>({
   checks: list(cephCheckSchema),
   spareNodes: list(text),
   unsettled: optional(oneOf(true)),
+  blocked: optional(oneOf(true)),
 });
 
 /** An OSD reports its size rounded, so small differences do not count. */

@@ -4,7 +4,7 @@ import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getMinReplicas, listStorageHosts } from "./layout.ts";
 import { getLayout } from "./redundancy.ts";
-import { isDiskUp } from "./safety.ts";
+import { isDataUnavailable, isDiskUp } from "./safety.ts";
 import { type Ceph, findCeph } from "./ceph.ts";
 import { getBackingPool } from "../pool/backing.ts";
 import { findPoolByName } from "../pool/pool.ts";
@@ -58,7 +58,7 @@ function assessPool(
 ): StorageImpact | null {
   const status = condition === "now" ? ceph.status : null;
   if (status?.problem !== undefined) return { effect: "blocked", why: "the cluster storage is not responding" };
-  if (status !== null && status.groups.inactive > 0 && status.unsettled !== true)
+  if (status !== null && isDataUnavailable(status))
     return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
   const down = status === null ? [] : listDegradedHosts(view, ceph);
   let left = countReplicas(view, pool, new Set([...lost, ...down]));

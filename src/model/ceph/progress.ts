@@ -6,7 +6,7 @@ import { sortedRows } from "../resource.ts";
 import type { StorageJob, StorageTaskDisks } from "../task/storage-tasks.ts";
 import type { View } from "../view.ts";
 import { chooseMapSource, RECOVERY_HINT } from "./recovery.ts";
-import { checkLastCopy, hasTooFewHosts } from "./safety.ts";
+import { checkLastCopy, hasTooFewHosts, isDataUnavailable } from "./safety.ts";
 import type { Ceph, CephDisk } from "./ceph.ts";
 
 interface StorageView extends Pick<View, "nodes" | "cephDisks"> {
@@ -54,7 +54,8 @@ export function findStorageWait(view: StorageView, job: StorageJob, { added, rem
       if (disks.length === 0) return null;
       if (copying === null && disks.some(({ phase }) => phase === "draining") && hasTooFewHosts(view))
         return `keeping ${list(disks)} until three nodes have a disk; add one with \`roost storage disk add\``;
-      const risk = status.unsettled !== true && disks.some(({ phase }) => phase === "lost") ? checkLastCopy(status) : null;
+      const isKnown = status.unsettled !== true || isDataUnavailable(status);
+      const risk = isKnown && disks.some(({ phase }) => phase === "lost") ? checkLastCopy(status) : null;
       return risk === null ? (copying ?? `removing ${list(disks)}`) : `keeping ${list(disks)} while ${risk}`;
     }
     case "rebalance":

@@ -74,14 +74,24 @@ export function requireCapacity(view: View, remaining: readonly Pick<CephDisk, "
 /** The problem that a node reports for such a disk. */
 export const TOO_FULL_TO_START = "it is full, and its daemon needs free space to start";
 
+/** Groups are inactive for a moment after every change, which does not count. */
+export function isDataUnavailable({ groups, unsettled, blocked }: CephStatus): boolean {
+  return groups.inactive > 0 && (unsettled !== true || blocked === true);
+}
+
 /** A reason that passes within seconds: after a disk fails, its groups are inactive until the other disks have taken over. */
 export const STILL_CHECKING = "Ceph is still checking the replicas after a change";
 
 /** Why a disk that is down might hold the last copy of some data, or null if it cannot. */
 export function checkLastCopy(status: CephStatus | null): string | null {
   if (status === null || status.problem !== undefined) return "the cluster storage is not responding";
-  if (status.groups.inactive > 0) return status.unsettled === true ? STILL_CHECKING : "some data is unavailable";
+  if (status.groups.inactive > 0) return isDataUnavailable(status) ? "some data is unavailable" : STILL_CHECKING;
   return status.checks.some(({ code }) => code === "OBJECT_UNFOUND") ? "some recent writes are missing from the other disks" : null;
+}
+
+/** What to do about a result of `checkLastCopy`. `advice` applies unless the risk passes by itself. */
+export function adviseOnLastCopy(risk: string, advice: string): string {
+  return risk === STILL_CHECKING ? "try again in a few seconds" : advice;
 }
 
 /** Why the node's Ceph daemons must not stop now, or null if they may. */

@@ -12,7 +12,7 @@ import { findFullestDisk, formatRecovery, listHeldDisks, measureCapacity, measur
 import { checkCanRetire, isCrashLooping } from "../ceph/crashes.ts";
 import { isIsolated } from "../ceph/links.ts";
 import { formatDisk } from "../ceph/progress.ts";
-import { getFullRatios, hasTooFewHosts, isDiskUp, TOO_FULL_TO_START } from "../ceph/safety.ts";
+import { getFullRatios, hasTooFewHosts, isDataUnavailable, isDiskUp, TOO_FULL_TO_START } from "../ceph/safety.ts";
 import {
   type Ceph,
   type CephDisk,
@@ -207,8 +207,7 @@ function describeSilence(view: View, { monitors, status }: Ceph, nodes: readonly
 function dataFindings(facts: Facts, nowMs: number): Finding[] {
   const { view, status, nodes, down } = facts;
   const { groups, recovery, unsettled } = status;
-  // Groups are inactive for a moment after every change.
-  if (groups.inactive > 0 && unsettled !== true) {
+  if (isDataUnavailable(status)) {
     const why = down.length === 0 ? "" : `, because too many disks are down (${formatList(down.map((disk) => formatDisk(view, disk)))})`;
     const what = `${Math.ceil((100 * groups.inactive) / groups.total)}% of the data is unavailable${why}; VMs that access it are blocked`;
     const todo =
@@ -259,7 +258,7 @@ function checkCanHeal({ view, status, active, down }: Facts): string | null {
 
 function describeHealing(facts: Facts): string {
   const { status, down } = facts;
-  if (status.groups.inactive > 0 && status.unsettled !== true) return "some data is unavailable";
+  if (isDataUnavailable(status)) return "some data is unavailable";
   const obstacle = checkCanHeal(facts);
   if (obstacle !== null) return `all data is available, but its missing replicas cannot be restored, because ${obstacle}`;
   const recovery = measureRecovery(status);
@@ -307,7 +306,7 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
     const { slowMs, isIn } = status.disks.find((one) => one.id === disk.id) ?? {};
     const check = `check ${disk.device ?? "the system disk"} with \`dmesg\` and \`smartctl\` on ${name}`;
     const replace = `if it is failing, run \`roost storage disk replace ${name} ${osd}${disk.device === null ? "" : " NEW_DEVICE"}\``;
-    const isLastCopy = status.groups.inactive > 0 && status.unsettled !== true;
+    const isLastCopy = isDataUnavailable(status);
     if (down.includes(disk) && problem === TOO_FULL_TO_START) {
       const enlarge = `enlarge ${disk.device ?? `its file osd-${disk.id}.img in the data directory`}, and it starts by itself`;
       const todo = isLastCopy ? enlarge : `${enlarge}; or run \`roost storage disk replace ${name} ${osd} LARGER_DEVICE\``;

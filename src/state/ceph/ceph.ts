@@ -6,7 +6,7 @@ import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getClientKey, getClientNode, listClaimIds } from "../../model/ceph/keys.ts";
 import { formatDisk } from "../../model/ceph/progress.ts";
-import { checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp } from "../../model/ceph/safety.ts";
+import { adviseOnLastCopy, checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp } from "../../model/ceph/safety.ts";
 import { type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk, requireCeph } from "../../model/ceph/ceph.ts";
 import { isStorageSilent } from "../../model/ceph/monitors.ts";
 import { trackUpToDate } from "../../model/ceph/rollback.ts";
@@ -112,7 +112,10 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead, keepsDisks 
       `node ${node.name} may hold the last copy of some data, because ${risk}`,
       isStorageSilent(tx.state)
         ? "if the monitors are lost for good, first run `roost storage recover`; if this node's disks have survived, pass `--confirmed --keep-disks`"
-        : `bring it or the other failed nodes back, pass \`--confirmed --keep-disks\`, or accept the loss with \`roost storage disk delete ${node.name} --all\``,
+        : adviseOnLastCopy(
+            risk,
+            `bring it or the other failed nodes back, pass \`--confirmed --keep-disks\`, or accept the loss with \`roost storage disk delete ${node.name} --all\``,
+          ),
     );
   // The report may predate the node's failure, or only its agent may have failed.
   const isServing = !dead || disks.some((disk) => isDiskUp(ceph.status, disk));

@@ -25,6 +25,8 @@ export interface Observation {
   stats: CephStats | null;
   /** Nothing has changed for long enough that `stats` describes the present. */
   isSettled: boolean;
+  /** The reports have shown inactive groups for longer than a change explains. */
+  isBlocked: boolean;
 }
 
 export type CephStep =

@@ -27,7 +27,7 @@ const USAGE_REPORT_MS = 30_000;
 
 /** @param before supplies what only a manager knows, while there is none */
 export function toCephStatus(view: View, seen: Observation, before: CephStatus, spareNodes: string[]): CephStatus<string> {
-  const { summary, stats, isSettled } = seen;
+  const { summary, stats, isSettled, isBlocked } = seen;
   const { totalBytes, usedBytes, groups, recovery } = stats === null ? before : summarizeStats(stats);
   return {
     quorum: summary.quorum_names.toSorted(),
@@ -39,6 +39,7 @@ export function toCephStatus(view: View, seen: Observation, before: CephStatus, 
     checks: listChecks(view, seen),
     spareNodes,
     ...(!isSettled && { unsettled: true }),
+    ...(isBlocked && groups.inactive > 0 && { blocked: true }),
   };
 }
 
@@ -119,7 +120,7 @@ function roundDigits(value: number, digits: number): number {
 
 /** How long after the previous report this change may be reported. Whatever a decision depends on goes out at once; mere numbers wait. */
 export function getReportDelayMs(before: CephStatus, after: CephStatus): number {
-  const outline = ({ problem, quorum, groups, recovery, disks, checks, spareNodes, unsettled }: CephStatus): string =>
+  const outline = ({ problem, quorum, groups, recovery, disks, checks, spareNodes, unsettled, blocked }: CephStatus): string =>
     JSON.stringify([
       [problem === undefined, groups.total === 0, groups.inactive === 0, groups.degraded === 0, groups.clean === groups.total],
       [
@@ -127,6 +128,7 @@ export function getReportDelayMs(before: CephStatus, after: CephStatus): number 
         recovery === null,
         spareNodes,
         unsettled,
+        blocked,
         checks.map(({ code, muted }) => [code, muted]),
         disks.map(({ id, isUp, isIn, grownBytes }) => [id, isUp, isIn, grownBytes]),
       ],

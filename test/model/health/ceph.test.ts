@@ -145,6 +145,8 @@ t.test("blocked I/O never suggests replacing the last copy", async (t) => {
   const groups = { total: 8, clean: 0, degraded: 0, inactive: 8 };
   await report({ groups, unsettled: true });
   t.same(found(), [], "peering after a change");
+  await report({ groups, unsettled: true, blocked: true });
+  t.same(found(), ["storage-blocked cluster"], "a disk that keeps failing does not hide it");
   editNode("n3", { state: "fenced" });
   await report({ groups, down: [disk("n2")!.id, disk("n3")!.id] });
   t.same(found(), ["storage-blocked cluster", "storage-disk-down n2"]);

@@ -111,6 +111,20 @@ await t.test("right after a disk has failed, its removal is refused without call
   const groups = { total: 8, clean: 4, degraded: 0, inactive: 4 };
   await report({ down: [id], groups, unsettled: true });
   await t.rejects(remove(), { message: /because Ceph is still checking the replicas/, hint: /try again in a few seconds/ });
-  await report({ down: [id], groups });
-  await t.rejects(remove(), { message: /because some data is unavailable/, hint: /bring the failed disks or nodes back/ });
+  for (const changes of [{}, { unsettled: true, blocked: true }] as const) {
+    await report({ down: [id], groups, ...changes });
+    await t.rejects(remove(), { message: /because some data is unavailable/, hint: /bring the failed disks or nodes back/ });
+  }
+});
+
+await t.test("right after a node has failed, its removal advises to wait, and not to accept a loss", async (t) => {
+  const { ask, report, node, editNode, disk } = await storageCluster(4);
+  await report();
+  editNode("n4", { state: "fenced" });
+  const remove = () => ask({ type: "node.delete", nodeId: node("n4").id, dead: true, proof: null });
+  const peering = { down: [disk("n4")!.id], groups: { total: 8, clean: 4, degraded: 0, inactive: 4 }, unsettled: true as const };
+  await report(peering);
+  await t.rejects(remove(), { message: /because Ceph is still checking the replicas/, hint: /^try again in a few seconds$/ });
+  await report({ ...peering, blocked: true });
+  await t.rejects(remove(), { message: /because some data is unavailable/, hint: /bring it or the other failed nodes back/ });
 });

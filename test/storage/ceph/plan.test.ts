@@ -47,7 +47,14 @@ async function convergedCluster(size = 3) {
     monmap: { epoch: 1 },
     osdmap: { epoch: 1 },
   };
-  const seen: Observation = { summary, maps, manager: { active_name: "", available: true, num_standby: 2 }, stats, isSettled: true };
+  const seen: Observation = {
+    summary,
+    maps,
+    manager: { active_name: "", available: true, num_standby: 2 },
+    stats,
+    isSettled: true,
+    isBlocked: false,
+  };
   /** The steps that follow the update of the CRUSH map, each as its kind or command. */
   const plan = (): string[] => {
     maps.crush = planCrushMap(state, maps);
