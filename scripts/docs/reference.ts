@@ -95,7 +95,7 @@ export function vmDefinitionPage(): string {
   const rows = listDefinitionKeys().map(({ key, type, protoField }) => [code(key), type, comments[protoField] ?? ""]);
   return page(
     "VM definition reference",
-    "A VM definition is a YAML or JSON document. `roost vm create -f FILE` and `roost apply -f FILE` read it, and `roost vm export NAME` writes it.",
+    "A VM definition is a YAML or JSON document. `roost apply -f FILE` reads it, and `roost vm export NAME` writes it.",
     "## Keys",
     table(["Key", "Type", "Description"], rows),
     "## Example",

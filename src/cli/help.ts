@@ -88,7 +88,7 @@ To define several VMs, separate the documents with --- or write a list:
       cpus: 1
       memory: 128MiB
 
-To validate a file and see where its VMs would run, use \`roost vm create -f FILE --dry-run\`.
+To create or update its VMs, use \`roost apply -f FILE\`. Add \`--dry-run\` to validate it first.
 To print the definition of an existing VM, use \`roost vm export NAME\`.
 `;
 

@@ -1,6 +1,8 @@
 /** roost apply and roost export, with manifests that mix kinds. */
 // @slow
 import t from "tap";
+import { listFields } from "../../src/model/resource-fields.ts";
+import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import { type CliHost, cliHost, startFakeAgents } from "../support/api/cli.ts";
 
 // In the reverse of the order in which they must be created.
@@ -133,4 +135,16 @@ t.test("a document without a vdc does not change a tenant's object", async (t) =
     t.equal((await apply(host, `${document}vdc: shop\n`)).code, 0);
     t.match(await apply(host, document.replace("22", "23").replace("64", "96"), "--yes"), { code: 2, err: /vdc/ });
   }
+});
+
+t.test("a VM definition needs no kind, so that the manual's examples and `vm export` can be applied", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  t.match(await apply(host, "name: a\ncpus: 1\nmemory: 128MiB\n"), { code: 0, out: "vm a: created" });
+  t.match(await apply(host, "vms:\n  - {name: b, cpus: 1, memory: 128MiB}\n"), { code: 0, out: "vm b: created" });
+  t.match(await apply(host, (await host.run(["vm", "export", "a", "b"])).out), { code: 0, out: "vm a: unchanged\nvm b: unchanged\n" });
+  t.match((await apply(host, "name: c\ncpus: 1\n")).err, /memory: /);
+  t.match((await apply(host, "name: lan\nsubnet: 10.0.0.0/24\n")).err, /kind: expected one of/);
+  const keys = RESOURCE_KINDS.flatMap((kind) => listFields(kind).map(({ manifestKey }) => manifestKey));
+  t.notOk(keys.includes("cpus") || keys.includes("memory"), "no other kind can be taken for a VM");
 });

@@ -81,6 +81,25 @@ t.test("suggested commands exist", (t) => {
   t.end();
 });
 
+/** These keep working, but messages and the manual teach only the command that replaces them. */
+const OLDER_SPELLINGS: readonly [older: RegExp, taught: string][] = [
+  [/\bvm apply\b/, "roost apply"],
+  [/\bvm create (-f|--file)\b/, "roost apply"],
+];
+
+t.test("one command is taught for each job", async (t) => {
+  // The CLI reference lists all commands.
+  const files = globSync(["src/**/*.{ts,tsx}", "docs/**/*.md", "examples/**/*.{md,yaml}", "README.md"], { cwd: ROOT });
+  const found = files
+    .filter((file) => file !== "docs/reference/cli.md")
+    .flatMap((file) => {
+      const lines = readFileSync(join(ROOT, file), "utf8").split("\n");
+      const text = lines.filter((line) => file.endsWith(".md") || !/^\s*(\/[/*]|\*)/.test(line)).join("\n");
+      return OLDER_SPELLINGS.filter(([older]) => older.test(text)).map(([older, taught]) => `${file}: use ${taught}, not ${older.source}`);
+    });
+  t.same(found, []);
+});
+
 t.test("the parser accepts every command in the documentation's shell blocks", async (t) => {
   t.match(await listRejectedCommands(["state backup"]), ["missing required argument"]);
   t.same(await listRejectedCommands(listDocumentedCommands(ROOT, ["docs/**/*.md", "*.md"])), []);

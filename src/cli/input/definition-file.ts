@@ -26,8 +26,8 @@ interface FileViolation {
 
 /** Describes the documents in a file. */
 interface FileKind<T> {
-  /** The top-level key that may hold a list of documents. */
-  list: string;
+  /** The top-level keys that may hold a list of documents. */
+  list: string | readonly string[];
   name: string;
   hint: string;
   /** It may have only comments. */
@@ -105,9 +105,10 @@ export async function parseFile<T>({ io }: Pick<Session, "io">, name: string, te
     // Skip the empty documents that a doubled or trailing `---` produces.
     if (node === null || (isScalar(node) && node.value === null)) continue;
     const plain: unknown = document.toJS();
-    const list = isMap(node) && node.items.length === 1 ? node.get(kind.list, true) : node;
+    const key = isMap(node) && node.items.length === 1 ? [kind.list].flat().find((one) => node.has(one)) : undefined;
+    const list = key !== undefined && isMap(node) ? node.get(key, true) : node;
     if (isSeq(list)) {
-      const plainList = (Array.isArray(plain) ? plain : (plain as Record<string, unknown>)[kind.list]) as unknown[];
+      const plainList = (key === undefined ? plain : (plain as Record<string, unknown>)[key]) as unknown[];
       list.items.forEach((item, i) => roots.push({ node: item, plain: plainList[i] }));
     } else {
       roots.push({ node, plain });

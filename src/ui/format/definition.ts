@@ -1,4 +1,4 @@
-/** VM definitions as YAML, using the same code as `roost vm export` and `vm apply`. Separate, to keep it out of the initial download. */
+/** VM definitions as YAML, using the same code as `roost vm export` and `roost apply`. Separate, to keep it out of the initial download. */
 import { stringify } from "yaml";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
 export { EXPORT_NOTE, exportDefinition } from "../../model/vm/definition-format.ts";

@@ -10,7 +10,7 @@ import { choices, type Form, type FormField } from "./form.ts";
 import { listVmFields, type VmFieldTopic } from "../../model/vm/fields.ts";
 import { capitalize } from "../../base/text/words.ts";
 
-const APPLY_COMMAND = "roost vm apply --file -";
+const APPLY_COMMAND = "roost apply --file -";
 
 type Values = Record<string, string>;
 

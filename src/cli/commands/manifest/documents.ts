@@ -1,6 +1,6 @@
 /** Reads the documents of a manifest from files and directories. */
 import { invalid, type Violation } from "../../../base/errors.ts";
-import { text as textCodec } from "../../../base/text/input-shape.ts";
+import { isObject, text as textCodec } from "../../../base/text/input-shape.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
 import { isRenamable, type ResourceKind } from "../../../model/resource.ts";
 import { readManifest, type Values } from "../../../model/resource-fields.ts";
@@ -50,7 +50,7 @@ export async function readManifestFiles(session: Session, paths: readonly string
   return joinFiles(files);
 }
 
-/** @param options `defaultKind` is for documents without a `kind` */
+/** @param options `defaultKind` is for documents without a `kind`, unless they are VM definitions */
 export function parseManifest(
   session: Session,
   name: string,
@@ -58,8 +58,13 @@ export function parseManifest(
   { defaultKind = "", mayBeEmpty = false }: { defaultKind?: string; mayBeEmpty?: boolean } = {},
 ): Promise<DefinitionFile<Document>> {
   if (isTemplateText(text)) return parseTemplateFile(session, name, text, { read: (fields, kind) => readDocument({ ...fields, kind }) });
-  const read = (plain: unknown) => readDocument({ kind: defaultKind, ...(plain as Values) });
-  return parseFile(session, name, text, { list: "items", name: "resource", hint: HINT, mayBeEmpty, read });
+  const read = (plain: unknown) => readDocument({ kind: isVmDefinition(plain) ? VM : defaultKind, ...(plain as Values) });
+  return parseFile(session, name, text, { list: ["items", "vms"], name: "resource", hint: HINT, mayBeEmpty, read });
+}
+
+/** A definition has no `kind`, but every VM has these keys, and nothing else does. */
+function isVmDefinition(plain: unknown): boolean {
+  return isObject(plain) && ("cpus" in plain || "memory" in plain);
 }
 
 function readDocument({ kind: given, [RENAMED_FROM]: from, ...written }: Values): { input: Document; violations: Violation[] } {

@@ -59,7 +59,7 @@ export function addVmChanges(vm: RoostCommand): void {
     .sessionAction((session, name: string) => editVm(session, name));
 
   vm.command("apply")
-    .description("Create or update VMs to match a file of definitions (see `roost help vm-file`).")
+    .description("Create or update VMs from a file. `roost apply` does the same, and also reads other resources.")
     .requiredOption("-f, --file <file>", "YAML or JSON file; - reads standard input")
     .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
@@ -158,7 +158,7 @@ async function editVm(session: Session, name: string): Promise<void> {
   const { io } = session;
   const before = await getVm(session, name);
   if (io.ask === null || io.openDraft === null) {
-    const hint = `run \`roost vm export ${before.name} > FILE\`, edit the file, then run \`roost vm apply -f FILE\``;
+    const hint = `run \`roost vm export ${before.name} > FILE\`, edit the file, then run \`roost apply -f FILE\``;
     throw precondition("terminal-required", "`roost vm edit` requires a terminal", hint);
   }
   const draft = await io.openDraft(`${before.name}.yaml`, EDIT_HEADER + (await toYaml(writeDefinition(desiredDefinition(before)))));

@@ -359,7 +359,7 @@ export function addVmCommands(program: RoostCommand, io: Io, handlers: Handlers)
   vm.command("export <vm...>")
     .summary("Print VM definitions, or save a VM as an OVA")
     .description(
-      "Print VM definitions in the format that `roost vm create -f` reads, or save a VM with its disks as an OVA. See `roost docs export-vms`.",
+      "Print VM definitions in the format that `roost apply` reads, or save a VM with its disks as an OVA. See `roost docs export-vms`.",
     )
     .option("--ova <file>", "Save the VM and its disks to this new file (- for standard output)")
     .sessionAction((session, names: string[], { ova }: { ova?: string }) =>
