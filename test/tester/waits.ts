@@ -2,7 +2,7 @@
 import { findBlockingTask } from "../../src/model/task/conflicts.ts";
 import { isStartTask } from "../../src/model/task/flow.ts";
 import { isResponsive } from "../../src/model/node/node.ts";
-import { isDispatched } from "../../src/model/task/task.ts";
+import { isDispatched, type ResourceUse, type TaskAction } from "../../src/model/task/task.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Watcher } from "./state.ts";
 
@@ -21,11 +21,27 @@ function watchDeletedImages(view: View, fail: Fail): Watcher {
     };
 }
 
+/** These leave the volumes that exist as they are. */
+const READERS: readonly TaskAction[] = ["import-volume", "export-image", "copy-image", "snapshot", "clone", "backup", "check-disks"];
+
+/** A failover waits for no task that only reads, neither directly nor behind another task. */
+function watchFailovers(view: View, fail: Fail): Watcher {
+  return () => () => {
+    for (const task of view.tasks.values()) {
+      if (task.endedAtMs !== null || task.action !== "recover") continue;
+      for (let other = findBlockingTask(view, task); other !== undefined; other = findBlockingTask(view, other))
+        if (READERS.includes(other.action)) fail(`start: the failover of ${task.object.name} waits for ${other.action}`);
+    }
+  };
+}
+
 /** When its node is fenced, a task lets go of whatever another task could be waiting for. */
 function watchFencedReaders(view: View, fail: Fail): Watcher {
   return () => () => {
     for (const task of view.tasks.values()) {
-      if (task.endedAtMs !== null || !task.uses?.some(({ kind, access }) => kind === "vm" || access === "exclusive")) continue;
+      const isAwaited = ({ kind, id, access }: ResourceUse): boolean =>
+        kind === "vm" || access === "exclusive" || (kind === "volume" && id !== task.object.id && !isStartTask(task));
+      if (task.endedAtMs !== null || task.uses?.some(isAwaited) !== true) continue;
       const node = task.jobs.flatMap((job) => (isDispatched(job) ? (view.nodes.get(job.nodeId ?? "") ?? []) : [])).at(0);
       if (node?.state === "fenced") fail(`start: ${task.action} on the fenced node ${node.name} blocks other tasks`);
     }
@@ -45,4 +61,4 @@ function watchLeavingNodes(view: View, fail: Fail): Watcher {
   };
 }
 
-export const WAIT_INVARIANTS = [watchDeletedImages, watchFencedReaders, watchLeavingNodes];
+export const WAIT_INVARIANTS = [watchDeletedImages, watchFailovers, watchFencedReaders, watchLeavingNodes];

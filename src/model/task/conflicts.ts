@@ -1,6 +1,7 @@
 /** Task ordering. When tasks touch the same thing and one of them changes it, the older goes first. All others run concurrently. Pure. */
 import type { View } from "../view.ts";
 import { JOBS } from "./definitions.ts";
+import { isStartTask } from "./flow.ts";
 import type { Task, TaskAction, ResourceUse } from "./task.ts";
 
 /** The key of a VM's background lane in `View.tasksByObject`. Code that looks at the VM's own queue never sees these tasks. */
@@ -62,6 +63,12 @@ const AWAITS_CAPTURES: ReadonlySet<TaskAction> = new Set<TaskAction>([
   "move-disks",
 ]);
 
+/** True if the task leaves this volume as it is. An import takes its source exclusively, but only to keep other tasks from opening it. */
+export function onlyReadsVolume({ action, uses = [] }: Task, volumeId: string): boolean {
+  const own = uses.filter(({ kind, id }) => kind === "volume" && id === volumeId);
+  return own.length > 0 && (action === "import-volume" || own.every(({ access }) => access === "shared"));
+}
+
 /** The oldest task that must finish before this one can start, if any. */
 export function findBlockingTask(view: Queues & { tasks: Pick<View["tasks"], "get"> }, task: Task): Task | undefined {
   let oldest: Task | undefined;
@@ -69,6 +76,8 @@ export function findBlockingTask(view: Queues & { tasks: Pick<View["tasks"], "ge
     for (const id of conflictingTaskIds(use, view)) {
       const other = view.tasks.get(id);
       if (other === undefined || other.number >= (oldest ?? task).number) continue;
+      // A start only reads its sources too, and a failover must not wait for a copy that can take hours.
+      if (isStartTask(task) && onlyReadsVolume(other, use.id)) continue;
       if (!isCaptureTask(other) || queueKey(task) !== other.object.id || AWAITS_CAPTURES.has(task.action)) oldest = other;
     }
   }

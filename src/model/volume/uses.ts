@@ -4,6 +4,7 @@
  */
 import { getVdcName } from "../access/vdc.ts";
 import type { Service } from "../service/service.ts";
+import { onlyReadsVolume } from "../task/conflicts.ts";
 import type { Task } from "../task/task.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../vm/vm.ts";
 import { isHostDisk } from "./host-disk.ts";
@@ -153,9 +154,9 @@ export function listTaskUses(rows: VolumeRows, task: Task, vm: Vm | undefined): 
     vm === undefined
       ? { holder: { kind: "volume", id: object.id, name: object.name }, vdc, nodeId: null, taskId }
       : { holder: { kind: "vm", id: vm.id, name: vm.definition.name }, vdc: getVdcName(vm.definition), nodeId: findVmNodeId(vm), taskId };
-  const taken = listTakenVolumes(task).flatMap(({ id, access }): Use | [] => {
+  const taken = listTakenVolumes(task).flatMap(({ id }): Use | [] => {
     if (rows.volumes.get(id)?.state !== "ready") return [];
-    return toOwnUse(rows, id, access === "shared" || task.action === "import-volume" ? "capture" : "replace", holding);
+    return toOwnUse(rows, id, onlyReadsVolume(task, id) ? "capture" : "replace", holding);
   });
   if (copy?.destination.kind !== "vm") return taken;
   const arriving = { boot: null, disks: copy.destination.disks };

@@ -25,7 +25,7 @@ import { abandonSave, keepUnsavedVm, recordSaves } from "../volume/save.ts";
 import { advanceSwitches } from "../volume/switch.ts";
 import { skipUndoOnLostNode, failIfHomeRemoved } from "./background.ts";
 import { failDoneTask, findEndedTask } from "./queue.ts";
-import { cancelLostCapture, onVolumeCreationEnded, onVolumeDeletionEnded, releaseCaptureSource } from "./volumes.ts";
+import { cancelLostReader, onVolumeCreationEnded, onVolumeDeletionEnded, releaseReadVolumes } from "./volumes.ts";
 import { releaseImageWaiters } from "./slots.ts";
 
 interface TaskHooks {
@@ -33,7 +33,10 @@ interface TaskHooks {
   onEnd: (tx: Transaction, task: Task) => void;
   /** Called when the task has changed, including when it has finished. */
   onChange?: (tx: Transaction, task: Task, before: Task) => void;
-  /** Called for each unfinished task when any node is fenced or removed. Absent: the task waits for its node, or follows its VM's claim. */
+  /**
+   * Called for each unfinished task when any node is fenced or removed. Absent: a task that reads a volume on that node is cancelled. Any other
+   * waits for its node, or follows its VM's claim.
+   */
   onNodeLost?: (tx: Transaction, task: Task, nodeId: string, why: Message) => void;
 }
 
@@ -74,8 +77,6 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
       onVolumeCreationEnded(tx, task);
       discardStagedFiles(tx, task);
     },
-    onChange: releaseCaptureSource,
-    onNodeLost: cancelLostCapture,
   },
   "copy-image": { onEnd: onVolumeCreationEnded, onChange: releaseImageWaiters },
   "create-volume": { onEnd: onVolumeCreationEnded },
@@ -98,7 +99,9 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
 };
 
 export function followTask(tx: Transaction, { before, after }: Change<Task>): void {
-  if (before?.endedAtMs === null && after !== undefined) TASK_HOOKS[after.action]?.onChange?.(tx, after, before);
+  if (before?.endedAtMs !== null || after === undefined) return;
+  TASK_HOOKS[after.action]?.onChange?.(tx, after, before);
+  if (after.state === "rolling-back") releaseReadVolumes(tx, after);
 }
 
 export function endTask(tx: Transaction, change: Change<Task>): void {
@@ -118,7 +121,7 @@ export function abandonNodeTasks(tx: Transaction, { before, after }: Change<Node
   for (const task of tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null)) {
     const where = { reaction: "onNodeLost", table: "tasks", key: task.id } as const;
     isolate(tx, where, () => {
-      if (!failIfHomeRemoved(tx, task)) TASK_HOOKS[task.action]?.onNodeLost?.(tx, task, after.id, why);
+      if (!failIfHomeRemoved(tx, task)) (TASK_HOOKS[task.action]?.onNodeLost ?? cancelLostReader)(tx, task, after.id, why);
     });
   }
 }

@@ -2,7 +2,7 @@
 import { precondition } from "../../base/errors.ts";
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { describeSource, isInternalVolume, type Volume, volumeName } from "../../model/volume/volume.ts";
-import { backgroundQueue, isCaptureTask, useKey } from "../../model/task/conflicts.ts";
+import { backgroundQueue, isCaptureTask, onlyReadsVolume, useKey } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import type { Transaction } from "../transaction.ts";
@@ -74,13 +74,16 @@ export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined
   return tx.find("tasks", "byUsed", volume.id)[0];
 }
 
-/** An image that is being rolled back is discarded, and its undo touches only the new file. So no other task has to wait for its node. */
-export function releaseCaptureSource(tx: Transaction, { id }: Task): void {
-  const { uses, ...task } = requireTask(tx, id);
-  if (task.state === "rolling-back" && uses !== undefined) tx.put("tasks", id, task);
+/** The undo of a volume's task touches only what the task has written. So no task that needs its sources has to wait for its node. */
+export function releaseReadVolumes(tx: Transaction, { id }: Task): void {
+  const { uses = [], ...task } = requireTask(tx, id);
+  if (task.state !== "rolling-back" || task.object.kind !== "volume" || task.copy !== undefined) return;
+  const kept = uses.filter((use) => use.id === task.object.id);
+  if (kept.length < uses.length) tx.put("tasks", id, { ...task, ...(kept.length > 0 && { uses: kept }) });
 }
 
-/** It is not abandoned, because its row must keep the file's name until the node has deleted the file. */
-export function cancelLostCapture(tx: Transaction, task: Task, nodeId: string, why: Message): void {
-  if (task.targetNodeId === nodeId && task.uses !== undefined) tryUpdateTask(tx, task, { kind: "cancel", by: why });
+/** It is not abandoned, because its undo must still delete what it has written. */
+export function cancelLostReader(tx: Transaction, task: Task, nodeId: string, why: Message): void {
+  const isReader = task.uses?.some(({ id }) => onlyReadsVolume(task, id)) === true;
+  if (isReader && task.targetNodeId === nodeId) tryUpdateTask(tx, task, { kind: "cancel", by: why });
 }
