@@ -14,7 +14,8 @@ const NEEDS_SHELL = [
   /^(up|down|join|upgrade|log|login|logout|ui|help|config|context|driver|state|keeper|apply|limits|lease|zone|subscription|onehost)\b/,
   /^cluster (rejoin|recovery-key|rotate-ca|verify|start|bench|generation)/,
   /^(node fencing|storage ceph|user (provider|totp)|token (list|delete)|vm (ssh|vnc|unquiesce|exec|cp)|backup files|settings profile|task start)/,
-  / (--(host|fix|components|stale|address|voter|include-held|skip-damaged|all)|-o)\b/,
+  / (--(host|fix|components|stale|address|voter|include-held|skip-damaged|rerun|tolerate|service|only)|-o)\b/,
+  /^((restore|backup verify|storage disk delete) .*--all|volume clone .*--replicas|vm (start .*--node|clone .*--vdc))/,
 ];
 
 /** The commands in the strings of all layers that the API's responses come from, with `x` for each interpolated value. */
@@ -56,7 +57,7 @@ t.test("a link calls its page what the sidebar or its tab does", async (t) => {
 
 t.test("hints read as instructions for the web UI", async (t) => {
   const render = (text: string): string =>
-    splitHint(text, { pool: "Storage pool" }, new Map(listSuggestions(text).map((one) => [one.text, one])))
+    splitHint(text, { pool: "Storage pool", "keep-disks": "Keep its disks" }, new Map(listSuggestions(text).map((one) => [one.text, one])))
       .map((part) => (typeof part === "string" ? part : "code" in part ? `\`${part.code}\`` : `[${part.text}](${part.href})`))
       .join("");
   for (const [hint, expected = hint] of [
@@ -65,9 +66,11 @@ t.test("hints read as instructions for the web UI", async (t) => {
     ["run `roost vm set VM --max-loss 5m`", "use [VMs › Edit (max loss: 5m)](/vms)"],
     ["see `roost vm show //evil.example`", "see [VMs › //evil.example](/vms/%2F%2Fevil.example)"],
     ["pass `--pool POOL`", "set “Storage pool”"],
-    ["resume it first, or pass `--force`", "resume it first, or set “Force”"],
-    ["pass `--confirmed --keep-disks`", "set “Confirmed” and “Keep disks”"],
-    ["check the node's option `--block-devices`"],
+    ["pass `--pool fast --keep-disks`", "set “Storage pool”: fast and “Keep its disks”"],
+    ["resume it first, or pass `--force`", "resume it first, or pass `--force` (in the CLI)"],
+    ["pass `--pool POOL --plugins`", "pass `--pool POOL --plugins` (in the CLI)"],
+    ["run `roost vm clone web --vdc shop`"],
+    ["run `roost network set lan --mtu 1400`", "use [Networks › Edit lan (mtu: 1400)](/resources/network/lan)"],
     ["run `roost doctor --host`, or pass `--wipe`"],
   ])
     t.equal(render(hint!), expected);

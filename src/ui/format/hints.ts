@@ -84,13 +84,55 @@ const PLACES: Readonly<Record<string, Place>> = {
   "docs": ["Documentation", "/docs/", "", "/docs/%"],
 };
 
-/** The pages have no equivalent for these options. */
-const SHELL_OPTIONS = ["help", "host", "fix", "components", "stale", "address", "voter", "include-held", "skip-damaged", "o"];
+/** The options that the pages have an equivalent for, by command. A command with any other option needs a shell. */
+// oxfmt-ignore
+const PAGE_OPTIONS: Readonly<Record<string, string>> = {
+  "backup create": "store",
+  "backup delete": "now missing store",
+  "backup list": "damaged trash",
+  "cluster rebalance": "history",
+  "cluster reboot": "cancel resume accept",
+  "cluster test": "last disruptive accept",
+  "explain": "why-not",
+  "image import": "from-vm",
+  "node delete": "dead confirmed keep-disks",
+  "node drain": "accept",
+  "node fence": "confirmed",
+  "node set": "zone partition",
+  "pool take-over": "node",
+  "recovery finish": "without-firewalls",
+  "restore": "disk name resume",
+  "service apply": "f",
+  "snapshot copy": "name",
+  "storage recover": "network",
+  "task list": "open",
+  "token create": "zone",
+  "user create": "role",
+  "user set": "role vdc vm",
+  "user token delete": "user",
+  "vm create": "from-snapshot",
+  "vm delete": "keep-volumes now",
+  "vm failover": "accept-loss",
+  "vm migrate": "node abort",
+  "vm move-disks": "pool disk",
+  "vm restart": "force",
+  "vm set": "add-disk add-nic backup cdrom cpu-model cpus disk-size firmware ha max-loss memory remove-disk remove-nic save set-disk vdc",
+  "vm stop": "force",
+  "vm undelete": "name",
+  "volume attach": "instead-of",
+  "volume delete": "now",
+  "volume set": "name",
+};
 /** They say how the CLI runs a command, and not what it does. */
 const CONTROL_OPTIONS = ["yes", "wait", "dry-run"];
-/** Options of a node's agent or of the CLI itself, and those that no form has. */
-const SHELL_FLAGS =
-  /^--(advertise|backup-to|block-devices|boot-timeout|context|driver|from-cluster|guardian|listen|map-|no-voter|raft-|rerun|timeout|[\w-]+-file\b)/;
+
+/** The forms of these resource kinds are derived from the same fields as their flags. */
+const DERIVED_FORMS =
+  /^(backup (store|schedule)|certificate|cloud|firewall|host-device|ip|lb|nat-gateway|network|peering|policy|pool|port-forward|receiver|schedule|vdc|vpn|vpn peer) (create|set)$/;
+
+function hasPageOption(command: string, option: string): boolean {
+  return DERIVED_FORMS.test(command) || [...CONTROL_OPTIONS, ...(PAGE_OPTIONS[command]?.split(" ") ?? [])].includes(option);
+}
 
 export interface HintLink {
   text: string;
@@ -106,8 +148,7 @@ export function findHintLink({ text, command, arguments: names, options }: Sugge
   const words = command.split(" ");
   const verb = Object.hasOwn(PLACES, command) ? "" : words.pop()!;
   const noun = words.join(" ");
-  const needsShell = SHELL_OPTIONS.some((name) => name in options) || (command === "restore" && "all" in options);
-  if (!Object.hasOwn(PLACES, noun) || needsShell) return null;
+  if (!Object.hasOwn(PLACES, noun) || !Object.keys(options).every((option) => hasPageOption(command, option))) return null;
   const [title, path, verbs = "", objectPath] = PLACES[noun]!;
   if (![...STANDARD_VERBS, ...verbs.split(" ")].includes(verb)) return null;
   const hasPage = objectPath !== undefined && names.length > 0 && verb !== "create";
@@ -135,7 +176,7 @@ export type HintPart = string | HintLink | { code: string };
 
 /**
  * Splits a message at its `backticked` parts.
- * @param flagLabels the labels of the open form's fields, by their flags without dashes
+ * @param flagLabels the labels of the open form's fields, by their flags without dashes. Any other flag is marked as the CLI's.
  * @param suggestions by their text. Any other command is shown as it is.
  */
 export function splitHint(
@@ -155,19 +196,15 @@ export function splitHint(
     if (link !== null) {
       parts[i - 1] = reword(before, { with: "under", run: link.isPage ? "open" : "use", running: "using" });
       parts[i] = link;
-    } else if (options.length > 0 && (!labels.includes(undefined) || !(followsShellCommand || SHELL_FLAGS.test(code)))) {
+    } else if (options.length > 0 && !labels.includes(undefined)) {
       parts[i - 1] = reword(before, { pass: "set", passing: "setting", add: "set", omit: "clear" });
       parts[i] = options
-        .map((option, at) =>
-          describeOption(
-            Object.hasOwn(flagLabels, option) ? option.split(" ")[0]! : option,
-            labels[at] ?? labelFieldPath(option.split(" ")[0]!),
-          ),
-        )
+        .map((option, at) => describeOption(Object.hasOwn(flagLabels, option) ? option.split(" ")[0]! : option, labels[at]))
         .join(" and ");
     } else {
       followsShellCommand ||= suggestion !== undefined;
       parts[i] = { code };
+      if (options.length > 0 && !followsShellCommand) parts[i + 1] = ` (in the CLI)${parts[i + 1] as string}`;
     }
   }
   return parts;

@@ -122,7 +122,15 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
       "Its VMs restart on other nodes as soon as the host is off. If you confirm while the host is still running, each VM will run on two nodes at once and corrupt its disks.",
     isFinal: true,
     confirms: name,
-    fields: { by: { label: "Method", options, isWide: true, ...(hasDevice && { help: listPageNotes("how-to/ha#fencing").join(" ") }) } },
+    fields: {
+      by: {
+        label: "Method",
+        options,
+        isWide: true,
+        flags: ["confirmed"],
+        ...(hasDevice && { help: listPageNotes("how-to/ha#fencing").join(" ") }),
+      },
+    },
     call: ({ by }) => post(`/nodes/${id}/fence`, { confirmed: by === "confirmed" }),
     command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "confirmed" }),
   });
@@ -145,7 +153,12 @@ export function removeNode(node: Node): Form {
     verb: `Remove ${node.name} permanently`,
     isFinal: true,
     confirms: node.name,
-    fields: dead ? { vms: { label: "VMs and disks on this node", options, isWide: true }, keep: keepField } : {},
+    fields: dead
+      ? {
+          vms: { label: "VMs and disks on this node", options, isWide: true, flags: ["confirmed"] },
+          keep: { ...keepField, flags: ["keep-disks"] },
+        }
+      : {},
     call: ({ vms, keep }) => ({
       method: "DELETE",
       path: `/nodes/${node.id}?dead=${dead}&confirmed=${toFlags(vms, keep).confirmed}&keepDisks=${keep === "true"}`,

@@ -34,7 +34,7 @@ import { CPU_MODEL_FIELD, FIRMWARES } from "../../view-models/vm-hardware.ts";
 import type { Image__Output } from "../../../gen/roost/v1/image.ts";
 import { VM_FIELDS } from "../../../model/vm/fields.ts";
 import { listBridgeOptions, VLAN_FIELDS } from "../../view-models/host-bridges.ts";
-import { FlagLabels, Prose } from "../basics.tsx";
+import { Prose } from "../basics.tsx";
 import { FormInput } from "../form/input.tsx";
 import { FieldError, Field } from "../form/fields.tsx";
 import { RadioGroup, NumberInput, RadioOption } from "../form/inputs.tsx";
@@ -42,7 +42,8 @@ import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
 
 type TextKey = { [Key in keyof Draft]-?: Draft[Key] extends string ? Key : never }[keyof Draft];
 
-const COUNT_LABEL = "Number of VMs";
+/** The server's messages name the CLI's flags. */
+export const NEW_VM_LABELS = { count: "Number of VMs", pool: "Storage pool", vdc: "Virtual datacenter", node: "Node" };
 
 interface FieldsProps {
   draft: Draft;
@@ -94,7 +95,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   // A hybrid ISO also boots as a disk.
   const installer = installers.find(({ name }) => name === draft.cds[0]);
   return (
-    <FlagLabels.Provider value={{ count: COUNT_LABEL }}>
+    <>
       <div class="even gapped">
         <Field id="name" label="Name" error={errors.get("name")}>
           <input
@@ -105,7 +106,11 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
             onInput={(event) => onChange({ name: event.currentTarget.value })}
           />
         </Field>
-        {input("count", { label: COUNT_LABEL, placeholder: "1", ...(draft.count !== "" && { help: "Named NAME-1, NAME-2 and so on" }) })}
+        {input("count", {
+          label: NEW_VM_LABELS.count,
+          placeholder: "1",
+          ...(draft.count !== "" && { help: "Named NAME-1, NAME-2 and so on" }),
+        })}
       </div>
       <RadioGroup label={templates.length === 0 ? "Image" : "Image or template"} error={errors.get("image")}>
         {disks.map((image) => (
@@ -181,8 +186,9 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
           onChange={(diskGib) => onChange({ diskGib })}
           error={errors.get("disk")}
         />
-        {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
-        {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
+        {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) &&
+          input("pool", { label: NEW_VM_LABELS.pool, options: poolOptions })}
+        {vdcs.length > 1 && input("vdc", { label: NEW_VM_LABELS.vdc, options: choices(vdcs.map(({ name }) => name)) })}
         {input("network", {
           label: "Network",
           options: networkOptions,
@@ -214,7 +220,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
       </div>
       <MoreOptions draft={draft} onChange={onChange} errors={errors} />
       <FieldError text={errors.get("other")} />
-    </FlagLabels.Provider>
+    </>
   );
 }
 
@@ -262,7 +268,7 @@ function MoreOptions({ draft, onChange, errors }: DraftProps): JSX.Element {
         <div class="even gapped">
           {!isOnBridge(draft) && input("ip", { label: "IP address", placeholder: "Automatic" })}
           {(clouds.length > 0 || draft.target !== "") && input("target", { label: "Target", options: { "": "The hosts", ...cloudNames } })}
-          {hosts.length > 0 && draft.target === "" && input("node", { label: "Node", options: nodeOptions })}
+          {hosts.length > 0 && draft.target === "" && input("node", { label: NEW_VM_LABELS.node, options: nodeOptions })}
           {(clouds.length > 0 || draft.cloud !== "") &&
             draft.target === "" &&
             input("cloud", { label: "Cloud", options: { "": "None", any: "Any", ...cloudNames }, help: "Used if no host fits" })}

@@ -16,10 +16,10 @@ import {
   isInstaller,
   templateDefaults,
 } from "../../view-models/new-vm.ts";
-import { Action, Code, Skeleton, activeTab, ErrorMessage, Prose, Tabs } from "../../components/basics.tsx";
+import { Action, Code, Skeleton, activeTab, ErrorMessage, FlagLabels, Prose, Tabs } from "../../components/basics.tsx";
 import { useDryRun } from "../../components/form/use-dry-run.ts";
 import { useSubmit } from "../../components/form/use-submit.tsx";
-import { NewVmFields } from "../../components/vm/create-fields.tsx";
+import { NEW_VM_LABELS, NewVmFields } from "../../components/vm/create-fields.tsx";
 import { objectPath, query } from "../../router.ts";
 import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
@@ -128,7 +128,7 @@ export function CreateVm(): JSX.Element {
   // Beside the button, which is always in view.
   const refusal = errors.value.size === 0 ? answer.value.refusal : null;
   return (
-    <>
+    <FlagLabels.Provider value={NEW_VM_LABELS}>
       <h1>Create VM</h1>
       <div class="two">
         <form noValidate class="stack gap" {...bindForm(blocked, submit)}>
@@ -153,7 +153,7 @@ export function CreateVm(): JSX.Element {
         </form>
         <EquivalentTabs draft={draft.value} planned={planned} />
       </div>
-    </>
+    </FlagLabels.Provider>
   );
 }
 
