@@ -1,6 +1,7 @@
 /** Makes one change with several commands, because every node applies a command without a pause. */
 import { hash } from "node:crypto";
 import { RoostError } from "../base/errors.ts";
+import { ignoring, isExpected } from "../base/failures.ts";
 import type { View } from "../model/view.ts";
 import { previewOutcome } from "../state/apply.ts";
 import type { Command } from "../state/commands.ts";
@@ -12,8 +13,13 @@ import { type CallContext, checkRequestId, findCachedResult, propose, readState 
 import { mapSliced } from "../base/async/time-slicing.ts";
 import { asState } from "../state/state.ts";
 
+/** The kinds of error that mean that the state has changed since a command was checked. */
+const REFUSALS = ["not-found", "precondition", "conflict"];
+const MAX_PLANS = 10;
+
 /**
  * Checks all commands before it proposes the first, so they must not depend on each other. A retry of an interrupted request does the rest.
+ * If a later command is refused after all, the rest is planned again.
  * @param toCommands `isResumed`: an earlier attempt has made a part of the change, so some of the request's names no longer resolve
  * @returns the results of all attempts
  */
@@ -25,16 +31,29 @@ export async function proposeInBatches(
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   if (requestId !== "") checkRequestId(requestId, context.nowMs());
   const results: CommandResult[] = [];
-  const findNext = (): CommandResult | null => findCachedResult(context, view, toBatchId(requestId, results.length));
-  for (let result = findNext(); result !== null; result = findNext()) results.push(result);
+  // The ID of a refused command is used up too.
+  let batch = 0;
+  const findNext = () => ignoring(REFUSALS, () => findCachedResult(context, view, toBatchId(requestId, batch)));
+  for (let result = findNext(); result !== null; batch++, result = findNext()) if (result !== undefined) results.push(result);
   // The last command carries the request's own ID, so a request that has ended never starts again.
   const last = findCachedResult(context, view, requestId);
   if (last !== null) return [...results, last];
-  const commands = await toCommands(view, results.length > 0);
-  if (commands.length > 1) await mapSliced(context, commands, (command) => requireAccepted(context, command));
-  for (const command of commands)
-    results.push(await propose(context, command, command === commands.at(-1) ? requestId : toBatchId(requestId, results.length)));
-  return results;
+  let lastId: string | null = requestId;
+  for (let plans = 1, current = view; ; plans++) {
+    const commands = await toCommands(current, results.length > 0);
+    if (commands.length > 1) await mapSliced(context, commands, (command) => requireAccepted(context, command));
+    try {
+      for (const command of commands) {
+        const id: string = (command === commands.at(-1) ? lastId : null) ?? toBatchId(requestId, batch++);
+        if (id === lastId) lastId = null;
+        results.push(await propose(context, command, id));
+      }
+      return results;
+    } catch (error) {
+      if (results.length === 0 || plans === MAX_PLANS || !isExpected(error, REFUSALS)) throw error;
+      current = (await readState(context, "CONSISTENCY_LINEARIZABLE")).view;
+    }
+  }
 }
 
 /** The ID of one part of a request. @param laterMs is added to the time in it */

@@ -9,7 +9,7 @@ import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { findRefusal } from "../batches.ts";
 import type { CallContext } from "../context.ts";
 
-interface Kept {
+export interface Kept {
   id: string;
   warning: string;
 }

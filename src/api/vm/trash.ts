@@ -19,7 +19,7 @@ import { proposeInBatches } from "../batches.ts";
 import { findUsedDisk } from "../../model/snapshot/snapshot.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { describeWithheld } from "../../model/vm/inheritance.ts";
-import { type StoragePurge, planBackupPurge, planVolumePurge } from "./trash-storage.ts";
+import { type Kept, type StoragePurge, planBackupPurge, planVolumePurge } from "./trash-storage.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -94,14 +94,26 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
       return [...splitPurge(await findPurged(context, view, request, isResumed)), ...purges.flatMap(({ commands }) => commands)];
     });
     // The retry of a request that has ended plans nothing, but must name what it has kept.
-    const kept = (purges ?? (await planPurges(context.store.view()))).flatMap((purge) => purge.kept);
+    const after = context.store.view();
+    const kept = [...listRestored(after, request), ...(purges ?? (await planPurges(after))).flatMap((purge) => purge.kept)];
     const taskIds = new Set(results.flatMap((result) => result.taskIds ?? []));
     // The garbage collection of a backup store belongs to no tenant.
-    const visible = visibleVdcs(context.identity) === null ? null : context.store.view().tasks;
+    const visible = visibleVdcs(context.identity) === null ? null : after.tasks;
     const tasks = [...taskIds].filter((id) => visible?.has(id) !== false);
     return { tasks, kept: kept.map(({ id }) => id), warnings: kept.map(({ warning }) => warning) };
   },
 };
+
+/** What someone has taken out of the trash while it was being emptied. */
+function listRestored(view: View, { vms, snapshots }: EmptyTrashRequest__Output): Kept[] {
+  const toKept = (id: string, what: string): Kept => ({ id, warning: `${what} is kept: it has been restored` });
+  const restoredVms = vms.flatMap((id) => view.vms.get(id) ?? []).filter(({ desired }) => !desired.deleted);
+  const restoredSnapshots = snapshots.flatMap((id) => view.snapshots.get(id) ?? []).filter(({ inTrash }) => inTrash !== true);
+  return [
+    ...restoredVms.map(({ id, definition }) => toKept(id, `VM ${definition.name}`)),
+    ...restoredSnapshots.map(({ id, name }) => toKept(id, `snapshot ${name}`)),
+  ];
+}
 
 interface Purged {
   vmIds: string[];
@@ -129,8 +141,9 @@ async function findPurged(
     const ids = await mapSliced(context, texts, (text) => (isResumed ? ignoring("not-found", () => findId(text)) : findId(text)));
     return [...new Set(ids)].filter((id) => id !== undefined);
   };
+  const snapshotIds = await findIds(snapshots, (text) => findSnapshot(view, text).id);
   return {
-    snapshotIds: await findIds(snapshots, (text) => findSnapshot(view, text).id),
+    snapshotIds: snapshotIds.filter((id) => !isResumed || view.snapshots.get(id)?.inTrash === true),
     vmIds: await findIds(vms, (text) => findTrashed(view, text).vm.id),
   };
 }

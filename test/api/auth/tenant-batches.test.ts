@@ -127,4 +127,20 @@ await t.test("the trash is emptied in batches", async (t) => {
   t.equal(tasks.length, 60);
   t.same(await empty(request), { tasks, kept: [], warnings: [] });
   t.match(await catchError(empty({ vms })), { kind: "not-found" }, "another request is not a retry");
+
+  for (const index of [30, 55]) {
+    const ids = times(60, (i) => trash(`new${index}-${i}`));
+    const [expired, restored] = [ids[index]!, ids[index + 1]!];
+    store.propose = (command, options) => {
+      if (command.type === "trash.purge" && command.vmIds.includes(expired)) {
+        state.write({ table: "vms", key: restored, row: state.trash.get(restored)!.vm });
+        for (const key of [expired, restored]) state.write({ table: "trash", key, row: null });
+      }
+      return propose(command, options);
+    };
+    const response = await empty({ vms: ids, requestId: newRequestId(store.nowMs) });
+    t.match(response, { tasks: { length: 58 }, kept: [restored], warnings: [/VM new\d+-\d+ is kept: it has been restored/] });
+    t.equal(state.trash.size, 0, "what leaves the trash meanwhile does not stop the rest");
+  }
+  store.propose = propose;
 });
