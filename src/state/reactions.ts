@@ -32,6 +32,7 @@ import { advanceSwitches } from "./volume/switch.ts";
 import { keepNeededName, recordWriter, releaseSources, keepGroups } from "./volume/foreign-files.ts";
 import { revokeJoinTokens } from "./cluster/join-tokens.ts";
 import { keepNvramRows } from "./volume/nvram-rows.ts";
+import { followPlannedDisks } from "./volume/planned-disks.ts";
 import { markRunningWritten } from "./volume/content.ts";
 import { rehomeChangedVm } from "./node/inherited-pools.ts";
 import { followDiskChanges, settleClusterRuns, settleNextRun, settleNodeRuns } from "./vm/next-run.ts";
@@ -73,6 +74,7 @@ export const REACTIONS: Reactions = {
     followDiskChanges,
     settleNextRun,
     bookCompanions,
+    followPlannedDisks,
     keepNvramRows,
     markRunningWritten,
     endDiskTransfers,

@@ -118,6 +118,15 @@ function giveUpFile(pick: Picker): string[] {
   return [`vm stop ${name} --force ${WAIT}`, `${save} ${WAIT}`, `vm set ${name} --remove-disk ${target} ${WAIT}`];
 }
 
+/** Until its first start, a VM's disks can be given another pool. */
+function replanDisk(pick: Picker): string[] {
+  const name = pick.newVmName();
+  const path = `${HOME}/${name}.json`;
+  const write = (): string =>
+    `write ${path} '${JSON.stringify({ name, cpus: 1, memory: "128MiB", disks: [{ pool: pick.pool(), size: "4M" }] })}'`;
+  return [write(), `vm create -f ${path} --stopped`, write(), `apply -f ${path}`, `vm start ${name}`];
+}
+
 function useVolume(pick: Picker): string {
   const name = pick.oneOf(...NAMES.volumes);
   return pick.oneOf(
@@ -137,6 +146,7 @@ export const FILE_OPERATIONS: readonly (readonly [Generate, number])[] = [
   [deleteFile, 10],
   [changeCd, 8],
   [giveUpFile, 6],
+  [replanDisk, 3],
   [useVolume, 8],
   [applyService, 2],
   [(pick) => `vm create ${pick.newVmName()} --memory 128M --pool ${pick.pool()} --image ${pick.oneOf(...NAMES.images)} --stopped`, 3],

@@ -15,6 +15,7 @@ import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { withDisks } from "../../src/state/volume/copy-into-vm.ts";
 import { watchEvictions, watchGroups, watchReplicas, watchRestarts } from "./disruptions.ts";
+import { watchDiskRows } from "./disk-rows.ts";
 import { type Excuse, isExcused } from "./excuses.ts";
 import { watchSlots, watchWaitingSlots, watchWorkers } from "./slots.ts";
 import type { Accepted, Watcher } from "./state.ts";
@@ -473,6 +474,7 @@ function watchDefinitions(_view: View, fail: Fail): Watcher {
 export const INVARIANTS = [
   watchAlerts,
   watchDefinitions,
+  watchDiskRows,
   watchRollbacks,
   watchPrivateFiles,
   watchWrittenFiles,

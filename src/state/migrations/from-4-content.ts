@@ -4,6 +4,7 @@ import { getRows, mapRows, omitFields, setRows, type StoredTables } from "./migr
 interface OldDisk {
   volumeId?: string;
   pool: string;
+  format: string;
   nvramPool?: string;
   source: string | null;
   clone: boolean;
@@ -33,7 +34,7 @@ interface OldVm {
   revision: number;
 }
 
-type Volumes = Map<string, { vmId: string | null; pool: string }>;
+type Volumes = Map<string, { vmId: string | null; pool: string; format: string | null }>;
 
 const FIRMWARE_TARGETS = { uefi: "nvram", "uefi-secure": "nvramsecure" };
 const MOVED_FIELDS = ["written", "givenUp"];
@@ -41,6 +42,7 @@ const MOVED_FIELDS = ["written", "givenUp"];
 export function moveContentToVolumes(original: StoredTables): StoredTables {
   const volumes: Volumes = new Map(getRows(original, "volumes"));
   const migrate = (vm: OldVm): object => {
+    followDisks(volumes, vm);
     addNvramRows(volumes, vm);
     recordContent(volumes, vm);
     return omitFields(vm, MOVED_FIELDS);
@@ -51,6 +53,15 @@ export function moveContentToVolumes(original: StoredTables): StoredTables {
 
 function isOwnDisk({ clone, source }: OldDisk): boolean {
   return clone || source === null;
+}
+
+/** A disk's row kept its first pool and format if those changed before the disk was created. The file is where the definition says. */
+function followDisks(volumes: Volumes, { id: vmId, definition, nextDefinition }: OldVm): void {
+  for (const { volumeId, target, pool, format } of [...(nextDefinition?.disks ?? []), ...definition.disks].filter(isOwnDisk)) {
+    const id = volumeId ?? `${vmId}-${target}`;
+    const row = volumes.get(id);
+    if (row?.vmId === vmId) volumes.set(id, { ...row, pool, format });
+  }
 }
 
 /** Only a move or a restore had given it a row, and the definition decided on the pool even then. */

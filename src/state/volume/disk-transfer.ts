@@ -14,7 +14,6 @@ import { canStartJob, findJob } from "../../model/task/flow.ts";
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { isLocalPool, listLocalDisks, findPoolWithoutSpace, resolveTransfers, withMovedDisks } from "../../model/volume/disk-transfer.ts";
 import { chooseFormat, type Pool } from "../../model/pool/pool.ts";
-import { successorFileName } from "../../model/volume/names.ts";
 import { isNvram, listPossibleNvramDisks } from "../../model/volume/nvram.ts";
 import { diskVolumeId, toDiskSize, type Volume } from "../../model/volume/volume.ts";
 import type { ResourceUse, Task, StoredError } from "../../model/task/task.ts";
@@ -22,7 +21,6 @@ import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.
 import type { DiskMove, DiskTransfer } from "../../model/vm/records.ts";
 import type { Change } from "../settle.ts";
 import { abandonTask, enqueue, requireTask, tryUpdateTask, updateTask } from "../task/queue.ts";
-import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";
 import {
@@ -35,6 +33,7 @@ import {
   takeOverCopy,
   toCopyUses,
 } from "./copy-rows.ts";
+import { planFile } from "./planned-disks.ts";
 import { withPoolFormats } from "../../model/volume/disk-move.ts";
 import { findLostPool } from "../../model/replica/replica.ts";
 import { listNames, type Message, msg } from "../../model/messages/message.ts";
@@ -159,10 +158,7 @@ export function reassignDisks(tx: Transaction, vm: Vm, disks: readonly DiskDefin
   for (const disk of disks) {
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
     if (volume?.vmId !== vm.id) continue;
-    const format = chooseFormat(pool, volume.format);
-    // The trash may have a file of its present name in that pool.
-    const file = successorFileName(volume.id, newVolumeId(tx, `${volume.id}-file`), format ?? disk.format);
-    swapFile(tx, volume, { ...volume, pool: pool.name, file, format, nodeId: null }, null, volume);
+    planFile(tx, volume, { pool: pool.name, format: chooseFormat(pool, volume.format ?? disk.format) });
   }
   return withDiskPools(tx, vm, new Map(disks.map(({ target }) => [target, pool.name])));
 }

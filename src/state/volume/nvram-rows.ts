@@ -1,18 +1,22 @@
 /** Keeps the rows of a VM's UEFI and TPM state (model/volume/nvram.ts) in step with its definitions. */
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type DiskDefinition, isSameSpec, type Vm } from "../../model/vm/vm.ts";
+import { withMovedDisks } from "../../model/volume/disk-transfer.ts";
 import { successorFileName, vmFileName } from "../../model/volume/names.ts";
 import { isTpmState, listNvramDisks, listPossibleNvramDisks } from "../../model/volume/nvram.ts";
 import { diskVolumeId, type Volume, volumeNodeId, volumeReference } from "../../model/volume/volume.ts";
 import type { Change } from "../settle.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { reassessHa } from "../vm/transitions.ts";
 import { giveUp } from "./content.ts";
 import { swapFile } from "./copy-rows.ts";
 
 /** State that the VM has stopped using keeps its row and its file, and is used again if the VM returns to it. */
-export function keepNvramRows(tx: Transaction, { before, after }: Change<Vm>): void {
-  if (after === undefined || (before !== undefined && isSameSpec(before, after) && before.homeNodeId === after.homeNodeId)) return;
+export function keepNvramRows(tx: Transaction, { before, after: changed }: Change<Vm>): void {
+  if (changed === undefined || (before !== undefined && isSameSpec(before, changed) && before.homeNodeId === changed.homeNodeId)) return;
+  const after = before === undefined ? changed : keepUsedState(tx, before, changed);
+  if (after !== changed) tx.putVm(reassessHa(tx, after));
   const used = listUsedState(after);
   for (const possible of listPossibleNvramDisks(after.definition.disks)) {
     const disk = used.find(({ target }) => target === possible.target) ?? possible;
@@ -27,6 +31,19 @@ export function keepNvramRows(tx: Transaction, { before, after }: Change<Vm>): v
   }
   const hadTpm = before === undefined ? [] : listUsedState(before).filter(isTpmState);
   if (!used.some(isTpmState)) giveUp(tx, after, hadTpm);
+}
+
+/** State that has a file, and that the VM goes on using, stays in its pool whichever disk comes first now. Returns `vm` if its definitions say so. */
+function keepUsedState(tx: Transaction, before: Vm, vm: Vm): Vm {
+  const rows = listUsedState(before).map((disk) => [disk.target, tx.get("volumes", diskVolumeId(vm.id, disk))] as const);
+  const pools = new Map(rows.flatMap(([target, row]) => (row?.vmId === vm.id && row.state === "ready" ? [[target, row.pool]] : [])));
+  let kept = vm;
+  for (const field of ["definition", "nextDefinition", "fallbackDefinition"] as const) {
+    const definition = vm[field];
+    if (definition !== undefined && listNvramDisks(definition).some(({ target, pool }) => (pools.get(target) ?? pool) !== pool))
+      kept = { ...kept, [field]: withMovedDisks(definition, pools) };
+  }
+  return kept;
 }
 
 function listUsedState({ definition, nextDefinition, fallbackDefinition }: Vm): DiskDefinition[] {

@@ -54,3 +54,13 @@ for (const format of [2, 4])
     const disks = haveRun.flatMap((vm) => vm.definition.disks.filter(({ volumeId }) => volumeId).map((disk) => mustExist(state, vm, disk)));
     t.ok(disks.length > 5 && disks.every(Boolean), "no disk that a guest has had is ever recreated");
   });
+
+await t.test("a disk whose pool changed before it was created gets the row of the file that its node made", async (t) => {
+  using sample = unpackSample(4, "single");
+  const tables = mapRows<{ vmId: string | null; role: { kind: string } }>(readStoredTables(sample), "volumes", (row) =>
+    row.vmId !== null && row.role.kind === "disk" ? { ...row, pool: "earlier", format: "raw" } : row,
+  );
+  const state = buildMigratedState(tables, requireMigrations(4, "the sample"), []);
+  const [disk] = state.vms.get(state.vmIdByName.get("web")!)!.definition.disks;
+  t.match(state.volumes.get(disk!.volumeId!), { pool: "default", format: "qcow2" });
+});
