@@ -28,7 +28,7 @@ import type { Registration } from "./keeper/protocol.ts";
 import { type KeeperProcesses, KeeperReplacer, MAX_TURN_MS } from "./keeper/replacement.ts";
 import { createKeeperPauser } from "./keeper/pause.ts";
 import { KeeperSupervisor } from "./keeper/supervisor.ts";
-import { findResumableVms } from "./vm/disks/resume-after-io-error.ts";
+import { judgePausedVms } from "./vm/disks/resume-after-io-error.ts";
 import { ReconcileCache } from "./vm/reconcile-cache.ts";
 import { sendMigration } from "./migration/source.ts";
 import { receiveMigration } from "./migration/target.ts";
@@ -102,8 +102,6 @@ export class Agent {
   #running = false;
   /** The claims were read linearizably since this agent's start. */
   #hasCurrentClaims = false;
-  /** VMs that this agent is stopping because the host is shutting down. */
-  readonly #stoppedForShutdown = new Set<string>();
   /** Set when the node was removed, and called once none of its VMs is running here. */
   #onRetired: (() => void) | null = null;
   #loops?: Record<"reconciler" | "reporter" | "keeper" | "replacer" | "pauser" | "affinity" | "shares" | "devices", ControllerHandle>;
@@ -278,7 +276,7 @@ export class Agent {
   }
 
   get guests(): LocalGuests {
-    return openLocalGuests(this.#hypervisor, () => this.#deps.store.view(), this.#stoppedForShutdown, this.#log);
+    return openLocalGuests(this.#hypervisor, () => this.#deps.store.view(), this.#cache, this.#log);
   }
 
   /** Has the node's info reported soon, if it has changed. */
@@ -375,10 +373,10 @@ export class Agent {
     const keeper = await this.#keeperSupervisor.status();
     // The cluster must know before any start is rejected, or it would place the VM on this node again.
     if (this.#hypervisor.notReady !== null && this.#onRetired === null) await this.#hello.report();
-    const { vms: resumable, againMs } = await findResumableVms(store.view(), nodeId, clock.wallMs(), volumes);
+    const paused = await judgePausedVms(store.view(), nodeId, clock.wallMs(), volumes);
     const idle = listClaimedVms(store.view(), nodeId).filter(({ id, claim }) => claim?.nodeId === nodeId && !running.has(id));
     const missedEnds = await findMissedEnds(idle, domains, { hypervisor: this.#hypervisor, log: this.#log });
-    const host = { running, isBlind, domains, keeper, resumable, missedEnds, recheckPoolsMs: againMs };
+    const host = { running, isBlind, domains, keeper, paused, missedEnds };
     if (keeper.settled) return host;
     const observed = observe(store.view(), host, this.#describeSelf(clusterId));
     const plans = [...running.values()];
@@ -562,7 +560,7 @@ export class Agent {
     this.#devices.onEvent(event);
     if (event.kind === "rebooted") this.#cache.entry(event).hasGuestRebooted = true;
     if (event.kind === "gone") {
-      this.#cache.recordGone(event, toGone(this.#stoppedForShutdown.has(event.vmId) ? { ...event, cause: "host" } : event));
+      this.#cache.recordGone(event, toGone(this.#cache.wasStoppedByHost(event) ? { ...event, cause: "host" } : event));
       if (event.cause === "host") this.checkHostShutdown().catch(logFailure(this.#log, "failed to check for a host shutdown"));
     }
     // A hypervisor that has restarted may have another configuration or version.

@@ -4,6 +4,7 @@ import { waitFor } from "../../scripts/lab/wait.ts";
 import { initialKeeperState } from "../../src/agent/keeper/machine.ts";
 import { exhausted, RoostError } from "../../src/base/errors.ts";
 import { openMigrationSink } from "../../src/hypervisor/simulated/migration.ts";
+import { MAX_RESUME_ATTEMPTS } from "../../src/model/volume/io-errors.ts";
 import { oneNode } from "../support/cluster/one-node.ts";
 
 const ID = "00000000-0000-4000-8000-00000000000a";
@@ -147,6 +148,26 @@ t.test("a guest that a full pool paused resumes when there is space, but one tha
   agent.requestReconcile();
   await agent.reportInfo();
   t.equal(store.view().vms.get(ID)?.state, "paused");
+});
+
+t.test("a guest that no resume helps although its pool is healthy is restarted if it has HA", limits, async (t) => {
+  const { agent, create, reaches, driver, store } = await oneNode(t);
+  agent.start();
+  await agent.ready;
+  await create(ID);
+  await reaches(ID, "running");
+  const getVm = () => store.view().vms.get(ID)!;
+  const ref = { vmId: ID, generation: getVm().generation };
+  t.ok(getVm().underHa);
+  const countPauses = (): number => getVm().history.filter(({ state }) => state === "paused").length;
+  // As after an NFS server has dropped the locks: every request on QEMU's descriptors fails.
+  for (let pauses = 1; pauses <= MAX_RESUME_ATTEMPTS + 1; pauses++) {
+    await reaches(ID, "running");
+    await driver.stop(ref, { cause: "io-error", disks: ["vda"] });
+    await waitFor("the pause", () => countPauses() === pauses, 5_000);
+  }
+  await waitFor("the end of its claim", () => getVm().claim?.generation !== ref.generation, 5_000);
+  t.match(getVm(), { desired: { power: "on" }, failures: 1 });
 });
 
 t.test("a start that fails leaves nothing and says why", limits, async (t) => {

@@ -4,6 +4,7 @@ import type { Logger } from "../../base/log.ts";
 import type { DomainStatus } from "../../hypervisor/driver.ts";
 import type { View } from "../../model/view.ts";
 import type { Hypervisor } from "../hypervisor.ts";
+import type { ReconcileCache } from "./reconcile-cache.ts";
 import { isFrozen } from "./reconcile.ts";
 
 export interface LocalGuests {
@@ -13,8 +14,7 @@ export interface LocalGuests {
   stop: (how: "shutdown" | "destroy", vmIds: readonly string[]) => Promise<void>;
 }
 
-/** @param stopped gets the ID of each VM before it is stopped */
-export function openLocalGuests(hypervisor: Hypervisor, view: () => View, stopped: Set<string>, log: Logger): LocalGuests {
+export function openLocalGuests(hypervisor: Hypervisor, view: () => View, cache: ReconcileCache, log: Logger): LocalGuests {
   const listDomains = async (): Promise<DomainStatus[]> =>
     (await hypervisor.list()).filter(({ state }) => state !== "defined" && state !== "gone");
   return {
@@ -26,7 +26,7 @@ export function openLocalGuests(hypervisor: Hypervisor, view: () => View, stoppe
     },
     async stop(how, vmIds) {
       const domains = (await listDomains()).filter(({ vmId }) => vmIds.includes(vmId));
-      for (const { vmId } of domains) stopped.add(vmId);
+      for (const domain of domains) cache.entry(domain).isStoppedByHost = true;
       await hypervisor.withSession((call) =>
         Promise.all(
           domains.map((domain) =>

@@ -305,7 +305,7 @@ export class Operations {
             await reporter.report(ref.vmId, ref.generation, { kind: "rebooted" });
         });
       case "report":
-        return await awaitReport(reporter.report(ref.vmId, ref.generation, cache.withDowntime(ref, action.observed)));
+        return await awaitReport(reporter.report(ref.vmId, ref.generation, cache.complete(ref, action.observed)));
       case "answer": {
         if (job === null) throw new RoostError({ kind: "internal", reason: "no job to report on" });
         const error = job.name === "configure" || job.name === "power-on" ? await this.#blameStalledPool(action.error) : action.error;

@@ -14,12 +14,16 @@ import type { View } from "../../model/view.ts";
 import { findMigrationWait } from "../../model/vm/migration-queue.ts";
 import { type Claim, listClaimedVms, type Vm } from "../../model/vm/vm.ts";
 import type { KeeperStatus } from "../keeper/protocol.ts";
+import type { PausedVms } from "./disks/resume-after-io-error.ts";
 import { listDispatchedJobs } from "./pending-jobs.ts";
 import type { Plan, ReconcileInput } from "./plan.ts";
 import { isFrozen, isUnguarded, jobId, lastKnownState, reconcile, SHUTDOWN_RETRY_MS, wantsDeadline } from "./reconcile.ts";
 
 /** Poll interval while changes produce no events. */
 const DEGRADED_POLL_MS = 2_000;
+
+/** The hypervisor may have been queried before a thaw, or may hear of it late. A guest that is stopped after that was stopped by QEMU itself. */
+const THAW_LAG_MS = 30_000;
 
 /** Each pass reads all of the node's VMs. The limit is low, because a failover takes several passes. */
 const REST = { msPerVm: 0.1, maxMs: 50 };
@@ -32,10 +36,7 @@ export interface HostReport extends Pick<ReconcileInput, "missedEnds"> {
   isBlind: boolean;
   domains: readonly DomainStatus[];
   keeper: KeeperStatus;
-  /** See `ReconcileInput.resumable`. */
-  resumable: ReadonlySet<string>;
-  /** Time until a pool that a paused guest waits for is checked again; Infinity if none waits. */
-  recheckPoolsMs: number;
+  paused: PausedVms;
 }
 
 /** What the agent knows about itself. */
@@ -80,7 +81,11 @@ export function observe(view: View, host: HostReport, { notReady, isRetired, ...
     vms: isRetired ? new Map() : selectVms(view, nodeId, presentIds),
     jobs: isRetired ? new Map() : listDispatchedJobs(view, nodeId),
     notReady: notReady?.why ?? null,
-    resumable: host.resumable,
+    resumable: host.paused.resumable,
+    unresumable: host.paused.unresumable,
+    justThawed: new Set(
+      host.keeper.vms.flatMap(({ vmId, pause }) => (pause && host.keeper.nowMs - pause.endedMs < THAW_LAG_MS ? vmId : [])),
+    ),
     missedEnds: host.missedEnds ?? new Map(),
     queuedMigrations: new Set(listClaimedVms(view, nodeId).flatMap((vm) => (findMigrationWait(view, vm) === null ? [] : vm.id))),
     givenUp: new Set(host.isBlind && node?.givesUp === true ? listMigratableVms(view, nodeId) : []),
@@ -182,10 +187,12 @@ export function computeRestMs({ claimsByNode }: View, nodeId: string): number {
 }
 
 /** When the next pass is due although no event asks for it: at a timeout, a retry or a poll. Monotonic ms; Infinity if never. */
-export function computeNextPassMs({ host, domains, jobs, cache, nowMs, queuedMigrations }: Observation): number {
-  // Nothing wakes the agent when a process is continued after SIGSTOP, or when another node's migration frees a place on a target.
-  const needsPolling = host.isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal") || (queuedMigrations?.size ?? 0) > 0;
-  const dueTimesMs = [nowMs + host.recheckPoolsMs, needsPolling ? nowMs + DEGRADED_POLL_MS : Infinity];
+export function computeNextPassMs({ host, domains, jobs, cache, nowMs, queuedMigrations, justThawed }: Observation): number {
+  // Nothing wakes the agent when a process is continued after SIGSTOP, when a thaw is no longer recent, or when another node's migration frees a
+  // place on a target.
+  const isHalted = domains.some(({ vmId, stoppedBy }) => stoppedBy === "signal" || (stoppedBy === "freeze" && justThawed?.has(vmId)));
+  const needsPolling = host.isBlind || isHalted || (queuedMigrations?.size ?? 0) > 0;
+  const dueTimesMs = [nowMs + host.paused.againMs, needsPolling ? nowMs + DEGRADED_POLL_MS : Infinity];
   for (const [vmId, cached] of cache) {
     if (cached.notBeforeMs > nowMs) dueTimesMs.push(cached.notBeforeMs);
     const job = jobs.get(vmId);

@@ -99,6 +99,8 @@ export interface VmCacheEntry {
   resumed: boolean;
   /** The guest has rebooted since it was last asked to. */
   hasGuestRebooted: boolean;
+  /** The host's shutdown has asked the guest to power off, or has ended it. */
+  isStoppedByHost?: true;
   /** The job that was worked on last. */
   job: JobCacheEntry | null;
   /** After a transient failure, no plan starts before this time (monotonic ms). */
@@ -153,6 +155,10 @@ export interface ReconcileInput {
   cache: ReadonlyMap<string, VmCacheEntry>;
   /** VMs that were paused by an I/O error, and whose pool has recovered. */
   resumable?: ReadonlySet<string>;
+  /** Such VMs that resuming has not helped, and that HA restarts. */
+  unresumable?: ReadonlySet<string>;
+  /** VMs that the keeper has thawed so recently that `domains` may still show them frozen. */
+  justThawed?: ReadonlySet<string>;
   /** By VM, how its domain has ended according to the hypervisor's own records. The event, if there is one, knows more. */
   missedEnds?: ReadonlyMap<string, { generation: number; gone: VmObservation & { kind: "gone" } }>;
 }

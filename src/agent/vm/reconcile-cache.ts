@@ -102,8 +102,14 @@ export class ReconcileCache {
     this.entry(ref).gone ??= observed;
   }
 
-  /** Adds the downtime to the first report that a guest is running after a live migration. */
-  withDowntime(ref: DomainRef, observed: VmObservation): VmObservation {
+  wasStoppedByHost({ vmId, generation }: DomainRef): boolean {
+    const memory = this.#vms.get(vmId);
+    return memory?.generation === generation && memory.isStoppedByHost === true;
+  }
+
+  /** Adds what is known only when a report is sent: a migration's downtime, and whether a guest that leaves was asked to power off. */
+  complete(ref: DomainRef, observed: VmObservation): VmObservation {
+    if (observed.kind === "handed-over" && this.wasStoppedByHost(ref)) return { ...observed, isStoppedByHost: true };
     const memory = this.#vms.get(ref.vmId);
     if (observed.kind !== "running" || memory?.generation !== ref.generation || memory.pausedAtMs === undefined) return observed;
     const downtimeMs = Math.round(this.#clock.monotonicMs() - memory.pausedAtMs);

@@ -13,6 +13,18 @@ import type { JobKey, TaskError } from "../../model/task/task.ts";
 import type { Claim, Migration, Vm, VmState } from "../../model/vm/vm.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
 import type { RegisteredVm } from "../keeper/protocol.ts";
+import {
+  DISAPPEARED,
+  DISK_UNUSABLE,
+  END_REASONS,
+  FENCED_BY_OPERATOR,
+  FORCED_OFF,
+  INTERRUPTED,
+  MIGRATION_UNDECIDED,
+  startRejected,
+  STRANDED,
+  SWITCH_UNDECIDED,
+} from "./end-reasons.ts";
 import type { Action, DispatchedJob, Goal, Plan, ReconcileInput, VmCacheEntry } from "./plan.ts";
 import {
   CANCELLED,
@@ -262,36 +274,9 @@ function planWithoutDomain({ vm, claim, registration, cached, job, input }: VmCo
   }
 }
 
-const END_REASONS: Record<RegisteredVm["why"], string> = {
-  "": "its process exited while it was frozen",
-  deadline: "its claim expired without being renewed",
-  "not-claimed": "the node no longer holds its claim",
-  "frozen-too-long": "it was frozen for longer than ha.freezeMs",
-  unstopped: "its process received SIGCONT or exited while it was frozen",
-  "not-thawed": "it could not be thawed",
-  recovered: "it was frozen when the cluster was recovered, and its disks may have changed since",
-};
-
 /** A generation runs only once. If its CPUs may have run, the disks stay as the guest has written them, and the claim ends. */
 function mayHaveRun(job: DispatchedJob, cached: VmCacheEntry | null, { run }: ReconcileInput): boolean {
   return cached?.resumed === true || (job.begunBy !== null && job.begunBy !== run);
-}
-
-const DISAPPEARED = { kind: "gone", cause: "crashed", detail: "its domain disappeared" } as const;
-const FORCED_OFF = { kind: "gone", cause: "destroyed", detail: "" } as const;
-const FENCED_BY_OPERATOR = { kind: "gone", cause: "fenced", detail: "an operator fenced its node" } as const;
-const MIGRATION_UNDECIDED = {
-  kind: "gone",
-  cause: "fenced",
-  detail: "a migration had paused it when the cluster was recovered, and its disks may have changed since",
-} as const;
-const SWITCH_UNDECIDED = { kind: "gone", cause: "fenced", detail: "a disk move had paused it when the cluster was recovered" } as const;
-const STRANDED = { kind: "gone", cause: "stranded", detail: "" } as const;
-const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
-
-/** Rejects the start, so that the cluster tries another node. */
-function startRejected(reason: string): VmObservation & { kind: "gone" } {
-  return { kind: "gone", cause: "never-started", detail: reason };
 }
 
 function configureActions(job: DispatchedJob, failed: TaskError | null): Action[] {
@@ -343,8 +328,7 @@ function planWithDomain(context: VmContext, domain: LiveState, stoppedBy: StopCa
   const { phase } = registration;
   // The keeper thaws or kills it.
   if (phase === "freezing" || phase === "halted" || phase === "frozen" || phase === "thawing") return null;
-  // It was thawed after the hypervisor was queried.
-  if (stoppedBy === "freeze" && registration.pause !== undefined) return null;
+  if (stoppedBy === "freeze" && input.justThawed?.has(vm.id) === true) return null;
   // The keeper kills the VM and retries until it is gone, but helping does no harm.
   if (phase !== "live") return planAlone(context, "end", [{ op: "destroy" }]);
 
@@ -393,6 +377,8 @@ function planWithoutJob(context: VmContext, registration: RegisteredVm, domain: 
   if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
     return planAlone(context, "end", [...TEARDOWN, { op: "report", observed: FENCED_BY_OPERATOR }]);
   if (input.stranded?.has(vm.id) === true) return planAlone(context, "end", [...POWER_OFF, { op: "report", observed: STRANDED }]);
+  if (typeof stoppedBy === "object" && input.unresumable?.has(vm.id) === true)
+    return planAlone(context, "end", [...POWER_OFF, { op: "report", observed: DISK_UNUSABLE }]);
 
   const resuming = findResumeActions(context, domain, stoppedBy);
   if (resuming !== null) return planAlone(context, "settle", resuming);

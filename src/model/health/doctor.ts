@@ -5,7 +5,7 @@ import { findClaim } from "../ha/claim.ts";
 import { formatText } from "../messages/format.ts";
 import { groupNicsByMac } from "../network/mac.ts";
 import { findNodeProblem, isResponsive, type Node, type PoolStatus } from "../node/node.ts";
-import { resumeAtMs } from "../volume/io-errors.ts";
+import { describeResume } from "../volume/io-errors.ts";
 import { poolMountFindings } from "../pool/mount.ts";
 import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, hasFiles, type Pool } from "../pool/pool.ts";
@@ -158,14 +158,13 @@ export function poolSpaceFindings(view: View): Finding[] {
   for (const vm of view.vms.values()) {
     if (vm.diskTrouble === undefined) continue;
     const help = vm.diskTrouble.cause === "no-space" ? "free up space in the pool" : "check the storage and the node's kernel log";
-    const next = resumeAtMs(vm) === null ? `then run \`roost vm unpause ${vm.definition.name}\`` : "the VM then resumes automatically";
     found.push({
       code: "disk-trouble",
       severity: "error",
       where: view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster",
       ...findingSubject("vm", vm.definition.name),
       what: formatText(vm.reason) || "a disk failed",
-      do: `${help}; ${next}`,
+      do: `${help}; ${describeResume(vm)}`,
     });
   }
   return found;

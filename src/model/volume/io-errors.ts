@@ -17,7 +17,7 @@ export function describeDiskIoError({ definition }: Pick<Vm, "definition">, { ca
   return msg(cause === "no-space" ? "pool-full" : "disk-io-error", { disks, pools, node });
 }
 
-/** When to resume the guest if its pools are healthy, wall clock ms; null if resuming has not helped and an operator must act. */
+/** When to resume the guest if its pools are healthy, wall clock ms; null if resuming has not helped. */
 export function resumeAtMs({ history, stateSinceMs }: Pick<Vm, "history" | "stateSinceMs">): number | null {
   let tries = 0;
   for (let i = history.length - 1; i >= 2; i -= 2) {
@@ -29,4 +29,20 @@ export function resumeAtMs({ history, stateSinceMs }: Pick<Vm, "history" | "stat
     tries++;
   }
   return tries >= MAX_RESUME_ATTEMPTS ? null : stateSinceMs + INITIAL_DELAY_MS * 2 ** tries;
+}
+
+/**
+ * True for an HA-protected VM that resuming has not helped. If its pools are healthy, QEMU's own handle is at fault, as after an NFS server has
+ * dropped its locks. Only a new QEMU gets another.
+ */
+export function needsRestartForDisks(vm: Vm): boolean {
+  return vm.diskTrouble?.cause === "io-error" && vm.underHa && vm.definition.restart !== "never" && resumeAtMs(vm) === null;
+}
+
+/** What happens to the VM once its storage is repaired, or what the user must do then. */
+export function describeResume(vm: Vm): string {
+  const { name } = vm.definition;
+  if (resumeAtMs(vm) !== null) return "the VM then resumes automatically";
+  if (needsRestartForDisks(vm)) return "the VM then restarts automatically";
+  return `then run \`roost vm unpause ${name}\`; if it pauses again, run \`roost vm stop ${name} --force\`, and start it`;
 }

@@ -48,8 +48,11 @@ const vmObservation = tagged("kind", {
   saved: {},
   /** The node is about to let the vCPUs run, so the VM's memory image must never be resumed again. */
   "image-obsolete": {},
-  /** From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation. */
-  "handed-over": { generation: wholeNumber },
+  /**
+   * From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation.
+   * `isStoppedByHost`: the source's shutdown has asked the guest to power off.
+   */
+  "handed-over": { generation: wholeNumber, isStoppedByHost: optional(flag) },
   /** The guest has rebooted since it was asked to. */
   rebooted: {},
   /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. The revision is the last that the node knew. */

@@ -70,7 +70,7 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
     case "image-obsolete":
       return onImageObsolete(tx, vm);
     case "handed-over":
-      return onHandover(tx, vm, claim, observed.generation);
+      return onHandover(tx, vm, claim, observed);
     case "not-migrated":
       return abandonMigration(tx, vm, quote(observed.detail));
   }

@@ -65,6 +65,7 @@ interface World {
   givenUp?: boolean;
   queued?: boolean;
   stranded?: boolean;
+  justThawed?: boolean;
 }
 function text(action: Action): string {
   if (action.op === "answer") return `answer ${action.error?.code ?? "ok"}`;
@@ -84,6 +85,7 @@ function plan(world: World): string {
     givenUp: new Set(world.givenUp === true ? ["v"] : []),
     queuedMigrations: new Set(world.queued === true ? ["v"] : []),
     stranded: new Set(world.stranded === true ? ["v"] : []),
+    justThawed: new Set(world.justThawed === true ? ["v"] : []),
     nowMs: NOW,
     vms: new Map(one(world.vm)),
     jobs: new Map(one(world.job)),
@@ -544,7 +546,13 @@ t.test("a frozen VM is left to its keeper", async (t) => {
 
   const pause = { endedMs: 7_000, lastedMs: 21_000 };
   const vm = claimed("running");
-  t.equal(plan({ vm, domain: frozen, kept: { ...kept(), pause } }), "nothing", "it has gone on since the look at the domains");
+  t.equal(
+    plan({ vm, domain: frozen, kept: { ...kept(), pause }, justThawed: true }),
+    "nothing",
+    "it has gone on since the look at the domains",
+  );
+  t.equal(plan({ vm, domain: frozen, kept: { ...kept(), pause } }), "settle: report paused", "later, QEMU has stopped it by itself");
+  t.match(plan({ vm, domain: frozen, kept: { ...kept(), pause }, job: job("power-off") }), /^job: .*destroy/);
   t.equal(
     plan({ vm, domain: domain("running"), kept: { ...kept(), pause } }),
     "settle: report running",

@@ -1,5 +1,9 @@
 /** The drain on the leader, over a store in memory: agents are played by the test, and any leader goes on where one was. */
 import t from "tap";
+import { openLocalGuests } from "../../../src/agent/vm/host-shutdown.ts";
+import { ReconcileCache } from "../../../src/agent/vm/reconcile-cache.ts";
+import { systemClock } from "../../../src/base/clock.ts";
+import { silentLogger } from "../../../src/base/log.ts";
 import type { Controller } from "../../../src/cluster/controller.ts";
 import { createDrainController } from "../../../src/controllers/node/drain.ts";
 import { planWithReserve } from "../../../src/controllers/placement/admission.ts";
@@ -306,6 +310,37 @@ t.test("a guest that ignores the shutdown blocks the drain, and starts again if 
   await report("nvme", { kind: "gone", cause: "shutdown", detail: "" });
   await reconcileAll(leader(), 1);
   t.equal(vm("nvme").state, "pending");
+});
+
+t.test("a guest that obeys its eviction only after it has migrated starts again", async (t) => {
+  const all = cluster(1);
+  const { log, leader, vm, say, report, moves } = all;
+  await all.drain({ allowRestart: true });
+  await say("n1", { type: "node.evict", nodeId: "n1", vmId: "v0" });
+  log.done("v0", "shutdown");
+  log.send("v0");
+  log.fails("v0", "timeout");
+  await reconcileAll(leader(), 1);
+  await moves("v0");
+  await reconcileAll(leader(), 1);
+  await report("v0", { kind: "gone", cause: "shutdown", detail: "" });
+  t.match(vm("v0"), { state: "pending", desired: { power: "on" } });
+});
+
+t.test("a guest that its host has asked to power off, and that does so after it has migrated, starts again", async (t) => {
+  const { log, leader, vm, report } = cluster(2);
+  log.hello("n1", { actions: ["migrate"], notReady: { why: "", blind: false, leaving: true } });
+  await reconcileAll(leader(), 1);
+  const cache = new ReconcileCache(systemClock);
+  const hypervisor = { list: async () => [{ vmId: "v0", generation: 1, state: "running" }], withSession: async () => {} };
+  await openLocalGuests(hypervisor as never, () => log.state, cache, silentLogger).stop("shutdown", ["v0"]);
+  for (const vmId of ["v0", "v1"]) {
+    const { generation } = vm(vmId).migration!.claim;
+    await report(vmId, cache.complete({ vmId, generation: 1 }, { kind: "handed-over", generation }));
+    await report(vmId, { kind: "running" });
+    await report(vmId, { kind: "gone", cause: "shutdown", detail: "" });
+  }
+  t.same([vm("v0").state, vm("v1").state], ["pending", "stopped"], "the other one has powered off by its own decision");
 });
 
 t.test("no VM is evicted while another may still take its capacity, or while nothing would place it", async (t) => {
