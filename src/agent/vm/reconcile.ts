@@ -493,14 +493,12 @@ function planJob(context: VmContext, job: DispatchedJob, domain: LiveState, stop
       if ((job.name === "pause") === job.undo) return unless(domain !== "paused", resume);
       if (domain === "shutting-down") return plan("job", [failJob(failed ?? SHUTTING_DOWN_ERROR)]);
       return unless(domain === "paused", [{ op: "pause" }]);
-    case "reconfigure":
-      // The keeper must know the disks before the guest can write to them.
-      return unless(false, [
-        { op: "register" },
-        { op: "prepare-devices" },
-        ...(job.begunBy === null ? [{ op: "begin" } as const] : []),
-        { op: "plug" },
-      ]);
+    case "reconfigure": {
+      if (failed !== null) return plan("job", [failJob(failed)]);
+      const begin: Action[] = job.begunBy === null ? [{ op: "begin" }] : [];
+      // The keeper must know the disks before the guest can write to them, and must forget those that are gone.
+      return plan("job", [{ op: "register" }, { op: "prepare-devices" }, ...begin, { op: "plug" }, JOB_DONE, { op: "register" }]);
+    }
     case "reboot":
     case "reset": {
       const act: Action = { op: job.name };
@@ -525,7 +523,8 @@ function diskSwitchActions(vm: Vm): Action[] | null {
   if (vm.diskMove?.phase === "switching") return [{ op: "register" }, { op: "switch-disks" }];
   if (vm.diskMove?.phase !== "resuming") return null;
   const resume: Action[] = lastKnownState(vm) === "paused" ? [] : [{ op: "confirm" }, { op: "resume" }];
-  return [...resume, { op: "report", observed: { kind: "disk-move-finished" } }];
+  // Otherwise a kill would wait for the old files too, and their server may be turned off by then.
+  return [...resume, { op: "register" }, { op: "report", observed: { kind: "disk-move-finished" } }];
 }
 
 /** The hypervisor daemon is unresponsive. The VM can still be killed; everything else waits for the daemon until the job times out. */

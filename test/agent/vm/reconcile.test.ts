@@ -238,8 +238,8 @@ t.test("each job is planned correctly in each state of its domain", async (t) =>
     ["reset", {}, ...same("begin, reset, answer ok")],
     ["reset", { begunBy: "this run" }, ...same("reset, answer ok")],
     ["reset", { begunBy: "another run" }, ...same("answer unknown")],
-    ["reconfigure", {}, ...same("register, prepare-devices, begin, plug, answer ok")],
-    ["reconfigure", { begunBy: "another run" }, ...same("register, prepare-devices, plug, answer ok")],
+    ["reconfigure", {}, ...same("register, prepare-devices, begin, plug, answer ok, register")],
+    ["reconfigure", { begunBy: "another run" }, ...same("register, prepare-devices, plug, answer ok, register")],
     ["migrate", {}, ...same("answer unsupported")],
   ];
   for (const [name, wish, running, paused, shuttingDown] of rows) {
@@ -581,4 +581,9 @@ t.test("a capture that was cut short does not hold up a suspend", async (t) => {
   const world = { vm, domain: { ...domain("paused"), stoppedBy: "capture" as const }, kept: kept() };
   t.equal(plan({ ...world, job: job("save") }), "job: check-only-copy, save");
   t.equal(plan(world), "settle: confirm, resume", "the suspend may still be waiting for the capture's task");
+});
+
+t.test("after a disk move, the keeper stops waiting for the old files, whose server may be turned off", async (t) => {
+  const vm = { ...claimed("running"), diskMove: { phase: "resuming" } } as Vm;
+  t.equal(plan({ vm, domain: domain("paused"), kept: kept() }), "settle: confirm, resume, register, report disk-move-finished");
 });
