@@ -36,7 +36,7 @@ export async function followTask(session: Session, task: { id: string; name: str
   const goal = options.goal ?? "done";
   let { id } = task;
   let lastPrinted = "";
-  let lastSeen = "";
+  let lastProgress = "";
   let printedAtMs = 0;
   let failedChange: Task__Output | null = null;
   const speed = new TransferRate();
@@ -52,9 +52,10 @@ export async function followTask(session: Session, task: { id: string; name: str
       const pace = formatSpeed(bytes === null || bytes === undefined ? null : speed.estimate(bytes, io.nowMs()));
       const isBetweenJobs = lastPrinted !== "" && now.endedAtMs === 0 && doing === now.state;
       const isOpenBulk = now.objectKind === "bulk" && now.endedAtMs === 0;
-      // The time limit is for each of its VMs.
-      if (isOpenBulk && line !== lastSeen) deadlineMs = io.nowMs() + session.waitMs;
-      lastSeen = line;
+      // A bulk action's time limit is for each of its VMs. The default limit is for a task that makes no progress.
+      const progress = isOpenBulk || now.objectKind === "storage" ? line : now.jobs.map((job) => job.progress?.done ?? "").join();
+      if (progress !== lastProgress && (isOpenBulk || session.givenTimeoutMs === null)) deadlineMs = io.nowMs() + session.waitMs;
+      lastProgress = progress;
       if (line !== lastPrinted && !isBetweenJobs && !(isOpenBulk && io.nowMs() - printedAtMs < BULK_LINE_MS)) {
         lastPrinted = line;
         printedAtMs = io.nowMs();

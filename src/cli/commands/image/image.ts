@@ -208,7 +208,7 @@ Examples:
     .command("export <name> [file]")
     .summary("Export an image to another format or a cloud")
     .description(
-      "Convert an image and save it to a new local file (default: NAME.FORMAT, or - for standard output), or upload it to an ec2 cloud as a machine image. See `roost docs convert-images` and `roost docs ec2`.",
+      "Convert an image and save it to a new local file (default: NAME.FORMAT, or - for standard output), or upload it to an ec2 or vsphere cloud as a machine image. See `roost docs convert-images` and `roost docs ec2`.",
     )
     .option("--format <format>", `Format of the file: ${EXPORT_FORMATS.join(", ")} (default: the file's extension)`)
     .option("--cloud <cloud>", "Cloud to upload it to")
