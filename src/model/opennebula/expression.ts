@@ -67,9 +67,12 @@ function convertToken(token: string, field: keyof typeof KEYS, { refuse, warn }:
   if (/^["'].*[*?[]/.test(token)) refuse(`wildcards are not supported in ${token.slice(0, 80)}; use a node label`);
   if (/^(?:["'\d]|true$|false$)|\./.test(token) || Object.hasOwn(NODE_VALUES, token) || Object.hasOwn(LOAD_VALUES, token)) return token;
   if (COMPARED.includes(token.toUpperCase())) refuse(`${token} can only be compared with = or !=`);
-  if (field === "rank" && /^RUNNING_VMS$/i.test(token)) {
-    warn("for RUNNING_VMS, roost counts the CPUs that a node's VMs have");
-    return "usedCpus";
+  if (/^RUNNING_VMS$/i.test(token)) {
+    if (field === "rank") {
+      warn("for RUNNING_VMS, roost counts the CPUs that a node's VMs have");
+      return "usedCpus";
+    }
+    warn(`a node has ${token} only if a probe supplies it; without one, remove the comparison, or no node matches`);
   }
   return HOST_VALUES.find(([pattern]) => pattern.test(token))?.[1] ?? `probe.${token}`;
 }

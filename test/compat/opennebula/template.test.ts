@@ -105,6 +105,7 @@ t.test("whatever is mapped to something else causes a warning", async (t) => {
     ["TOPOLOGY = [ HUGEPAGE_SIZE = 1024 ]", "TOPOLOGY/HUGEPAGE_SIZE"],
     ["HYPERVISOR = xen DISK = [ TARGET = sdb ]", "/dev/xvdb"],
     ['SCHED_RANK = "-RUNNING_VMS"', "RUNNING_VMS"],
+    ['SCHED_REQUIREMENTS = "RUNNING_VMS < 10"', "only if a probe"],
   ] as const)
     t.match(readTemplate("f", text, { catalog }).warnings.join(), warning, text);
 });
