@@ -56,7 +56,7 @@ const IMAGE_OPTIONS = {
   // Reading must not change the stamp.
   conf_rbd_atime_update_interval: "0",
   conf_rbd_blocklist_on_break_lock: "true",
-  // The monitors' default. With any other value, Ceph 16 sends a malformed command, and can never break the lock of a crashed client.
+  // The monitors' default. With any other value, librbd 16 to 19 sends a malformed command, and can never break the lock of a crashed client.
   conf_rbd_blocklist_expire_seconds: "0",
 };
 

@@ -33,7 +33,8 @@ const CATALOG = "roost-catalog";
 const CATALOG_RESERVE_BYTES = 8 * CATALOG_BYTES;
 /** The host sees neither their partitions nor their snapshots, and zfs-auto-snapshot skips them. */
 const ZVOL_OPTIONS = ["-ovolmode=dev", "-osnapdev=hidden", "-ocom.sun:auto-snapshot=false"];
-const POOL_OPTIONS = ["-oashift=12", "-oautotrim=on", "-Ocompression=on", "-mnone"];
+/** ZFS adds a clone's device before it applies the clone's own options. Only an inherited `volmode` keeps the kernel from reading its partitions. */
+const POOL_OPTIONS = ["-oashift=12", "-oautotrim=on", "-Ocompression=on", "-Ovolmode=dev", "-mnone"];
 const OWN_SNAPSHOT = /@roost-[\da-f]{12}-/;
 /** Marks a removed zvol that is kept for somebody else's snapshots. Its value is the zvol's name, so renaming the zvol rescues it. */
 const REMOVED = "roost:removed";

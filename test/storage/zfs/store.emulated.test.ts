@@ -73,3 +73,14 @@ await t.test("on RAIDZ", async (t) => {
 });
 
 await thinPoolContract(t, host, { kind: "zfs", source: "/dev/vdb", listCommand: LIST });
+
+await t.test("the host's kernel does not read the partitions of a clone", async (t) => {
+  const pool = await openLocalPool(host, "zfs", "/dev/vdb");
+  const disk = await createVolume(pool, "parted", 4 * MIB);
+  // One Linux partition of 2,048 sectors from sector 2,048 on, and the signature.
+  const table = String.raw`\0\0\0\0\203\0\0\0\0\10\0\0\0\10\0\0`;
+  await host.machine.must(String.raw`printf '${table}' | dd of=${disk.path} bs=1 seek=446 conv=fsync`);
+  await host.machine.must(String.raw`printf '\125\252' | dd of=${disk.path} bs=1 seek=510 conv=fsync && dmesg --clear`);
+  await cloneVolume(pool, disk, "copy");
+  t.notMatch(await host.machine.must("dmesg"), /zd\d+: p1/);
+});
