@@ -40,8 +40,10 @@ function keepUsedState(tx: Transaction, before: Vm, vm: Vm): Vm {
   let kept = vm;
   for (const field of ["definition", "nextDefinition", "fallbackDefinition"] as const) {
     const definition = vm[field];
-    if (definition !== undefined && listNvramDisks(definition).some(({ target, pool }) => (pools.get(target) ?? pool) !== pool))
-      kept = { ...kept, [field]: withMovedDisks(definition, pools) };
+    const stored = definition === undefined ? [] : listNvramDisks(definition).filter(({ target }) => pools.has(target));
+    // If a move has taken one of them along, the other has no file.
+    if (stored.length > 0 && stored.every(({ target, pool }) => pools.get(target) !== pool))
+      kept = { ...kept, [field]: withMovedDisks(definition!, pools) };
   }
   return kept;
 }
