@@ -1,4 +1,4 @@
-/** Fills a cluster with the kinds of data that a migration could get wrong. It uses only commands that every recorded format has. */
+/** Fills a cluster with the kinds of data that a migration could get wrong. */
 import { copyFile, cp, mkdtemp, readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -43,7 +43,7 @@ export async function recordSample(binary: string, kind: SampleKind, progress: P
   // A host's own address differs from run to run.
   await h1.type(kind === "single" ? "roost up --listen 127.0.0.1" : "roost up");
   for (const host of others) await host.type(`echo ${await h1.type("roost token create")} | roost join`);
-  const steps = [createAccess, createVms, createFileUsers, createLunUsers, createBackups];
+  const steps = [createAccess, createVms, createFileUsers, createLunUsers, createBackups, createResources];
   for (const step of [...steps, ...(kind === "cluster" ? [spreadOverNodes] : []), leaveUnfinished, saveEvidence]) {
     progress(`${kind}: ${step.name}`);
     await step(h1, others);
@@ -109,12 +109,13 @@ async function createVms(h1: DebianHost): Promise<void> {
   );
 }
 
-/** VMs that use files of a pool in place: another VM's disk, a hand-placed ISO, and a file that a tenant writes to. */
+/** VMs that use files of a pool in place: a volume, a hand-placed ISO, and a file that a tenant writes to. */
 async function createFileUsers(h1: DebianHost, others: readonly DebianHost[]): Promise<void> {
   for (const host of [h1, ...others.slice(0, 1)]) await host.type(`yes ${host.name} | head -c 64K >${PATHS.data}/disks/tools.iso`);
   await writeBootSectorDisk(h1.path(`${PATHS.data}/disks/tenant.raw`), "tenant");
-  const volumes = JSON.parse(await h1.type("roost volume list -o json")) as { file: string; vm: string }[];
-  const lent = volumes.find(({ vm }) => vm === "lender")!;
+  await h1.type("roost volume create lent --size 1MiB --pool default --node h1");
+  const volumes = JSON.parse(await h1.type("roost volume list -o json")) as { file: string; name: string }[];
+  const lent = volumes.find(({ name }) => name === "lent")!;
   await createVm(h1, "borrower", [OWN_DISK, { source: `default/${lent.file}`, clone: false, readonly: true }]);
   await createVm(h1, "iso-h1", [OWN_DISK, ISO]);
   await createVm(h1, "tenant", [{ source: "default/tenant.raw", format: "raw", clone: false }], { vdc: "shop" });
@@ -157,6 +158,23 @@ async function createBackups(h1: DebianHost): Promise<void> {
     roost backup test web --pattern ready --wait
     roost backup create pending --wait
     ! roost backup test pending --pattern never --boot-timeout 5s --wait`,
+  );
+}
+
+/** Rows that no migration has had to change yet. The samples of formats 2 and 4 lack them. */
+async function createResources(h1: DebianHost): Promise<void> {
+  const role = { vm: { cpus: 1, memory: "16MiB", disks: [OWN_DISK] }, count: 0 };
+  await writeFile(h1.path("/root/service.json"), JSON.stringify({ name: "farm", roles: { worker: role } }));
+  await runLines(
+    h1,
+    `roost service apply -f service.json --wait
+    roost policy create apart --rule prefer --vms web,pending --place different-nodes
+    roost port-forward create web-ssh --port 2222 --vm web --vm-port 22 --network backend
+    roost peering create shop-default --vdc shop --peer default
+    openssl req -x509 -newkey ed25519 -noenc -subj /CN=shop.example -days 36500 -keyout key.pem -out chain.pem
+    roost certificate create shop --chain-file chain.pem --key-file key.pem
+    roost lb create web --port 80 --vms web --network backend
+    roost ip create web --network backend --vms web`,
   );
 }
 
