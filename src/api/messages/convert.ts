@@ -31,6 +31,9 @@ import { findFailedPull, listRestoringDisks } from "../../model/backup/dependenc
 import { assessDisruption } from "../../model/disruption/assess.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
+import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
+import { findNvramHost, listNvramDisks } from "../../model/volume/nvram.ts";
+import { isMessage } from "../../model/messages/message.ts";
 import { toDiskReplica } from "./disk-replica.ts";
 import { formatEdge, listNodeEdges } from "../../model/edge/edge.ts";
 import { fromMicros } from "../../model/pricing/money.ts";
@@ -93,6 +96,16 @@ function deviceWarnings(vm: Vm): string[] {
   ];
 }
 
+/** After a live disk move. */
+function describeNvramLeftBehind({ definition, claim, warnings }: Vm): string[] {
+  const { pool, nvramPool } = findNvramHost(definition.disks) ?? {};
+  if (pool === undefined || nvramPool === undefined || listNvramDisks(definition).length === 0) return [];
+  // The warning that the VM is not HA-protected may say so already.
+  if (warnings.some((one) => isMessage(one, "unprotected-local-pool") && isMessage(one.values.help, "move-firmware-state"))) return [];
+  const command = formatDiskMoveCommand(definition.name, pool, claim !== null);
+  return [`its UEFI or TPM state is still in pool ${nvramPool}; move it with \`${command}\``];
+}
+
 export function toCloudInstance(view: View, { instance }: Vm): CloudInstance | null {
   if (instance === undefined) return null;
   const { cloudId, id = "", type, costPerHour } = instance;
@@ -134,7 +147,7 @@ export function toBriefVm(view: View, vm: Vm): VmMessage {
     replica: toDiskReplica(view, vm),
     haEnabled: vm.underHa,
     haOffPending: listDisarmingClaims(vm).length > 0,
-    warnings: [...describeBackupUse(view, vm), ...deviceWarnings(vm), ...vm.warnings.map(formatText)],
+    warnings: [...describeBackupUse(view, vm), ...deviceWarnings(vm), ...describeNvramLeftBehind(vm), ...vm.warnings.map(formatText)],
     pendingReasons: toPendingReasons(view, vm),
     desired: vm.desired.deleted ? "deleted" : vm.desired.power,
     createdAtMs: vm.createdAtMs,

@@ -21,3 +21,8 @@ export function findInPlaceFile(disk: DiskDefinition): { pool: string; file: str
 export function isOwnDiskMessage({ source, clone }: { source: string; clone?: boolean | undefined }): boolean {
   return clone !== false || source === "";
 }
+
+/** True if a VM in an API message is running with UEFI or TPM state, which a live disk move leaves in its pool. */
+export function hasOpenNvram({ desired, definition }: { desired: string; definition: { firmware: string; tpm: boolean } | null }): boolean {
+  return desired === "on" && definition !== null && (definition.firmware.startsWith("uefi") || definition.tpm);
+}

@@ -3,7 +3,7 @@ import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { read } from "../client/api.ts";
 import { formatCommand, withInput } from "../format/shell-commands.ts";
 import type { Vm } from "../client/store.ts";
-import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
+import { hasOpenNvram, isOwnDiskMessage } from "../../model/volume/own-disk.ts";
 import { listVmLabels } from "../view-models/labels.ts";
 import { getNextDefinition, isCd, RESTART_POLICIES } from "../view-models/vm-hardware.ts";
 import { choices, describePools, form, type Form, type FormField, post } from "./form.ts";
@@ -131,11 +131,12 @@ export async function moveDisks(vm: Vm): Promise<Form> {
   const labels = movable.map((disk) => [disk.target, `${disk.target} (${isOwnDiskMessage(disk) ? `in ${disk.pool}` : "used in place"})`]);
   const disks = { "": ownsAll ? "All disks" : "All its own disks", ...Object.fromEntries(labels) };
   const originals = `original files move to the trash${ownsAll ? "" : ", except those that it uses in place"}`;
+  const nvram = hasOpenNvram(vm) ? " Its UEFI or TPM state moves only while it is stopped." : "";
   return form({
     title: `Move the disks of ${vm.name}`,
     about:
       vm.desired === "on"
-        ? `The VM keeps running, apart from a brief pause when it switches to the copies. Then the ${originals}.`
+        ? `The VM keeps running, apart from a brief pause when it switches to the copies. Then the ${originals}.${nvram}`
         : `The VM must stay stopped during the move. Once all copies are verified, the ${originals}.`,
     verb: "Move disks",
     fields: { pool: { label: "Target pool", options, isNeeded: true, isWide: true }, disk: { label: "Disk", options: disks, value: "" } },

@@ -47,6 +47,31 @@ t.test("each refusal suggests a way forward", async (t) => {
   golden(t, "move-disks", text);
 });
 
+t.test("a live move says that the UEFI state stays behind, and how to finish", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const { state } = host.cluster.store;
+  const agents = startFakeAgents(host.cluster);
+  t.teardown(agents);
+  const run = async (line: string): Promise<string> => {
+    const { code, out, err } = await host.run(line.split(" "));
+    t.equal(code, 0, `${line}: ${err}`);
+    await agents.quiet();
+    return out;
+  };
+  for (const name of ["old", "new", "newer"]) await run(`pool create ${name} --path /srv/${name} --shared`);
+  for (const node of state.nodes.values())
+    state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, firmwares: ["uefi"] } } });
+  host.files.set("web.yaml", "{name: web, cpus: 1, memory: 64MiB, firmware: uefi, disks: [{pool: old, size: 1GiB}]}");
+  await run("apply -f web.yaml --wait");
+  t.match(await run("vm move-disks web --pool new"), /moving disks to pool new; its UEFI or TPM state cannot move while it is running/);
+  const finish = /its UEFI or TPM state is still in pool old.*`roost vm stop web --wait && roost vm move-disks web --pool newer --wait/;
+  t.match(await run("vm move-disks web --pool newer --wait"), finish);
+  t.match(await run("vm show web"), finish);
+  await run("vm stop web --wait");
+  t.match(await run("vm show web"), /still in pool old; move it with `roost vm move-disks web --pool newer --wait`/);
+});
+
 t.test("`--abort` cancels a cold migration", async (t) => {
   const host = await cliHost(2);
   t.teardown(() => host.close());

@@ -7,7 +7,7 @@ import type { Disk__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { getRisk } from "../../../model/actions.ts";
 import { type ActionCall, addActionCommands } from "../../actions.ts";
 import type { RoostCommand } from "../../command.ts";
-import { isOwnDiskMessage } from "../../../model/volume/own-disk.ts";
+import { hasOpenNvram, isOwnDiskMessage } from "../../../model/volume/own-disk.ts";
 import { addUndelete } from "./trash.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { onEachVm, runBulk, type BulkAction } from "../../client/bulk.ts";
@@ -178,7 +178,8 @@ function addMoveDisks(vm: RoostCommand): void {
     });
 }
 
-function formatDiskMove({ definition, warnings }: Vm__Output, pool: string, targets: readonly string[]): string {
+function formatDiskMove(vm: Vm__Output, pool: string, targets: readonly string[]): string {
+  const { definition, warnings } = vm;
   const chosen = (definition?.disks ?? []).filter(({ target }) => targets.length === 0 || targets.includes(target));
   const isDone = chosen.every((disk) => (isOwnDiskMessage(disk) ? disk.pool === pool : targets.length === 0));
   // A file that is used in place moves only if `--disk` names it.
@@ -186,7 +187,9 @@ function formatDiskMove({ definition, warnings }: Vm__Output, pool: string, targ
   const notes = leftBehind.map(
     (target) => `${target} is a file that is used in place, and stays where it is unless you add \`--disk ${target}\``,
   );
-  if (!isDone) return [`moving disks to pool ${pool}`, ...notes].join("; ");
+  // Afterward, the VM's warnings say so.
+  const nvram = hasOpenNvram(vm) ? ["its UEFI or TPM state cannot move while it is running, so repeat this once it is stopped"] : [];
+  if (!isDone) return [`moving disks to pool ${pool}`, ...notes, ...nvram].join("; ");
   return [`${notes.length > 0 ? "its own disks" : "disks"} are in pool ${pool}`, ...notes, ...warnings].join("; ");
 }
 
