@@ -57,6 +57,7 @@ import * as suspension from "./vm/suspend.ts";
 import * as changes from "./vm/update.ts";
 import * as vm from "./vm/vm.ts";
 import * as volumeManagement from "./volume/management.ts";
+import { recordMerge } from "./replica/unmerged.ts";
 import { exportImage } from "./cloud/export-image.ts";
 import * as measurements from "./volume/measurements.ts";
 import * as volume from "./volume/volumes.ts";
@@ -174,6 +175,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "replica.report": diskReplicas.report,
   "vm.fail-over": replicaFailover.requestFailover,
   "replica.promote": replicaFailover.promote,
+  "replica.merged": recordMerge,
   "volume.import": volume.importFile,
   "volume.create": volumeManagement.create,
   "volume.clone": volumeManagement.clone,

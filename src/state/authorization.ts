@@ -46,6 +46,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "backup-store.report-failure",
   "replica.report",
   "replica.promote",
+  "replica.merged",
   "edge.report",
   "edge.release",
   "fence.report",

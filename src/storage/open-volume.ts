@@ -87,6 +87,10 @@ export async function openVolume(
   options?: CallOptions,
 ): Promise<ReadableDisk> {
   const { mayBeBase = false, ...request } = want;
+  if (expected.volume?.unmergedSync !== undefined) {
+    const reason = `volume ${formatVolumeLocation(pool.pool, expected.file)} was a disk replica, and its last sync has not been merged yet`;
+    throw precondition("volume-not-ready", reason, "try again in a moment");
+  }
   const info = await verifyVolume(pool, expected);
   if (info !== null && (request.exclusive || !mayBeBase)) await requireNoOverlay(pool, expected);
   // The pool's error for a missing file says where to put it.

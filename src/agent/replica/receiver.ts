@@ -102,6 +102,28 @@ export class ReplicaReceiver {
     });
   }
 
+  /** Completes a file that has left its replica (`Volume.unmergedSync`). Resolves to false if it is missing or damaged. */
+  mergeReleased({ id, lastVmId = "" }: Volume): Promise<boolean> {
+    const { store, nodeId } = this.#deps;
+    return this.#withReplica(lastVmId, async (_replica, { volumes }) => {
+      const { unmergedSync } = volumes.get(id) ?? {};
+      if (unmergedSync === undefined) return true;
+      const isSibling = (other: Volume): boolean =>
+        other.id !== id && other.nodeId === nodeId && other.lastVmId === lastVmId && other.unmergedSync === unmergedSync;
+      const ids = [id, ...[...volumes.values()].filter(isSibling).map((other) => other.id)];
+      const files = await this.#findFiles(ids.map((volumeId) => ({ target: "a former disk", volumeId })));
+      const file = files[0]!;
+      const number = await markLastSync(files, unmergedSync).catch(ignore("replica-inconsistent", null));
+      const last = number ?? (await markLastSync([file], unmergedSync));
+      if (!(await this.#merge(file, last))) return false;
+      // Release 0.1.0 left no marks. Its only increment may be half merged, and is complete in itself.
+      if (last === 0) await this.#merge(file, 1);
+      await file.increments.discard(file.volume.file, last + 1);
+      await store.propose({ type: "replica.merged", volumeId: id }, { actor: `node:${nodeId}` });
+      return true;
+    });
+  }
+
   /** With an old state, this node could merge a sync that was never committed, or overwrite one that was. */
   async #withReplica<T>(vmId: string, work: (replica: DiskReplica | undefined, view: View) => Promise<T>): Promise<T> {
     const { store } = this.#deps;
@@ -114,25 +136,22 @@ export class ReplicaReceiver {
     });
   }
 
-  /**
-   * Returns the number of the sync that the files now hold, or null if one is missing or damaged. The others are still merged, because they go to
-   * the trash, where nothing completes a merge.
-   */
+  /** Returns the number of the sync that the files now hold, or null if one is missing or damaged. */
   async #mergePoint({ point }: DiskReplica): Promise<number | null> {
     if (point?.nodeId !== this.#deps.nodeId) return 0;
-    const record = createRecorder(this.#deps.store, this.#deps.nodeId);
     const files = (await this.#findFiles(point.disks)).filter(({ volume }) => volume.state === "ready");
     const number = await markLastSync(files, point.number);
     let isComplete = true;
-    for (const { volume, pool, increments } of files) {
-      if ((await verifyVolume(pool, expectVolume(volume)).catch(ignore("volume-damaged", null))) === null) {
-        isComplete = false;
-        continue;
-      }
-      await increments.merge(volume.file, number);
-      await record(await toMeasurements(pool, volume, await pool.stat(volume.file)));
-    }
+    for (const file of files) if (!(await this.#merge(file, number))) isComplete = false;
     return isComplete ? number : null;
+  }
+
+  /** Resolves to false if the file is missing or damaged. */
+  async #merge({ volume, pool, increments }: ReplicaFile, number: number): Promise<boolean> {
+    if ((await verifyVolume(pool, expectVolume(volume)).catch(ignore("volume-damaged", null))) === null) return false;
+    await increments.merge(volume.file, number);
+    await createRecorder(this.#deps.store, this.#deps.nodeId)(await toMeasurements(pool, volume, await pool.stat(volume.file)));
+    return true;
   }
 
   async #stage(peerId: string, { disks, point }: DiskReplica, request: SyncRequest, signal: AbortSignal): Promise<void> {
@@ -174,7 +193,7 @@ export class ReplicaReceiver {
     }
   }
 
-  async #findFiles(disks: readonly ReplicaDisk[]): Promise<ReplicaFile[]> {
+  async #findFiles(disks: readonly Pick<ReplicaDisk, "target" | "volumeId">[]): Promise<ReplicaFile[]> {
     const pools = await this.#deps.pools();
     return disks.map(({ target, volumeId }) => {
       const volume = this.#deps.store.view().volumes.get(volumeId);

@@ -24,6 +24,7 @@ import type { Command } from "../../state/commands.ts";
 import type { Capture, CaptureVm } from "../capture/contract.ts";
 import { InterruptedError } from "../jobs/handler.ts";
 import type { Tunnels } from "../transfer/transport.ts";
+import type { Volume } from "../../model/volume/volume.ts";
 import type { ReplicaReceiver, SyncRequest } from "./receiver.ts";
 import { getMaxLossMs, getSyncIntervalMs } from "../../model/vm/max-loss.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
@@ -46,7 +47,7 @@ export interface ReplicatorDeps {
   transport: Pick<Tunnels, "offer">;
   /** Calls `receive` on the other node. */
   send: (node: Node, request: SyncRequest, signal: AbortSignal) => Promise<{ isLost: boolean }>;
-  receiver: Pick<ReplicaReceiver, "settle">;
+  receiver: Pick<ReplicaReceiver, "settle" | "mergeReleased">;
   newId: () => string;
   clock: Clock;
   log: Logger;
@@ -92,6 +93,16 @@ export class Replicator {
       select: () => this.#selectOwn(),
       reconcile: (run, id) => this.#update(run, id),
     });
+    controllers.start<Volume>({
+      name: "replica-trash-merger",
+      // It merges only what the pool's marks confirm.
+      duringReview: "runs",
+      watches: ["volumes"],
+      deadlineMs: Infinity,
+      concurrency: 2,
+      select: () => this.#selectUnmerged(),
+      reconcile: (_run, volume) => this.#mergeReleased(volume),
+    });
     // Beside a sync, which may hang on the same disks.
     controllers.start<string>({
       ...polling,
@@ -111,6 +122,19 @@ export class Replicator {
     const isMine = ({ vmId, point }: DiskReplica): boolean => point?.nodeId === nodeId || vms.get(vmId)?.homeNodeId === nodeId;
     const replicas = [...diskReplicas.values()].filter(isMine).sort((a, b) => (a.point?.atMs ?? 0) - (b.point?.atMs ?? 0));
     return replicas.map(({ vmId }) => [vmId, vmId]);
+  }
+
+  *#selectUnmerged(): Iterable<[key: string, volume: Volume]> {
+    const { nodeId, store } = this.#deps;
+    for (const volume of store.view().volumes.values())
+      if (volume.unmergedSync !== undefined && volume.nodeId === nodeId && volume.state === "ready") yield [`volume ${volume.id}`, volume];
+  }
+
+  /** A pool that is down, and a file that is missing or damaged, have findings of their own. */
+  async #mergeReleased(volume: Volume): Promise<Requeue | void> {
+    const { pools, receiver } = this.#deps;
+    if ((await (await pools()).get(volume.pool)?.status())?.available !== true) return { afterMs: RETRY_MS.min };
+    if (!(await receiver.mergeReleased(volume))) return { afterMs: CHECK_INTERVAL_MS };
   }
 
   /** A failure is recorded in the replica's row, which has its own finding. */

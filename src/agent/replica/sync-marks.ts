@@ -8,7 +8,7 @@ import type { StoragePool } from "../../storage/pool.ts";
 import { ignore } from "../../base/failures.ts";
 
 interface MarkedFile {
-  volume: Pick<Volume, "id">;
+  volume: Pick<Volume, "file">;
   pool: Pick<StoragePool, "marks">;
 }
 
@@ -42,6 +42,7 @@ async function readLastSync(file: MarkedFile, atLeast: number): Promise<number> 
   return high;
 }
 
+/** It follows from the file, because an orphan gets a row with another ID. */
 function toOwner({ volume }: MarkedFile): string {
-  return `sync-${volume.id}`;
+  return `sync-${volume.file.replaceAll(/^vol-|\.\w+$/g, "")}`;
 }

@@ -262,6 +262,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "replica.assign": CLUSTER,
   "replica.behind": CLUSTER,
   "replica.promote": CLUSTER,
+  "replica.merged": CLUSTER,
   "replica.report": CLUSTER,
   "restore.fail-test": CLUSTER,
   "schedule.end": CLUSTER,

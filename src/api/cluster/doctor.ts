@@ -110,8 +110,8 @@ async function applyRepair(context: CallContext, repair: Repair): Promise<void> 
     const done = removeLeftover(context, repair.nodeId, repair.leftover);
     return await auditOutcome(context, { action: "Repair", subject: repair.description }, done);
   }
-  const { pool, name, nodeId, sizeBytes } = repair.file;
-  await propose(context, { type: "volume.adopt-orphan", pool, file: name, nodeId, sizeBytes }, "");
+  const { pool, name, nodeId, sizeBytes, hasIncrement } = repair.file;
+  await propose(context, { type: "volume.adopt-orphan", pool, file: name, nodeId, sizeBytes, hasIncrement }, "");
 }
 
 async function removeLeftover(context: CallContext, nodeId: string, { kind, id }: Leftover): Promise<void> {

@@ -10,7 +10,7 @@ import { poolMountFindings } from "../pool/mount.ts";
 import { isNvram, listNvramDisks, listPossibleNvramDisks } from "../volume/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, hasFiles, type Pool } from "../pool/pool.ts";
 import { isCopySinceRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
-import { isGeneratedFileName, vmFileName } from "../volume/names.ts";
+import { formatIncrementName, isGeneratedFileName, vmFileName } from "../volume/names.ts";
 import {
   findAttachedVolume,
   locateDisk,
@@ -345,6 +345,8 @@ export interface OrphanedFile {
   nodeId: string;
   name: string;
   sizeBytes: number;
+  /** It was a file of a replica, and a sync is waiting beside it. */
+  hasIncrement: boolean;
   finding: Finding;
 }
 
@@ -378,7 +380,9 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         ...((mayBeNewer || hasNewerRecord(view, name)) && describeNewerFile(view, name, where)),
         ...describeExpectedFile(view, pool, name, nodeId, where),
       };
-      found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
+      const increments = [0, 1].map((number) => formatIncrementName(name, number));
+      const hasIncrement = volumes.some((other) => other.poolId === poolId && increments.includes(other.name));
+      found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, hasIncrement, finding });
     }
   return [...found.values()];
 }

@@ -33,6 +33,11 @@ export function isSuccessorFile(file: string, volumeId: string): boolean {
   return file.startsWith(`vol-${deriveVolumeId(volumeId).slice(0, LINEAGE_LENGTH)}`);
 }
 
+/** The changes of a sync, beside a replica's file. Only two can exist at a time: those of the last sync, and those of the next. */
+export function formatIncrementName(file: string, number: number): string {
+  return `${file}.sync${number % 2}`;
+}
+
 const GENERATED = /^(?:vol-[0-9a-f-]{36}[a-z-]*|vm-[\w-]+-[a-z]+)\.(.+)$/;
 
 /** True for the names that roost generates for disks. Users cannot choose them, so such a file without a row is a leftover and not an image. */

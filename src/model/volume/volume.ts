@@ -94,6 +94,11 @@ export interface Volume extends CanaryMark {
   generation?: number;
   /** Set during a live restore: the file has only the blocks that were written or fetched so far, and the others are read from this backup. */
   backing?: BackupDiskRef;
+  /**
+   * It was a file of a replica, and cannot be used until its node has merged the sync with this number, or a later one that is marked in the pool.
+   * 0: only the mark tells.
+   */
+  unmergedSync?: number;
   /** The image that this volume is a copy of (image.ts). */
   image?: string;
   /** The ID of that image, which all its copies share. Absent for the disk of a template. */

@@ -271,7 +271,7 @@ function restoreReplicas(tx: Transaction, { replicas }: NodeRemains, restored: r
   }
   for (const volume of restored)
     if (volume.role.kind === "replica" && !kept.has(volume.id))
-      moveToTrash(tx, { ...volume, role: { kind: "standalone" }, lastVmId: volume.role.ownerId });
+      moveToTrash(tx, { ...volume, role: { kind: "standalone" }, lastVmId: volume.role.ownerId, unmergedSync: 0 });
 }
 
 /** For a row that has outlived the node, because a VM has it. */

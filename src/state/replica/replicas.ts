@@ -177,7 +177,8 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
   if (vm !== undefined && synced !== undefined && copy.state === "ready") {
     // Whatever has taken the disk from its VM could not put it into a trash that anyone can reach.
     const isSourceGone = isCutOff && (source === undefined || source.removed !== undefined) && !isPurge(tx.envelope.command);
-    if ((isSourceGone && !mayHaveFailedOver(tx, copy)) || (isLive && point?.isOnlyCopy === true)) return trashCopy(tx, vm, synced, copy);
+    if ((isSourceGone && !mayHaveFailedOver(tx, copy)) || (isLive && point?.isOnlyCopy === true))
+      return trashCopy(tx, vm, point!, synced, copy);
   }
   const isNeeded = source?.state === "ready" && source.removed === undefined && (source.role.kind === "standalone" || isLive);
   const isOnlyCopy = isNeeded && copy.state === "ready" && isCutOff;
@@ -186,7 +187,7 @@ function releaseCopy(tx: Transaction, replica: DiskReplica, copy: Volume): void 
     const isPurged = (owner === undefined || !canRunAgain(owner)) && !isNeeded;
     if (vm === undefined || synced === undefined || copy.state !== "ready" || isPurged)
       return void discardVolume(tx, copy, msg("replica-not-needed"));
-    return trashCopy(tx, vm, synced, copy, countUncounted(tx, vm, copy) >= MAX_UNCOUNTED_REPLICAS * point!.disks.length);
+    return trashCopy(tx, vm, point!, synced, copy, countUncounted(tx, vm, copy) >= MAX_UNCOUNTED_REPLICAS * point!.disks.length);
   }
   tx.put("volumes", copy.id, null);
   const file = { file: volumeReference(copy), node: tx.requireNode(copy.nodeId ?? "").name };
@@ -204,13 +205,14 @@ function countUncounted(tx: Transaction, { id }: Vm, { vdc }: Volume): number {
 }
 
 /** @param counts toward the quota, like a disk. That is so if the file has data that the VM's disk no longer has. */
-function trashCopy(tx: Transaction, { id, definition }: Vm, disk: SyncedDisk, copy: Volume, counts = true): void {
+function trashCopy(tx: Transaction, { id, definition }: Vm, point: RecoveryPoint, disk: SyncedDisk, copy: Volume, counts = true): void {
   const { target, sourceId, sizeBytes: syncedBytes } = disk;
   const name = `${definition.name.slice(0, MAX_NAME_PREFIX)}-${target}-replica`;
   const bytes = tx.get("volumes", sourceId)?.sizeBytes ?? (syncedBytes === 0 ? null : syncedBytes);
   const sizeBytes = counts ? bytes : null;
   const removed = { vm: definition.name, atMs: tx.atMs, ...(!counts && bytes !== null && { uncountedBytes: bytes }) };
-  tx.put("volumes", copy.id, { ...copy, name, sizeBytes, lastVmId: id, role: { kind: "standalone" }, removed, revision: tx.index });
+  const released = { lastVmId: id, role: { kind: "standalone" }, unmergedSync: point.number } as const;
+  tx.put("volumes", copy.id, { ...copy, ...released, name, sizeBytes, removed, revision: tx.index });
   tx.emit("vm.replica", id, definition.name, msg("replica-trashed", { target, volume: name }));
 }
 
@@ -218,13 +220,13 @@ function trashCopy(tx: Transaction, { id, definition }: Vm, disk: SyncedDisk, co
 export function trashCopiesOfDeletedDisks(tx: Transaction, vm: Vm, point: RecoveryPoint): void {
   for (const disk of point.disks) {
     const source = tx.get("volumes", disk.sourceId);
-    if (source?.state !== "ready" || source.removed !== undefined) trashSyncedCopy(tx, vm, disk);
+    if (source?.state !== "ready" || source.removed !== undefined) trashSyncedCopy(tx, vm, point, disk);
   }
 }
 
-function trashSyncedCopy(tx: Transaction, vm: Vm, disk: SyncedDisk): void {
+function trashSyncedCopy(tx: Transaction, vm: Vm, point: RecoveryPoint, disk: SyncedDisk): void {
   const copy = tx.get("volumes", disk.volumeId);
-  if (copy?.role.kind === "replica" && copy.state === "ready" && !mayHaveFailedOver(tx, copy)) trashCopy(tx, vm, disk, copy);
+  if (copy?.role.kind === "replica" && copy.state === "ready" && !mayHaveFailedOver(tx, copy)) trashCopy(tx, vm, point, disk, copy);
 }
 
 /** A recovered or restored state may be older than a failover, which would have made this file the VM's disk. */

@@ -157,6 +157,7 @@ const REQUESTS: { [T in VmCommandType]: ListRequests<Command<T>> } = {
   "vm.create": NO_VM,
   "vm.undelete": NO_VM,
   "volume.adopt-orphan": NO_VM,
+  "replica.merged": NO_VM,
   "volume.create": NO_VM,
   "volume.delete": NO_VM,
   "volume.import": NO_VM,

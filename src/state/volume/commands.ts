@@ -58,7 +58,7 @@ export const VOLUME_COMMANDS = {
   "volume.trash": command({ volumeId: text }),
   "volume.undelete": command({ volumeId: text, name: optional(text) }),
   /** Puts a disk file that nothing refers to in the trash, or after a recovery or take-over, makes it a volume. `nodeId` found it. `sizeBytes` is 0 if unknown. */
-  "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber }),
+  "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber, hasIncrement: optional(flag) }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
   "image.export": command({ name: text, ifId: optional(text), cloudId: text }),
@@ -115,6 +115,8 @@ export const DISK_REPLICA_COMMANDS = {
     /** The VM's own disks are missing or unreadable, as found in this generation. If it is running, it is stopped. */
     lostGeneration: optional(wholeNumber),
   }),
+  /** A volume with `unmergedSync` holds one complete sync now. */
+  "replica.merged": command({ volumeId: text }),
   "vm.fail-over": command({ vmId: text, acceptLoss: flag }),
   "replica.promote": command({ vmId: text, revision: wholeNumber }),
 };

@@ -20,6 +20,7 @@ import { getVolumePool, remove, requireDeletable, requireVolumeNameFree } from "
 import { findCopyTask } from "../task/volumes.ts";
 import { chooseFormat } from "../../model/pool/pool.ts";
 import { msg } from "../../model/messages/message.ts";
+import { requireMerged } from "../replica/unmerged.ts";
 import { swapDisk } from "./swap-disk.ts";
 
 export function create(tx: Transaction, command: Command<"volume.create">): CommandResult {
@@ -170,6 +171,7 @@ export function undelete(tx: Transaction, { volumeId, name: newName }: Command<"
     const hint = "check its state with `roost volume list`";
     throw precondition("not-in-trash", `volume ${oldName ?? volumeName(volume)} is not in the trash`, hint);
   }
+  requireMerged(tx, volume);
   const name = newName ?? oldName;
   if (name !== undefined) requireVolumeNameFree(tx, volume.vdc, name, "choose another name with `--name`");
   const sizeBytes = volume.sizeBytes ?? removed.uncountedBytes ?? null;

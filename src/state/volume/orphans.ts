@@ -18,7 +18,8 @@ import { recoveredVolumeName } from "../../model/volume/newer-data.ts";
 import { hasInheritedVolumes } from "../../model/pool/backing.ts";
 import { rehomeVm } from "../node/inherited-pools.ts";
 
-export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: Command<"volume.adopt-orphan">): CommandResult {
+export function adoptOrphan(tx: Transaction, command: Command<"volume.adopt-orphan">): CommandResult {
+  const { pool, file, nodeId, sizeBytes, hasIncrement = false } = command;
   // The name was reported by a node.
   if (!isGeneratedFileName(file)) throw invalid("file", `${JSON.stringify(file)} is not the name of a disk file`);
   const { shared } = getVolumePool(tx, { pool });
@@ -46,6 +47,7 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
     vmId: null,
     role: { kind: "standalone" },
     wasOrphan: true,
+    ...(hasIncrement && !shared && { unmergedSync: 0 }),
     ...(isKept ? { name } : { removed: { vm: "", atMs: tx.atMs } }),
     state: "ready",
     source: "",

@@ -18,6 +18,7 @@ import {
   type Use,
 } from "../../model/volume/uses.ts";
 import type { Volume, VolumeRows } from "../../model/volume/volume.ts";
+import { requireMerged } from "../replica/unmerged.ts";
 import type { Rows, TableName } from "../tables.ts";
 import type { Transaction } from "../transaction.ts";
 import { conflictError, otherVdcError } from "./use-errors.ts";
@@ -134,6 +135,8 @@ export function requireUsesCompatible(tx: Transaction): void {
     if (use.source === undefined && !tx.state.volumes.indexes.bySourceId.has(use.sourceId)) continue;
     if (hadByHolder.get(use.holder.id)?.some((old) => covers(old, use)) === true) continue;
     requireOwner(tx, index, use, had);
+    // A deletion replaces it too, and needs none of its data.
+    if (use.access !== "replace") for (const row of index.listRows(use.sourceId)) requireMerged(tx, row);
     index.requireCompatible(use);
   }
   for (const volume of tx.writtenRows("volumes")) if (isDiscarded(tx, volume)) index.requireCompatible(toReplacement(volume));

@@ -3,6 +3,7 @@ import { deferAsync } from "../../base/defer.ts";
 import { syncFile } from "../../base/files/no-follow.ts";
 import { runTool } from "../confine.ts";
 import { formatNbdUri } from "../../model/volume/disk.ts";
+import { formatIncrementName } from "../../model/volume/names.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import { BLOCK_BYTES, type Changes, listChanges, listDifferences } from "../copy/changes.ts";
 import { exportVolume } from "../copy/export.ts";
@@ -16,15 +17,10 @@ import type { PoolDir } from "./downloads.ts";
 /** qemu-io allocates a buffer of this size. */
 const MAX_READ_BYTES = 8 * 2 ** 20;
 
-/** Only two can exist at a time: that of the last sync, and that of the next. */
-function incrementName(name: string, number: number): string {
-  return `${name}.sync${number % 2}`;
-}
-
 export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: CreateFile, limits: PoolLimits): Increments {
   const discard: Increments["discard"] = async (name, number) => {
     // Deleting checks the file's lock, which takes a process.
-    if ((await pool.files?.version(incrementName(name, number))) !== null) await pool.delete(incrementName(name, number));
+    if ((await pool.files?.version(formatIncrementName(name, number))) !== null) await pool.delete(formatIncrementName(name, number));
   };
   const openReplica = (name: string) => pool.attach(name, { format: null, exclusive: false });
   return {
@@ -42,7 +38,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
       if (changes.isKnown && fetched.length + zeroed.length === 0) return;
       // Merging may need as much again.
       await dir.requireSpace(2 * countRangeBytes(fetched), what);
-      await createFile(incrementName(name, number), what, { signal, confirm: null }, async (temp) => {
+      await createFile(formatIncrementName(name, number), what, { signal, confirm: null }, async (temp) => {
         const files = { ...run, read: [address], write: [temp] };
         const backing = ["-u", "-b", formatNbdUri(address), "-F", "raw"];
         await runTool(["qemu-img", "create", "-q", "-f", "qcow2", ...backing, temp, String(client.sizeBytes)], files);
@@ -55,9 +51,9 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
 
     async merge(name, number) {
       const what = `updating ${name}`;
-      if ((await pool.files?.version(incrementName(name, number))) === null) return;
+      if ((await pool.files?.version(formatIncrementName(name, number))) === null) return;
       const volume = await openReplica(name);
-      const file = { driver: "file", filename: await pool.file(incrementName(name, number)) };
+      const file = { driver: "file", filename: await pool.file(formatIncrementName(name, number)) };
       const image = JSON.stringify({ driver: "qcow2", file, backing: { ...toQemuImage(volume).blockdev, discard: "unmap" } });
       // `-d` leaves the increment as it is, so that a merge that was interrupted can be repeated.
       await runTool(["qemu-img", "commit", "-q", "-d", "-t", "writeback", `json:${image}`], {

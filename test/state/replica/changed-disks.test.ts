@@ -73,6 +73,7 @@ t.test("a replica that is turned off goes to the trash, and counts toward the qu
   cluster.change({ ha: { enabled: null, priority: 0, onQuorumLoss: "stop" } });
   const trashed = [...log.state.volumes.values()].find(({ name }) => name === "v-vda-replica")!;
   t.match(trashed, { state: "ready", nodeId: "n3", sizeBytes: null, removed: { vm: "v" } });
+  log.ok({ type: "replica.merged", volumeId: trashed.id }, { origin: "n3" });
   log.ok({ type: "volume.undelete", volumeId: trashed.id });
   t.equal(log.state.volumes.get(trashed.id)!.sizeBytes, 2 ** 30);
 });

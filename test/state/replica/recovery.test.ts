@@ -1,5 +1,6 @@
 /** Disk replicas, after a state restore. */
 import t from "tap";
+import { markLastSync } from "../../../src/agent/replica/sync-marks.ts";
 import { type ReceiverDeps, ReplicaReceiver } from "../../../src/agent/replica/receiver.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { Cluster, createMarks } from "./cluster.ts";
@@ -37,6 +38,6 @@ t.test("a state that is older than the replica's files merges their last complet
   state.write({ table: "diskReplicas", key: "v", row: old });
   await receiver.settle("v");
   t.same(merged, [last, last, last, last]);
-  await marks.add(`sync-${old.disks[0]!.volumeId}`, last + 2);
+  await markLastSync([{ volume: state.volumes.get(old.disks[0]!.volumeId)!, pool: { marks } }], last + 2);
   await t.rejects(receiver.settle("v"), /from different syncs/);
 });
