@@ -65,6 +65,8 @@ export class ReplicaReceiver {
       using cleanup = new DisposableStack();
       cleanup.defer(store.subscribe((change) => isExpected(change.view) || outdated.abort(refusal())));
       if ((await this.#mergePoint(replica)) === null) return { isLost: true };
+      // The number of the next sync is not known yet. The sender tries again.
+      if (replica.point?.nodeId === nodeId && replica.point.unconfirmed !== undefined) throw refusal();
       await this.#stage(peerId, replica, request, AbortSignal.any([signal, outdated.signal]));
       return { isLost: false };
     });
@@ -89,6 +91,8 @@ export class ReplicaReceiver {
             await store.propose({ type: "replica.report", vmId, revision, failure: missing.message }, options);
           throw missing;
         }
+        if (point.unconfirmed !== undefined)
+          return void (await store.propose({ type: "replica.report", vmId, revision, foundNumber: merged }, options));
         if (failover === undefined) return;
         for (const { volume, increments } of await this.#findFiles(point.disks)) await increments.discard(volume.file, merged + 1);
         await store.propose({ type: "replica.promote", vmId, revision }, options);
@@ -140,7 +144,10 @@ export class ReplicaReceiver {
   async #mergePoint({ point }: DiskReplica): Promise<number | null> {
     if (point?.nodeId !== this.#deps.nodeId) return 0;
     const files = (await this.#findFiles(point.disks)).filter(({ volume }) => volume.state === "ready");
-    const number = await markLastSync(files, point.number);
+    // An older copy of the pool may be from before one of the files was created.
+    const marking = markLastSync(files, point.number);
+    const number = await (point.unconfirmed === undefined ? marking : marking.catch(ignore("replica-inconsistent", null)));
+    if (number === null) return null;
     let isComplete = true;
     for (const file of files) if (!(await this.#merge(file, number))) isComplete = false;
     return isComplete ? number : null;

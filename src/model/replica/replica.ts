@@ -47,6 +47,11 @@ export interface RecoveryPoint {
   isCurrent?: true;
   /** The VM's own disks were lost, given up, or replaced while out of reach. No sync writes to these files, and they go to the trash after the next. */
   isOnlyCopy?: true;
+  /**
+   * The last sync of files that have come back with a pool, which may be an older copy of its disk. Until their node has found that sync's mark,
+   * the point has the earliest date that the files can have.
+   */
+  unconfirmed?: Pick<RecoveryPoint, "number" | "atMs">;
 }
 
 export interface DiskReplica {

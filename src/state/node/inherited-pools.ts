@@ -246,7 +246,7 @@ function settleSnapshotVolume(tx: Transaction, volume: Volume): void {
   else if (!snapshot.disks.some(({ volumeId }) => volumeId === volume.id)) tx.put("volumes", volume.id, { ...volume, copy: true });
 }
 
-/** A replica comes back with its old date, and only if its VM has got no other since. So it is never taken for a newer one. */
+/** A replica comes back with its old date at best, and only if its VM has got no other since. So it is never taken for a newer one. */
 function restoreReplicas(tx: Transaction, { replicas }: NodeRemains, restored: readonly Volume[], heirId: string): void {
   const kept = new Set<string>();
   for (const {
@@ -261,10 +261,12 @@ function restoreReplicas(tx: Transaction, { replicas }: NodeRemains, restored: r
     if (row?.point !== null || tx.get("vms", vmId)?.homeNodeId === heirId || !point.disks.every(isIntact)) continue;
     // The files may come from an older copy of the disk. No bitmap has this name, so the next sync compares them in full.
     const checkpoint = `${REPLICA_SERIES}-returned`;
+    const unconfirmed = point.unconfirmed ?? { number: point.number, atMs: point.atMs };
+    const atMs = Math.min(point.atMs, ...point.disks.map(({ volumeId }) => tx.get("volumes", volumeId)!.createdAtMs));
     tx.put("diskReplicas", vmId, {
       ...row,
       nodeId: row.nodeId ?? heirId,
-      point: { ...point, nodeId: heirId, checkpoint },
+      point: { ...point, nodeId: heirId, checkpoint, number: 0, atMs, unconfirmed },
       revision: tx.index,
     });
     for (const { volumeId } of point.disks) kept.add(volumeId);

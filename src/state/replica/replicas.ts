@@ -66,7 +66,7 @@ export function markBehind(tx: Transaction, { vmId, number, isBehind }: Command<
 
 /** This commit is what makes a sync count. Until then, the files that the replica's node has received are ignored. */
 export function report(tx: Transaction, command: Command<"replica.report">): CommandResult {
-  const { vmId, revision, synced, failure, isLost, lostGeneration } = command;
+  const { vmId, revision, synced, failure, isLost, foundNumber, lostGeneration } = command;
   const vm = tx.requireVm(vmId);
   const replica = requireReplica(tx, vmId, revision);
   const { origin } = tx.envelope;
@@ -75,6 +75,7 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
   const row: DiskReplica = { ...replica, revision: tx.index };
   if (failure !== undefined) row.failure = { message: failure.slice(0, MAX_MESSAGE_LENGTH).toWellFormed() };
   if (failure !== undefined && row.failover !== undefined) row.failover = { ...row.failover, isStuck: true };
+  if (foundNumber !== undefined && origin === row.point?.nodeId) row.point = confirmPoint(row.point, foundNumber);
   if (isLost === true) {
     tx.emit("vm.replica", vmId, vm.definition.name, msg("replica-file-missing"), origin);
     Object.assign(row, { point: null, disks: [] });
@@ -85,6 +86,12 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
     stopForFailover(tx, vm);
   }
   return { ids: [vmId] };
+}
+
+/** The date of an earlier sync is not stored, so files that hold one keep the earliest date that they can have. */
+function confirmPoint({ unconfirmed, ...point }: RecoveryPoint, number: number): RecoveryPoint {
+  if (unconfirmed === undefined) return point;
+  return { ...point, number, atMs: number >= unconfirmed.number ? unconfirmed.atMs : point.atMs };
 }
 
 /** QEMU can no longer read the disks. The VM's node ends it and releases the claim, which is the proof for the failover. */

@@ -112,6 +112,8 @@ export const DISK_REPLICA_COMMANDS = {
     failure: optional(text),
     /** A file of the replica is missing. */
     isLost: optional(flag),
+    /** The number of the sync that the files of an unconfirmed point hold. */
+    foundNumber: optional(wholeNumber),
     /** The VM's own disks are missing or unreadable, as found in this generation. If it is running, it is stopped. */
     lostGeneration: optional(wholeNumber),
   }),
