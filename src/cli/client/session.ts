@@ -63,6 +63,15 @@ const CALL_TIMEOUT_MS = 15_000;
 export const INSPECTION_TIMEOUT_MS = 60_000;
 const WAIT_TIMEOUT_MS = 300_000;
 
+function parseGivenTimeout({ timeout }: GlobalOptions): number | null {
+  return timeout === undefined ? null : parseDurationOption("--timeout", timeout, 1);
+}
+
+/** The limits for a call that is made without a session. */
+export function parseCallLimits(options: GlobalOptions): { timeoutMs: number } {
+  return { timeoutMs: parseGivenTimeout(options) ?? CALL_TIMEOUT_MS };
+}
+
 /** The limits for a call that has a default timeout of its own. */
 export function getCallLimits({ limits, givenTimeoutMs }: Session, defaultMs: number): Session["limits"] {
   return { ...limits, timeoutMs: givenTimeoutMs ?? defaultMs };
@@ -106,7 +115,7 @@ async function runSession<T>(
   votersOnly = false,
 ): Promise<T> {
   const format = parseFormat(options.output);
-  const timeoutMs = options.timeout === undefined ? null : parseDurationOption("--timeout", options.timeout, 1);
+  const timeoutMs = parseGivenTimeout(options);
   const voters = votersOnly ? target.file?.context.voters : undefined;
   using client = await connect(voters === undefined ? target : { ...target, nodes: voters });
   const codes = Array.isArray(options.acceptLoss) ? options.acceptLoss : [];

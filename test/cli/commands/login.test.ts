@@ -1,5 +1,7 @@
 /** `roost login` from a machine that knows nothing of the cluster: by password, and in a browser at an identity provider. */
 // @slow
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { TOTP } from "otpauth";
 import t from "tap";
 import { startApi } from "../../../src/api/server.ts";
@@ -175,4 +177,14 @@ t.test("a cluster cannot choose which file a login replaces", async (t) => {
   const { state } = cluster.store;
   state.write({ table: "cluster", key: "self", row: { ...state.cluster!, name: "/../$(prod)" } });
   t.match(await logIn(), { code: 0, out: "context ann@_..___prod_." });
+});
+
+t.test("--timeout limits a login", async (t) => {
+  const host = await cliHost(1, Date.now());
+  t.teardown(() => host.close());
+  const silent = createServer((socket) => socket.resume()).listen(0, "127.0.0.1");
+  t.teardown(() => void silent.close());
+  await once(silent, "listening");
+  const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
+  t.match(await host.run(["login", address, "--timeout", "100ms"], { env: {} }), { err: /no response within 100ms/ });
 });

@@ -13,9 +13,8 @@ import {
   readContext,
   resolveContextPath,
   resolveTarget,
-  type TargetFlags,
 } from "../../client/context.ts";
-import type { GlobalOptions } from "../../client/session.ts";
+import { type GlobalOptions, parseCallLimits } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm } from "../../input/confirm.ts";
 import { type Io, readOptionalFile } from "../../io.ts";
@@ -24,20 +23,18 @@ import { formatCallbackPath } from "../../../model/access/login-callback.ts";
 /** What is needed to verify a cluster before sending it a password. */
 type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters"> & { datacenter?: string };
 
-const LIMITS = { timeoutMs: 15_000 };
-
 /** Fetches the CA of an unknown cluster and has the user verify its fingerprint, as ssh does. */
-async function trustOnFirstUse(io: Io, address: string, expected: string | undefined): Promise<LoginTarget> {
+async function trustOnFirstUse(io: Io, address: string, flags: LoginFlags): Promise<LoginTarget> {
   if (parseAddress(address) === null)
     throw invalid("address", `expected HOST:PORT of a node's API, such as 10.0.0.1:7710, not ${JSON.stringify(address)}`);
   const { X509Certificate } = await import("node:crypto");
   const { fetchServerChain } = await import("../../../base/rpc/server-certificates.ts");
-  const shown = await fetchServerChain(address, LIMITS.timeoutMs).catch((error: Error) => {
+  const shown = await fetchServerChain(address, parseCallLimits(flags).timeoutMs).catch((error: Error) => {
     throw unavailable("unreachable", `${address}: ${error.message}`);
   });
   const ca = shown.map((der) => new X509Certificate(der)).find((certificate) => certificate.ca);
   if (ca === undefined) throw denied("not-a-roost-node", `the server at ${address} is not a roost node`);
-  await confirmFingerprint(io, address, ca.fingerprint256, expected);
+  await confirmFingerprint(io, address, ca.fingerprint256, flags.fingerprint);
   return { endpoints: [address], ca: ca.toString() };
 }
 
@@ -59,13 +56,13 @@ export async function confirmFingerprint(io: Io, address: string, found: string,
 }
 
 /** The cluster that the current context or the local socket points to. */
-async function currentTarget(io: Io, flags: TargetFlags): Promise<LoginTarget> {
+async function currentTarget(io: Io, flags: LoginFlags): Promise<LoginTarget> {
   const current = flags.context ?? io.env["ROOST_CONTEXT"] ?? (await currentContext(io));
   if (flags.socket === undefined && flags.data === undefined && current !== null && current !== "")
     return await readContext(io, resolveContextPath(io, current));
   const { createClient } = await import("../../../base/rpc/client.ts");
   using client = createClient({ endpoints: (await resolveTarget(io, flags)).endpoints });
-  const { endpoints, caCertificate: ca } = await client.call("UserService", "GetCaller", {}, LIMITS);
+  const { endpoints, caCertificate: ca } = await client.call("UserService", "GetCaller", {}, parseCallLimits(flags));
   const voters = endpoints.filter(({ voter }) => voter);
   return { endpoints: voters.map(({ address }) => address), ca, voters: voters.map(({ nodeId }) => nodeId) };
 }
@@ -85,27 +82,33 @@ export interface LoginFlags extends GlobalOptions {
 
 type LoginResult = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
 
-async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given, code = "" }: LoginFlags): Promise<LoginResult> {
+async function loginWithPassword(io: Io, loginClient: RpcClient, flags: LoginFlags): Promise<LoginResult> {
+  const { user: given, code = "" } = flags;
   const user = given ?? (await io.ask?.("User: ")) ?? "";
   if (user === "") throw invalid("--user", "is required");
   const password = await readPassword(io, `Password for ${user}: `);
   try {
-    return await loginClient.call("UserService", "Login", { user, password, code }, LIMITS);
+    return await loginClient.call("UserService", "Login", { user, password, code }, parseCallLimits(flags));
   } catch (thrown) {
     const { fault } = asRoostError(thrown);
     if (fault.kind !== "invalid" || !fault.violations.some(({ field }) => field === "code")) throw thrown;
   }
   const typed = (await io.ask?.("Authentication code or recovery code: ")) ?? "";
   if (typed === "") throw invalid("--code", `is required because ${user} has two-factor authentication enabled`);
-  return await loginClient.call("UserService", "Login", { user, password, code: typed }, LIMITS);
+  return await loginClient.call("UserService", "Login", { user, password, code: typed }, parseCallLimits(flags));
 }
 
 /** A browser on another machine cannot reach the local callback, so the user can also paste the redirect URL. */
-async function loginWithBrowser(io: Io, loginClient: RpcClient, callbackPath: string): Promise<LoginResult> {
+async function loginWithBrowser(io: Io, loginClient: RpcClient, callbackPath: string, flags: LoginFlags): Promise<LoginResult> {
   const { listenForCallback } = await import("../../client/oidc-callback.ts");
   const browser = await listenForCallback(callbackPath);
   try {
-    const { url, ticket } = await loginClient.call("UserService", "BeginProviderLogin", { redirectUri: browser.redirectUri }, LIMITS);
+    const { url, ticket } = await loginClient.call(
+      "UserService",
+      "BeginProviderLogin",
+      { redirectUri: browser.redirectUri },
+      parseCallLimits(flags),
+    );
     io.err(`Open this URL in a browser to log in:\n\n  ${url}\n\n`);
     const typed =
       io.ask?.("If the browser is on another machine, paste the URL that you are redirected to: ") ?? new Promise<string>(() => {});
@@ -116,7 +119,7 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient, callbackPath: st
         `expected a URL that starts with ${browser.redirectUri}`,
         "this login may have been meant for another cluster",
       );
-    return await loginClient.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
+    return await loginClient.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, parseCallLimits(flags));
   } finally {
     browser.close();
   }
@@ -149,10 +152,11 @@ async function saveSession(
   io: Io,
   { endpoints, ca, voters, datacenter }: LoginTarget,
   { session: token, expiresAtMs }: LoginResult,
+  flags: LoginFlags,
 ): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
   using client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
-  const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
+  const caller = await client.call("UserService", "GetCaller", {}, parseCallLimits(flags));
   const voting = caller.endpoints.filter(({ voter }) => voter);
   const ids = voting.map(({ nodeId }) => nodeId);
   const name = datacenter ?? (await chooseContextName(io, `${caller.name}@${caller.clusterName || caller.clusterId}`, ca));
@@ -173,14 +177,14 @@ async function saveSession(
 }
 
 /** During a CA rotation, a context has two CAs, and the API still serves the old one. */
-async function findServingCa({ endpoints, ca }: LoginTarget): Promise<string> {
+async function findServingCa({ endpoints, ca }: LoginTarget, flags: LoginFlags): Promise<string> {
   const { X509Certificate } = await import("node:crypto");
   const { splitPem } = await import("../../../base/rpc/peer-certificate.ts");
   const { fetchPinnedCa } = await import("../../../base/rpc/pinned-ca.ts");
   const cas = splitPem(ca);
   if (cas.length === 1) return ca;
   const fetchCa = (pem: string): Promise<string> =>
-    fetchPinnedCa({ endpoints, caFingerprint: new X509Certificate(pem).fingerprint256 }, LIMITS.timeoutMs);
+    fetchPinnedCa({ endpoints, caFingerprint: new X509Certificate(pem).fingerprint256 }, parseCallLimits(flags).timeoutMs);
   return await Promise.any(cas.map(fetchCa)).catch(({ errors }: AggregateError) => Promise.reject(errors[0] as Error));
 }
 
@@ -190,14 +194,14 @@ export async function logIn(io: Io, place: LoginTarget, flags: LoginFlags): Prom
   const { X509Certificate } = await import("node:crypto");
   const { endpoints, voters } = place;
   // A single sign-on is bound to one CA, so no other may vouch for the server.
-  const serving = new X509Certificate(flags.browser === true ? await findServingCa(place) : place.ca);
+  const serving = new X509Certificate(flags.browser === true ? await findServingCa(place, flags) : place.ca);
   const ca = flags.browser === true ? serving.toString() : place.ca;
   using loginClient = createClient({ endpoints, tls: { ca }, serverName: VOTER_NAME, ...(voters === undefined ? {} : { nodes: voters }) });
   const login =
     flags.browser === true
-      ? loginWithBrowser(io, loginClient, formatCallbackPath(serving.fingerprint256))
+      ? loginWithBrowser(io, loginClient, formatCallbackPath(serving.fingerprint256), flags)
       : loginWithPassword(io, loginClient, flags);
-  await saveSession(io, place, await login);
+  await saveSession(io, place, await login, flags);
 }
 
 export const LOGIN_OPTIONS = [
@@ -214,7 +218,7 @@ export function addLoginCommands(program: RoostCommand, io: Io): void {
     .addOptions(LOGIN_OPTIONS)
     .action(async (address: string | undefined, _options: object, command: RoostCommand) => {
       const flags = command.optsWithGlobals<LoginFlags>();
-      await logIn(io, await (address === undefined ? currentTarget(io, flags) : trustOnFirstUse(io, address, flags.fingerprint)), flags);
+      await logIn(io, await (address === undefined ? currentTarget(io, flags) : trustOnFirstUse(io, address, flags)), flags);
     });
   program
     .command("logout")
