@@ -1,4 +1,5 @@
 /** What the CLI needs from higher layers. Each is loaded only when it is called, so the CLI starts quickly and the keeper stays small. */
+import { ignore } from "./base/failures.ts";
 import { requireServerPlatform } from "./base/platform.ts";
 import type { Handlers } from "./cli/handlers.ts";
 
@@ -13,6 +14,10 @@ export const HANDLERS: Handlers = {
   join: async (token, options) => (await loadServer(() => import("./daemon/startup/up.ts"))).joinWithToken(token, options),
   daemon: async (options) => (await loadServer(() => import("./daemon/startup/up.ts"))).daemon(options),
   keeper: async (words) => (await loadServer(() => import("./daemon/keeper.ts"))).keeperMain(words),
+  async readAgentPhase(data) {
+    const { findRunningAgent } = await loadServer(() => import("./daemon/startup/pid-file.ts"));
+    return (await findRunningAgent(data).catch(ignore("EACCES", null)))?.phase ?? null;
+  },
   waitForAgentExit: async (...args) => (await loadServer(() => import("./daemon/startup/pid-file.ts"))).waitForAgentExit(...args),
   install: async () => (await loadServer(() => import("./daemon/systemd/install.ts"))).install(),
   uninstall: async (options) => (await loadServer(() => import("./daemon/systemd/install.ts"))).uninstall(options),

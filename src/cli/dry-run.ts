@@ -212,6 +212,7 @@ export class DryRun implements ActiveDryRun {
   #guardHandlers(handlers: Handlers): Handlers {
     // Without `yes`, these only report what they would do.
     const allowed: Partial<Handlers> = {
+      readAgentPhase: async () => null,
       waitForAgentExit: async () => true,
       openToSend: (path) => handlers.openToSend(path),
       planUpgrade: (file, dataDir) => handlers.planUpgrade(file, dataDir),

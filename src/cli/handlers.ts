@@ -39,6 +39,8 @@ export interface Handlers {
   daemon: (options: DaemonOptions) => Promise<number>;
   /** The process that enforces claim deadlines. Its arguments are private to the agent that starts it. */
   keeper: (words: string[]) => Promise<number>;
+  /** Null if no agent is running, or if the user may not see that. */
+  readAgentPhase: (dataDir: string) => Promise<"running" | "ending" | null>;
   /** Waits until the agent that is stopping has exited. False if the signal aborts first. */
   waitForAgentExit: (dataDir: string, signal: AbortSignal) => Promise<boolean>;
   /** Installs this binary as a system service. Returns one line for each step performed or skipped. */

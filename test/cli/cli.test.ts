@@ -267,6 +267,22 @@ t.test("down stops the local agent", async (t) => {
   ]);
 });
 
+t.test("down succeeds if the agent stops without a response", async (t) => {
+  const cli = await host(t);
+  const { daemon } = cli.cluster.server.subsystems;
+  const { stop } = daemon;
+  const response = Promise.withResolvers<void>();
+  daemon.stop = () => response.promise;
+  t.match(await cli.run(["down", "--no-park", "--timeout", "2s"]), { out: "", err: /^error: / }, "an agent that keeps running");
+  daemon.stop = (options) => stop(options).then(() => response.promise);
+  t.match(await cli.run(["down", "--no-park", "--timeout", "2s"]), {
+    code: 0,
+    out: /^The agent has stopped/,
+    err: /`roost node list` on another node/,
+  });
+  response.resolve();
+});
+
 t.test("commands that act on this host follow no context", async (t) => {
   const cli = await host(t);
   cli.files.set("/config/roost/current", "elsewhere");

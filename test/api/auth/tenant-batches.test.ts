@@ -130,7 +130,8 @@ await t.test("the trash is emptied in batches", async (t) => {
 
   for (const index of [30, 55]) {
     const ids = times(60, (i) => trash(`new${index}-${i}`));
-    const [expired, restored] = [ids[index]!, ids[index + 1]!];
+    const expired = ids[index]!;
+    const restored = ids[index + 1]!;
     store.propose = (command, options) => {
       if (command.type === "trash.purge" && command.vmIds.includes(expired)) {
         state.write({ table: "vms", key: restored, row: state.trash.get(restored)!.vm });

@@ -95,6 +95,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
         nodes,
       };
     },
+    readAgentPhase: async () => (cluster.stops.length === 0 ? "running" : "ending"),
     waitForAgentExit: async () => true,
     install: async () => (await note("install")(), ["installed"]),
     uninstall: async () => (await note("uninstall")(), ["gone"]),

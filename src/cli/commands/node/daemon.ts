@@ -129,7 +129,11 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
         const withoutParking = options.park === false;
         if (!withoutParking) await waitUntilSpared(session, readConsents(options));
         const request = { parkMs, withoutParking, all: options.all === true };
-        const { parkedMs, losesQuorum, haVms } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
+        const dataDir = await findDataDir(io, command);
+        const isRunning = async (): Promise<boolean> => (await handlers.readAgentPhase(dataDir)) === "running";
+        const wasRunning = await isRunning();
+        const response = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
+          if (wasRunning && isExpected(thrown, ["timeout", "unreachable"]) && !(await isRunning())) return null;
           const { NO_AGENT_HINT } = await import("../../../base/rpc/client.ts");
           const { fault, hint } = asRoostError(thrown);
           const wasRefused =
@@ -139,13 +143,19 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
             ? new RoostError(fault, "use `roost down --no-park` to stop the agent anyway; its HA VMs will stop when their claims expire")
             : thrown;
         });
+        if (response === null) {
+          await waitForExit(session, handlers, dataDir);
+          printNote(io, "warning", "the agent did not respond; to see whether it is parked, run `roost node list` on another node");
+          return io.out("The agent has stopped. Start it again with `roost up`.\n");
+        }
+        const { parkedMs, losesQuorum, haVms } = response;
         if (losesQuorum)
           printNote(
             io,
             "warning",
             "the cluster is losing quorum; until a voter returns, the cluster will be read-only, and HA VMs on other nodes will stop when their claims expire",
           );
-        await waitForExit(session, handlers, command);
+        await waitForExit(session, handlers, dataDir);
         io.out(
           parkedMs === 0
             ? "The agent has stopped. HA VMs will run until their claims expire. Other VMs will keep running.\n"
@@ -174,11 +184,14 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
   addConfigCommands(program, io);
 }
 
-/** Until then, the agent holds its state open, and commands such as `roost cluster recover` would fail. */
-async function waitForExit({ io, givenTimeoutMs }: Session, handlers: Handlers, command: RoostCommand): Promise<void> {
+async function findDataDir(io: Io, command: RoostCommand): Promise<string> {
   const [socket = ""] = (await resolveLocalTarget(io, command.optsWithGlobals())).endpoints;
+  return socket.slice(0, socket.lastIndexOf("/"));
+}
+
+/** Until then, the agent holds its state open, and commands such as `roost cluster recover` would fail. */
+async function waitForExit({ io, givenTimeoutMs }: Session, handlers: Handlers, dataDir: string): Promise<void> {
   const afterMs = givenTimeoutMs ?? EXIT_TIMEOUT_MS;
-  const dataDir = socket.slice(0, socket.lastIndexOf("/"));
   if (await handlers.waitForAgentExit(dataDir, AbortSignal.any([io.signal, AbortSignal.timeout(afterMs)]))) return;
   io.signal.throwIfAborted();
   throw new RoostError({ kind: "timeout", what: "waiting for the agent to exit", afterMs }, "it is still stopping; see `roost log`");
