@@ -634,6 +634,7 @@ export const comments: Readonly<Record<string, string>> = {
   "CreateVmRequest.hold": "Do not schedule the VMs until they are started manually.",
   "CreateVmRequest.node": "The VM must run on this node.",
   "CreateVmRequest.password": "A login password for the guests, in plain text. Only its hash is stored, as `context.password` of each definition.",
+  "CreateVmRequest.replacedId": "The id of a deleted VM. The new VM with the same name takes its place in the `vms` of firewalls, load balancers and floating IPs.",
   "CreateVmRequest.stopped": "Create the VMs without starting them.",
   "CreateVmRequest.template": "Create the VMs from this template. Each definition then needs only a name, and its other fields override those of the template.\nDisks are matched by target or position. A single disk that has a pool and no target sets the pool of all disks.",
   "CreateVmResponse.cost": "In a dry run, if rates are set: the cost of all the VMs together.",

@@ -97,7 +97,7 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     const known = isNodeReport(type) ? ({ ...(dropUnknownFields(COMMANDS[type].fields, command) as object), type } as Command) : command;
     const result = runApplier(tx, known);
     settle(tx, REACTIONS);
-    conclude(tx, type, FINAL_REACTIONS);
+    conclude(tx, command, FINAL_REACTIONS);
     const [failure] = tx.failures;
     if (isRefusable(type)) {
       requireWithinLimits(tx);

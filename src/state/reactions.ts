@@ -44,6 +44,7 @@ import { recordFormerAddress } from "./node/former-addresses.ts";
 import { followIncidents } from "./node/quarantine.ts";
 import { followVdcChange } from "./vm/move-to-vdc.ts";
 import { recordFormerName } from "./vm/former-names.ts";
+import { followVmNames } from "./vm/name-lists.ts";
 import { revokeVmRoles } from "./access/vdcs.ts";
 
 export const REACTIONS: Reactions = {
@@ -142,6 +143,7 @@ export const REACTIONS: Reactions = {
 
 /** For what must not see a command half settled. */
 export const FINAL_REACTIONS: FinalReactions = {
+  followVmNames: { table: "cluster", key: "self", react: followVmNames },
   countEndedTasks: { table: "cluster", key: "self", react: countEndedTasks },
   markCanaryEvents: { table: "selfTests", key: "self", react: markCanaryEvents },
   recordLayouts: { table: "ceph", key: "self", react: recordLayouts },

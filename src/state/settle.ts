@@ -14,7 +14,7 @@
  */
 import { assert } from "../base/errors.ts";
 import { type Message, msg } from "../model/messages/message.ts";
-import type { CommandType } from "./commands.ts";
+import type { Command } from "./commands.ts";
 import type { Rows, TableName } from "./tables.ts";
 import type { Transaction } from "./transaction.ts";
 
@@ -32,7 +32,7 @@ export type Reaction<Row> = (tx: Transaction, change: Change<Row>) => void;
 export type Reactions = { readonly [T in TableName]?: Readonly<Record<string, Reaction<Rows[T]>>> };
 
 /** Reactions to a command as a whole. Each keeps one row in step, and is reported under that row if it fails. */
-export type FinalReactions = Readonly<Record<string, { table: TableName; key: string; react(tx: Transaction, type: CommandType): void }>>;
+export type FinalReactions = Readonly<Record<string, { table: TableName; key: string; react(tx: Transaction, command: Command): void }>>;
 
 interface Step {
   table: TableName;
@@ -80,9 +80,9 @@ export function settle(tx: Transaction, reactions: Reactions): void {
 }
 
 /** Runs each of these once, after all other reactions. Nothing reacts to their writes. */
-export function conclude(tx: Transaction, type: CommandType, reactions: FinalReactions): void {
+export function conclude(tx: Transaction, command: Command, reactions: FinalReactions): void {
   for (const [name, reaction] of Object.entries(reactions))
-    isolate(tx, { reaction: name, table: reaction.table, key: reaction.key }, () => reaction.react(tx, type));
+    isolate(tx, { reaction: name, table: reaction.table, key: reaction.key }, () => reaction.react(tx, command));
 }
 
 /** Shorter keys come first, so that tasks are in order of their numbers. */

@@ -23,7 +23,7 @@ interface InventoryItem {
 /** By a key that changes when the thing is stopped or removed. */
 export type Inventory = Map<string, InventoryItem>;
 
-function isUnfinishedClone({ tasks, tasksByUse }: View, id: string): boolean {
+export function isUnfinishedClone({ tasks, tasksByUse }: View, id: string): boolean {
   const copies = [...(tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].map((taskId) => tasks.get(taskId)?.copy?.destination);
   return copies.some((destination) => destination?.kind === "vm" && destination.vmId === id && destination.isNew);
 }

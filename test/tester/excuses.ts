@@ -59,6 +59,10 @@ export const EXCUSES = {
     "A rollback, a restore, or a move back may exceed the disk quota by what it leaves in the trash (docs/how-to/quotas.md).",
   "policy that names a tenant's VM":
     "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
+  "firewall that names a tenant's VM":
+    "A cluster-wide firewall follows a tenant's VM that is created, deleted or undeleted. Its rules and its other names may not change.",
+  "name that waits for another VM":
+    "A list keeps the name of a copy that was never finished, and one that a cluster-wide firewall had before a tenant's VM took it.",
   "upkeep of the task queue":
     "A tenant's command may queue a store's garbage collection or its record of names, free a slot for a waiting task, or push a finished one out of the history.",
   "removal from before the protection":

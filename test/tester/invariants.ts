@@ -23,6 +23,8 @@ import { matchesSelector } from "../../src/model/vm/selector.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { TableRows } from "../../src/state/table.ts";
 import { IDENTITY_INVARIANTS } from "./identity.ts";
+import { hasOnlyFollowed, watchNameLists } from "./name-lists.ts";
+import type { Firewall } from "../../src/model/network/firewall.ts";
 import { RESTART_INVARIANTS } from "./restarts.ts";
 import { WAIT_INVARIANTS } from "./waits.ts";
 import { watchAlerts } from "./health.ts";
@@ -68,6 +70,7 @@ function watchTenants(view: State, fail: Fail): Watcher {
       networks: networks.length,
     };
   };
+  const listVmNames = (vdc: string): string[] => [...view.vms.values()].flatMap((vm) => (findVdc(vm) === vdc ? vm.definition.name : []));
   const isMembershipChange = (before: Policy | undefined, after: Policy | null, vdc: string): boolean => {
     if (before === undefined || after === null) return false;
     const moved = [...before.members, ...after.members].filter((id) => before.members.includes(id) !== after.members.includes(id));
@@ -89,6 +92,7 @@ function watchTenants(view: State, fail: Fail): Watcher {
     const user = /^user:(\w+)/.exec(actor)?.[1] ?? "";
     if (!isTenant(user)) return;
     const before = measure(user);
+    const ownNames = listVmNames(user);
     const tables = new Map(OWNED_TABLES.map((table) => [table, copyRows(view.table(table))]));
     const findOwner = (key: string, row: object): string | undefined => {
       const { vmId = key, holder, owner } = row as { vmId?: string; holder?: { vdc: string }; owner?: string };
@@ -107,6 +111,7 @@ function watchTenants(view: State, fail: Fail): Watcher {
         if (table === "users" && Object.entries((old as User).grants.vms ?? {}).some(([id, { vdc }]) => vdc === user && !view.vms.has(id)))
           continue;
         if (table === "policies" && isMembershipChange(old as Policy | undefined, row, user)) continue;
+        if (table === "firewalls" && hasOnlyFollowed(old as Firewall | undefined, row, [...ownNames, ...listVmNames(user)])) continue;
         for (const version of [old, row]) {
           const owner = version ? (findOwner(key, version as object) ?? "the cluster") : user;
           if (owner === user || (table === "tasks" && isExcused("upkeep of the task queue", isUpkeep(old as Task | undefined, row))))
@@ -480,6 +485,7 @@ export const INVARIANTS = [
   watchWrittenFiles,
   watchTrash,
   watchOwners,
+  watchNameLists,
   watchBulkActions,
   watchCopies,
   watchTenants,

@@ -29,6 +29,19 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "tenants",
     script: "vdc-name-reused.txt",
   },
+  "a deleted VM's name stays in its lists": {
+    edits: [["model/vm/name-lists.ts", "if (!stays) kept", "if (!stays && !(MUTATED && after === undefined)) kept"]],
+    causes: "identity",
+    script: "name-of-a-deleted-vm.txt",
+  },
+  "a VM leaves the trash without its firewall": {
+    edits: [
+      ["model/vm/name-lists.ts", "protects && one.id === ids[0]));", "!MUTATED && one.id === ids[0] && protects));"],
+      ["model/vm/name-lists.ts", "listed.has(trashedName)", "!MUTATED && $&"],
+    ],
+    causes: "identity",
+    script: "name-of-a-deleted-vm.txt",
+  },
   "a rollback brings back the snapshot's HA settings": {
     edits: [["model/vm/inheritance.ts", "getPresent(derivation)?.ha", "MUTATED ? ha : $&"]],
     causes: "rollback",

@@ -51,6 +51,7 @@ import { requireTenantBatch } from "./tenant-batch.ts";
 import { nodeName } from "../../model/node/name.ts";
 import { toDefinition } from "../../model/vm/definition-message.ts";
 import { asState } from "../../state/state.ts";
+import { warnFormerMembers } from "./former-members.ts";
 import { warnUnknownUserData } from "./first-boot.ts";
 import { addUsedBytes, listVmVolumes } from "../volume/space.ts";
 
@@ -301,9 +302,11 @@ export const vmService: ApiHandlers<"VmService"> = {
       ...checkMacs(view, candidates, "nothing was created"),
       ...warnUnknownBridges(view, candidates),
       ...warnIgnoredPolicies(view, candidates),
+      ...warnFormerMembers(view, candidates, request.replacedId),
       ...candidates.flatMap(({ definition }) => warnUnpausableDisks(definition)),
     ];
     await runSlicedIfSlow(context, requireNewPlaceable(view, candidates, only, request));
+    const succession = request.replacedId !== "" && { replacedId: request.replacedId };
     if (origin.copyFrom !== null) {
       const clone = {
         type: "vm.clone",
@@ -311,6 +314,7 @@ export const vmService: ApiHandlers<"VmService"> = {
         vms: candidates,
         nodeId: only?.id ?? null,
         start: !request.stopped,
+        ...succession,
       } as const;
       const result = await propose(context, clone, request.requestId);
       return { ...toCreateResponse(context, context.store.view(), result), warnings };
@@ -319,6 +323,7 @@ export const vmService: ApiHandlers<"VmService"> = {
     const command: Command<"vm.create"> = {
       type: "vm.create",
       vms: candidates.map(({ id, definition }) => ({ id, definition, hold: request.hold, nodeId: only?.id ?? null, power })),
+      ...succession,
     };
     // If the VMs are not started yet, their disk sources can still be added later.
     if (power === "on" && !request.hold) {

@@ -37,6 +37,12 @@ const ATTRIBUTES = ((): Attributes => {
   return amend(sized, ["template"], { immutable: "initial" });
 })();
 
+/**
+ * By name, the IDs of the VMs that this run has destroyed. Terraform replaces a VM by destroying and then creating it, and plans no change to a
+ * firewall or load balancer that lists its name.
+ */
+const destroyedIds = new WeakMap<Session, Map<string, string>>();
+
 export const VM: ResourceType = {
   name: "vm",
   description: "A virtual machine.",
@@ -102,6 +108,7 @@ async function create(session: Session, config: Values): Promise<Written> {
     definitions: [parse(config)],
     template: typeof template === "string" ? template : "",
     stopped: running === false,
+    replacedId: destroyedIds.get(session)?.get(String(config["name"])) ?? "",
     requestId: session.io.newId(),
   });
   const vm = vms[0]!;
@@ -195,6 +202,7 @@ async function destroy(session: Session, id: string): Promise<void> {
     // A disk that is next to the VM's firmware state cannot be detached, and waits in the trash.
     for (const volume of standalone) await detach(session, volume).catch(ignore("precondition"));
   }
+  destroyedIds.getOrInsert(session, new Map()).set(vm.name, vm.id);
   const { task } = await call("VmService", "DeleteVm", { vm: id, requestId: io.newId() });
   await waitForTasks(session, vm.name, [task]);
 }

@@ -1,11 +1,12 @@
 /** Load balancers and their members (docs/design/networks.md). Pure. */
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import type { NameListStatus } from "../vm/name-lists.ts";
 import { indexVms, listSelectedVms, matchesSelector } from "../vm/selector.ts";
 
 export const ALGORITHMS = ["round-robin", "least-connections", "source-hash"] as const;
 
-export interface LoadBalancer {
+export interface LoadBalancer extends NameListStatus {
   id: string;
   name: string;
   vdc: string;

@@ -1,4 +1,5 @@
 /** Floating IPs, NAT gateways, and how a VM's traffic leaves the cluster (docs/design/networks.md). Pure. */
+import type { NameListStatus } from "../vm/name-lists.ts";
 import { invalid, precondition, type Violation } from "../../base/errors.ts";
 import { type Infer, object, text, optional, list, record } from "../../base/schema.ts";
 import { sortedRows } from "../resource.ts";
@@ -15,7 +16,7 @@ export function mayUseSharedIp({ definition }: Pick<Vm, "definition">): boolean 
   return definition.labels[SHARED_IP_LABEL] !== "none";
 }
 
-export type FloatingIp = Infer<typeof floatingIpSchema> & { revision?: number };
+export type FloatingIp = Infer<typeof floatingIpSchema> & NameListStatus & { revision?: number };
 export const floatingIpSchema = object({
   id: text,
   name: text,

@@ -15,6 +15,10 @@ export const NETWORK_MESSAGES = {
   "edge-not-needed": () => "it is no longer needed",
   "edge-addresses-changed": () => "its addresses have changed",
   "vm-renamed": (v: { from: string; to: string }) => `VM ${v.from} was renamed to ${v.to}`,
+  "vm-names-followed": ({ added, removed }: { added: string[]; removed: string[] }) =>
+    [added.length > 0 && `now lists ${added.join(", ")}`, removed.length > 0 && `no longer lists ${removed.join(", ")}`]
+      .filter((part) => part !== false)
+      .join(", and "),
   "lease-observed": (v: { ip: string; network: string }) => `got ${v.ip} from the DHCP server of network ${v.network}`,
   "deleted-with-address": (v: { vm: string; ip: string }) => `deleted because VM ${v.vm} released ${v.ip}`,
   "detached-with-address": (v: { vm: string; ip: string }) => `detached because VM ${v.vm} released ${v.ip}`,

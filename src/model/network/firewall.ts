@@ -4,10 +4,11 @@ import { type Infer, list, object, optional, record, text } from "../../base/sch
 import { isValidName, NAME_RULE } from "../vm/validator.ts";
 import { validateLabels } from "../vm/validate.ts";
 import type { View } from "../view.ts";
+import type { NameListStatus } from "../vm/name-lists.ts";
 import { ALL_VMS, matchesSelector, type VmIdentity } from "../vm/selector.ts";
 import { coversService, getProtocolNumbers, parseFirewallRule } from "./firewall-rule.ts";
 
-export type Firewall = Infer<typeof firewallSchema>;
+export type Firewall = Infer<typeof firewallSchema> & NameListStatus;
 export const firewallSchema = object({
   /** Also the row's key. */
   name: text,

@@ -19,10 +19,11 @@ import { findDefaultNetwork } from "../network/tenancy.ts";
 import { formatSelector, VDC_FIELD } from "../resource-fields.ts";
 import type { ResourceKind, SpecContext } from "../resource.ts";
 import type { View } from "../view.ts";
+import type { NameListStatus } from "../vm/name-lists.ts";
 import { isValidName } from "../vm/validator.ts";
 import { validateLabels } from "../vm/validate.ts";
 
-type Spec = Omit<LoadBalancer, "revision">;
+type Spec = Omit<LoadBalancer, "revision" | keyof NameListStatus>;
 
 const DRAIN_TIMEOUT_MS = { default: 300_000, max: 86_400_000 };
 const MAX_NAMED_VMS = 1_000;
@@ -109,7 +110,7 @@ export const LOAD_BALANCER: ResourceKind<LoadBalancer, LoadBalancer__Output, Spe
   columns: [
     { label: "Address", cell: formatAddress },
     { label: "Protocol", cell: ({ protocol }) => protocol },
-    { label: "Selects", cell: ({ vms, labels }) => formatSelector(vms, labels) },
+    { label: "Selects", cell: ({ vms, labels }) => formatSelector(vms, labels) || "no VMs" },
     { label: "Health", cell: formatHealth },
     ...EDGE_COLUMNS,
     { label: "Network", cell: ({ network }) => network, wide: true },
@@ -276,7 +277,9 @@ function validate(balancer: Spec, view: View, before: LoadBalancer | undefined):
   const violations = [...validatePort("port", balancer.port), ...validateLabels(labels, "labels"), ...validateListeners(balancer, view)];
   const check = (isValid: boolean, field: string, message: string): unknown => isValid || violations.push({ field, message });
   if (balancer.memberPort !== balancer.port) violations.push(...validatePort("memberPort", balancer.memberPort));
-  check(vms.length > 0 || Object.keys(labels).length > 0, "labels", "expected labels or VM names that select the members");
+  // The last VM that it named may have been deleted.
+  const mayBeEmpty = before !== undefined && !hasSelector(before);
+  check(hasSelector(balancer) || mayBeEmpty, "labels", "expected labels or VM names that select the members");
   check(vms.length <= MAX_NAMED_VMS && vms.every(isValidName), "vms", `expected at most ${MAX_NAMED_VMS} VM names`);
   check(CHECK_PATH.test(balancer.checkPath), "checkPath", "expected a URL path such as /healthz");
   check(allowedSources.length <= MAX_SOURCES, "allowedSources", `expected at most ${MAX_SOURCES} CIDR blocks`);
@@ -288,6 +291,10 @@ function validate(balancer: Spec, view: View, before: LoadBalancer | undefined):
   if (memberNetworkId === networkId) return violations;
   check(view.networks.get(networkId)?.lan !== undefined, "memberNetwork", "can differ from the network only if that is a LAN");
   return [...violations, ...validateNetworkUse(view, vdc, memberNetworkId, "memberNetwork")];
+}
+
+function hasSelector({ vms, labels }: Spec): boolean {
+  return vms.length > 0 || Object.keys(labels).length > 0;
 }
 
 /** An order can fail for hours, and the clients of the old certificate would have none meanwhile. */

@@ -9,11 +9,11 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
 import type { Volume } from "../../model/volume/volume.ts";
 import { isRefusable } from "../authorization.ts";
-import type { CommandType } from "../commands.ts";
+import type { Command } from "../commands.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** A layout becomes weaker only through a command that is refused unless its losses were accepted. */
-export function recordLayouts(tx: Transaction, type: CommandType): void {
+export function recordLayouts(tx: Transaction, { type }: Command): void {
   const ceph = tx.get("ceph", "self");
   if (ceph === undefined) return;
   const hasPolicy = ({ pool, policy }: Volume): boolean => policy !== undefined && hasPolicies(tx.state, pool);

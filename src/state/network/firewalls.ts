@@ -1,11 +1,10 @@
-/** Keeps firewalls, floating IPs and load balancers in step with the VMs that they name, and limits a tenant's firewall rules. */
+/** Limits a tenant's firewall rules. */
 import { exhausted } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type Firewall, listRules } from "../../model/network/firewall.ts";
 import { groupBySelectors, matchesSelector } from "../../model/vm/selector.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
-import { msg } from "../../model/messages/message.ts";
 import type { RowChange } from "../state.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -50,34 +49,4 @@ function findChangedVdc({ state }: Transaction, change: RowChange): string | und
   const hasChanged = (firewall: Firewall): boolean =>
     firewall.vdc === vdc && matchesSelector(firewall, before) !== matchesSelector(firewall, after);
   return state.firewalls.values().some(hasChanged) ? vdc : undefined;
-}
-
-export interface VmRename {
-  from: string;
-  to: string;
-  vdc: string;
-}
-
-/** Firewalls follow renamed VMs, which would otherwise accept all connections. All at once, because one may take another's name. */
-export function onVmsRenamed(tx: Transaction, renames: readonly VmRename[]): void {
-  const listOwn = ({ vdc, vms }: { vdc?: string; vms: string[] }): VmRename[] =>
-    renames.filter((one) => (vdc ?? one.vdc) === one.vdc && vms.includes(one.from));
-  const rename = (vms: string[], own: VmRename[]): string[] =>
-    [...new Set(vms.map((name) => own.find(({ from }) => from === name)?.to ?? name))].toSorted();
-  for (const firewall of tx.rows("firewalls", (row) => listOwn(row).length > 0)) {
-    const own = listOwn(firewall);
-    tx.put("firewalls", firewall.name, { ...firewall, vms: rename(firewall.vms, own), revision: tx.index });
-    for (const { from, to } of own) tx.emit("firewall.changed", firewall.name, firewall.name, msg("vm-renamed", { from, to }));
-  }
-  for (const table of ["floatingIps", "loadBalancers"] as const)
-    for (const row of tx.rows(table, (one) => listOwn(one).length > 0))
-      tx.put(table, row.id, { ...row, vms: rename(row.vms, listOwn(row)), revision: tx.index });
-}
-
-/** For a VM that leaves the trash under another name. The old one stays, because another VM may have it by now. */
-export function addNameToFirewalls(tx: Transaction, before: string, after: string, vdc: string): void {
-  for (const firewall of tx.rows("firewalls", (row) => (row.vdc ?? vdc) === vdc && row.vms.includes(before) && !row.vms.includes(after))) {
-    tx.put("firewalls", firewall.name, { ...firewall, vms: [...firewall.vms, after].toSorted(), revision: tx.index });
-    tx.emit("firewall.changed", firewall.name, firewall.name, msg("vm-renamed", { from: before, to: after }));
-  }
 }

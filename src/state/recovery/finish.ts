@@ -1,7 +1,6 @@
 /** Ends a review, and writes what model/recovery/take-over.ts has planned. */
 import { precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
 import { msg } from "../../model/messages/message.ts";
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
 import { takesFile } from "../../model/recovery/compare.ts";
@@ -14,7 +13,6 @@ import { newVm } from "../../model/vm/new-vm.ts";
 import { listDefinitions, type Vm, type VmDefinition, VM_LIMITS } from "../../model/vm/vm.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 import type { Command } from "../commands.ts";
-import { onVmsRenamed } from "../network/firewalls.ts";
 import { reallocateLeases, relinkLeases } from "../network/leases.ts";
 import { releaseLeases } from "../network/release.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -107,13 +105,7 @@ function applyPlan(tx: Transaction, plan: TakeOverPlan): void {
     if (vm !== undefined) releaseLeases(tx, vm, planned.power === "trash" ? [] : listPlannedDefinitions(planned));
   }
   const numbers = new Set([...tx.rows("vms"), ...tx.rows("trash").map(({ vm }) => vm)].map(({ number }) => number));
-  const known = plan.vms.flatMap(({ record }) => tx.get("vms", record.id) ?? []);
   for (const planned of plan.vms) takeOverVm(tx, planned, numbers);
-  const renames = known.flatMap(({ id, definition: { name: from } }) => {
-    const { definition } = tx.get("vms", id) ?? {};
-    return definition === undefined || definition.name === from ? [] : { from, to: definition.name, vdc: getVdcName(definition) };
-  });
-  onVmsRenamed(tx, renames);
   for (const planned of plan.vms) if (planned.power !== "trash") connectVm(tx, planned);
 }
 

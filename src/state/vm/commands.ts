@@ -83,6 +83,8 @@ export const VM_COMMANDS = {
         hardware: optional(text),
       }),
     ),
+    /** A deleted VM whose place the one with its name takes (model/vm/name-lists.ts). */
+    replacedId: optional(text),
   }),
   "vm.desire": command({
     vmId: text,

@@ -10,6 +10,7 @@ import { msg } from "../../model/messages/message.ts";
 import { findNetworkByName } from "../../model/network/network.ts";
 import { canUseNetwork, findDefaultNetwork } from "../../model/network/tenancy.ts";
 import type { Snapshot, VmConfig } from "../../model/snapshot/snapshot.ts";
+import { NAME_LISTS, type NameListTable } from "../../model/vm/name-lists.ts";
 import { mapContexts } from "../../model/vm/stored-user-data.ts";
 import { DEFAULT_VDC, listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { listOwners } from "../../model/volume/owners.ts";
@@ -59,11 +60,11 @@ const BLOCKERS: { readonly [T in TenantTable]: (move: Move) => RoostError | null
     const others = row?.vmIds.flatMap((id) => (id === move.vm.id ? [] : (move.tx.get("vms", id)?.definition.name ?? [])));
     return row === undefined ? null : refuseNamed(move, "schedule", "schedule", { ...row, vms: others! });
   },
-  firewalls: (move) => checkNamed(move, "firewalls", "firewall", "firewall"),
-  loadBalancers: (move) => checkNamed(move, "loadBalancers", "load balancer", "lb"),
+  firewalls: (move) => checkNamed(move, "firewalls"),
+  loadBalancers: (move) => checkNamed(move, "loadBalancers"),
   floatingIps(move) {
     const [row] = move.tx.rows("floatingIps", ({ target }) => target?.vmId === move.vm.id);
-    if (row === undefined) return checkNamed(move, "floatingIps", "floating IP", "ip");
+    if (row === undefined) return checkNamed(move, "floatingIps");
     return refuse(move.vm, `floating IP ${row.name} leads to it`, `first run \`roost ip detach ${row.name}\``);
   },
   tasks: STAYS,
@@ -118,7 +119,8 @@ function refuse({ definition }: Vm, reason: string, hint: string): RoostError {
   return precondition("vdc-move-blocked", `cannot move VM ${definition.name} to another vdc, because ${reason}`, hint);
 }
 
-function checkNamed(move: Move, table: "firewalls" | "loadBalancers" | "floatingIps", noun: string, command: string): RoostError | null {
+function checkNamed(move: Move, table: NameListTable): RoostError | null {
+  const { noun, command } = NAME_LISTS[table];
   const { name } = move.vm.definition;
   const [row] = move.tx.rows(table, ({ vdc, vms }) => vdc === move.from && vms.includes(name));
   return row === undefined ? null : refuseNamed(move, noun, command, { ...row, vms: row.vms.filter((other) => other !== name) });

@@ -25,7 +25,6 @@ import { deriveVolumeId } from "../../model/volume/names.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 import type { Task } from "../../model/task/task.ts";
-import { addNameToFirewalls } from "../network/firewalls.ts";
 import { deriveDefinition } from "../../model/vm/inheritance.ts";
 import { describeOtherVm, getVdcName } from "../../model/access/vdc.ts";
 import { overrulePower } from "../recovery/differences.ts";
@@ -94,7 +93,6 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   tx.putVm(row);
   addVolumes(tx, row);
   overrulePower(tx, row, "off");
-  addNameToFirewalls(tx, vm.definition.name, definition.name, getVdcName(definition));
   const servicePolicyIds = tx.get("services", member?.serviceId ?? "")?.roles.flatMap((role) => role.policyIds) ?? [];
   for (const id of policyIds.filter((one) => !servicePolicyIds.includes(one))) {
     const policy = tx.get("policies", id);

@@ -16,7 +16,6 @@ import { updateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { addVolumes, resizeVolumes } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { onVmsRenamed } from "../network/firewalls.ts";
 import { requestDeviceUpdate, requestHotplug, checkHotAdd } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../volume/attachments.ts";
@@ -93,7 +92,6 @@ function redefine(tx: Transaction, vm: Vm, requested: VmDefinition, isMove = fal
   // New disks are created when they are attached.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
   resizeVolumes(tx, { ...row, definition: wanted });
-  if (wanted.name !== name) onVmsRenamed(tx, [{ from: name, to: wanted.name, vdc: getVdcName(vm.definition) }]);
   const taskIds = requestHotplug(tx, row);
   const later = diffDefinitions(taskIds.length === 0 ? now : predictHotplug(now, wanted), wanted);
   // The new vdc must not learn the names of the old one's networks.

@@ -83,6 +83,8 @@ export const SNAPSHOT_COMMANDS = {
     vms: list(object({ id: text, definition: vmDefinitionSchema })),
     nodeId: nullable(text),
     start: flag,
+    /** As in `vm.create`. */
+    replacedId: optional(text),
   }),
   "template.import": command({
     id: text,

@@ -52,6 +52,20 @@ for (const kind of ["vdc", "firewall"])
     }),
   );
 
+t.test("a replaced VM stays in the firewall that names it", (t) =>
+  withSession(host.io, options, async (session) => {
+    const config = conform(VM.attributes, { name: "web", cpus: 1, memory: "64MiB", nics: [], disks: [{ size: "8MiB" }] });
+    const create = () => apply(session, { type: VM, prior: null, config, memo: null }, planUnknown(VM.attributes, config));
+    const listNames = (): string[] | undefined => host.cluster.store.state.firewalls.get("web")?.vms;
+    const { state: prior, memo } = await create();
+    t.has(await host.run("firewall create web --vms web".split(" ")), { code: 0 });
+    await apply(session, { type: VM, prior, config: null, memo }, null);
+    t.same(listNames(), []);
+    await create();
+    t.same(listNames(), ["web"]);
+  }),
+);
+
 t.test("a new name renames a network in place", (t) =>
   withSession(host.io, options, async (session) => {
     const type = TYPES.get("roost_network")!;

@@ -509,6 +509,8 @@ export interface CreateVmRequest__Output {
   fromSnapshot: string;
   /** Likewise, create them as clones of this VM, which may be running. */
   fromVm: string;
+  /** The id of a deleted VM. The new VM with the same name takes its place in the `vms` of firewalls, load balancers and floating IPs. */
+  replacedId: string;
 }
 export type CreateVmRequest = Sent<CreateVmRequest__Output>;
 
