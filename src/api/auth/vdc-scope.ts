@@ -29,6 +29,8 @@ import { type Caller, runOneAtATime } from "../../base/async/time-slicing.ts";
 import { isOfPresentVdc, isRecordVisible, type VdcStamp } from "../../model/access/vdc-identity.ts";
 import { isUnowned, Ownership } from "../../model/volume/owners.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
+import type { VmBackup } from "../../model/backup/backup.ts";
+import { listDisputedIds } from "../../model/recovery/compare.ts";
 import { isForVmUsers } from "../methods.ts";
 
 /** Null: the caller sees all vdcs. */
@@ -162,12 +164,22 @@ function scopeView(view: View, reader: Reader): View {
     vmBackups: () => filterRows(view.vmBackups, (backup) => backup.foreign !== true && isOwn(backup)),
     backupTrash: () => filterRows(view.backupTrash, ({ backup }) => backup.foreign !== true && isOwn(backup)),
   };
+  const disputed = listDisputedIds(view);
   for (const [part, filter] of Object.entries(filters)) {
     let rows: ReadonlyMap<string, unknown> | undefined;
-    Object.defineProperty(scoped, part, { enumerable: true, get: () => (rows ??= filter()) });
+    Object.defineProperty(scoped, part, { enumerable: true, get: () => (rows ??= omitDisputed(filter(), disputed)) });
   }
   scopes.set(scoped, { ...reader, whole: view });
   return scoped;
+}
+
+/** A recovered state may name an earlier owner. Until an admin has decided, neither tenant sees such an object, or anything that belongs to it. */
+function omitDisputed(rows: ReadonlyMap<string, unknown>, disputed: ReadonlySet<string>): ReadonlyMap<string, unknown> {
+  if (disputed.size === 0) return rows;
+  type Owned = { id?: string; vmId?: string | null; vm?: Vm; backup?: VmBackup; source?: { id?: string }; object?: { id: string } };
+  return filterRows(rows as ReadonlyMap<string, Owned>, ({ id, vmId, vm, backup, source, object }) =>
+    [id, vmId, vm?.id, backup?.vmId, source?.id, object?.id].every((owner) => !disputed.has(owner ?? "")),
+  );
 }
 
 /** They never change, so an index of them is built only once. */

@@ -55,7 +55,11 @@ export function listAspects(view: View, place: Place, record: PoolRecord): Aspec
       return compareVolumes(own, record, isThere);
     }
     if (own?.kind === "snapshot" && record.kind === "snapshot")
-      return { trash: own.inTrash !== record.inTrash, details: own.name !== record.name || !isDeepEqual(own.disks, record.disks) };
+      return {
+        owner: hasOtherVdc(own, record),
+        trash: own.inTrash !== record.inTrash,
+        details: own.name !== record.name || !isDeepEqual(own.disks, record.disks),
+      };
     return { existence: true };
   })();
   return (Object.keys(differs) as Aspect[]).filter((aspect) => differs[aspect] === true);
@@ -68,12 +72,16 @@ export function listChangedFields(own: VmRecord, record: VmRecord): string[] {
   return [...new Set([...now, ...next])];
 }
 
+function hasOtherVdc(own: PoolRecord, record: PoolRecord): boolean {
+  return own.vdc !== record.vdc || own.vdcId !== record.vdcId;
+}
+
 function compareVms(own: VmRecord, record: VmRecord): Partial<Record<Aspect, boolean>> {
   const isTrashed = ({ power }: VmRecord): boolean => power === "trash";
   return {
     trash: isTrashed(own) !== isTrashed(record),
     power: own.power !== record.power && isTrashed(own) === isTrashed(record),
-    owner: own.vdc !== record.vdc || own.vdcId !== record.vdcId,
+    owner: hasOtherVdc(own, record),
     definition: listChangedFields(own, record).length > 0,
     memory: own.memoryId !== record.memoryId,
     firewalls: record.firewalls.some((name) => !own.firewalls.includes(name)),
@@ -99,6 +107,24 @@ export function isOpen(view: View, difference: Difference | undefined): differen
 
 export function listOpenDifferences(view: View): (Difference & { is: "newer" | "missing" })[] {
   return [...view.differences.values()].filter((one) => isOpen(view, one)).toSorted((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+/** The IDs of the VMs, volumes and snapshots that have passed to another vdc according to their records. */
+export function listDisputedIds(view: View): Set<string> {
+  const records = view.differences.values().flatMap((one) => (one.is === "newer" ? [one.stored.record] : []));
+  return new Set(
+    records.flatMap((record) => {
+      const own = deriveRecord(view, record);
+      return own !== null && hasOtherVdc(own, record) ? [record.id] : [];
+    }),
+  );
+}
+
+/** True if its record names another file, or it is gone from where the state expects it. */
+export function hasNewerFile(view: View, volumeId: string): boolean {
+  const row = view.differences.get(toRecordName({ kind: "volume", id: volumeId }));
+  if (row?.is === "newer") return listAspects(view, row, row.stored.record).includes("location");
+  return row?.is === "missing" && row.absence !== "unrecorded";
 }
 
 /** True if the record, which was found in that place, says that the volume's file now belongs to another volume. */

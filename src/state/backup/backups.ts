@@ -24,6 +24,8 @@ import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
 import { requireCreated } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
+import { hasNewerFile } from "../../model/recovery/compare.ts";
+import { listWrittenVolumeIds } from "../../model/recovery/holds.ts";
 import type { Transaction } from "../transaction.ts";
 import { isKnownBackup, limitLock, pickCheck, recordBackup } from "./store-index.ts";
 import { emitBackupEvent, queueStoreTask, requireBatch, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
@@ -66,6 +68,13 @@ export function create(tx: Transaction, { vmId, storeId, backupId, description }
 
 export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, params: Omit<JobParams<"perform-backup">, "storeId">): Task {
   requireDisksToBackUp(tx, vm);
+  // A backup of the old file would become the newest one.
+  if (listWrittenVolumeIds(vm).some((id) => hasNewerFile(tx.state, id)))
+    throw precondition(
+      "newer-generation",
+      `a disk of VM ${vm.definition.name} has been replaced since the cluster's state was saved`,
+      "look at it with `roost recovery show`, and take it over with `roost recovery finish`",
+    );
   if (isKnownBackup(tx, params.backupId)) throw alreadyExists("backup", params.backupId);
   requireBackupQuota(tx, vm, params.schedule !== undefined);
   const cause = params.schedule === undefined ? msg("asked") : msg("by-schedule", { schedule: params.schedule });
