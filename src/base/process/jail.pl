@@ -5,7 +5,7 @@
 # these calls have the same numbers on all architectures (Linux 5.14 or later). The jail's root covers /sys, which exists on every host.
 my ($ROOT, $CWD, $EMPTY) = ("/sys", -100, "");
 my (%wants, @trees);
-my %CALLS = (open_tree => 428, move_mount => 429, fsopen => 430, fsconfig => 431, fsmount => 432, openat2 => 437, mount_setattr => 442);
+my %CALLS = (open_tree => 428, move_mount => 429, fsopen => 430, fsconfig => 431, fsmount => 432, close_range => 436, openat2 => 437, mount_setattr => 442);
 my ($READ_ONLY, $UNTRUSTED) = (0x1, 0x20000e); # MOUNT_ATTR_RDONLY; _NOSUID, _NODEV, _NOEXEC and _NOSYMFOLLOW
 my %ATTRIBUTES = (trustedReadOnly => $READ_ONLY, trusted => 0, sockets => 0, read => $UNTRUSTED | $READ_ONLY, write => $UNTRUSTED);
 sub fail { print STDERR "jail: $_[0]\n"; exit 125 }
@@ -99,5 +99,7 @@ if ($rules >= 0) {
   my $everywhere = pack("Ql", $refer, fileno $top);
   (!$refer or syscall(445, $rules, 1, $everywhere, 0) == 0) and syscall(446, $rules, 0) == 0 or fail("Landlock: $!");
 }
+# LevelDB opens its files without O_CLOEXEC, so the program could otherwise write to the state and the Raft log.
+call("inherited files", close_range => 3, 0xffffffff, 0x4); # CLOSE_RANGE_CLOEXEC
 $ENV{PATH} = $wants{path};
 exec("setpriv", $uid ? ("--reuid=$uid", "--regid=$uid") : (), @ARGV) or fail("setpriv: $!");

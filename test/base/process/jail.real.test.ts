@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
+import { Level } from "level";
 import t from "tap";
 import { type AnyConfinement, confine, FIRST_JAIL_UID } from "../../../src/base/process/jail.ts";
 import { type Confined, PRIVILEGES, type Privileges } from "../../../src/base/process/privileges.ts";
@@ -180,4 +181,12 @@ await t.test("the program keeps the PID, so that signals reach it", { skip }, as
   };
   await t.rejects(runProgram("bash", ["-c", "echo $$; sleep 100; true"], { signal: stop.signal, onOutput }));
   t.match(program, /\/bash$/);
+});
+
+await t.test("a program inherits no open file, although LevelDB does not close its own on exec", { skip }, async (t) => {
+  await using db = new Level(join(dir, "state"));
+  await db.put("key", "value");
+  const listOpen = `perl -MPOSIX -e 'print join(" ", grep { POSIX::fstat($_) } 0 .. 255)'`;
+  t.not((await runUnconfined("sh", ["-c", listOpen], LIMIT)).stdout, "0 1 2", "outside the jail, it does");
+  t.equal(await sh(listOpen), "0 1 2");
 });
