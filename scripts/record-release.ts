@@ -12,7 +12,7 @@ import { TOOLS_DIR } from "../test/support/client-tools.ts";
 import { listDocumentedCommands } from "../test/support/documented-commands.ts";
 import { MANUAL_PAGES, RELEASE_FILES, RELEASES_DIR } from "../test/support/releases/files.ts";
 import { listPublicNames } from "../test/support/releases/names.ts";
-import { bootHost, createSampleCluster, listJsonFields, WAIT_FOR_AGENT_EXIT } from "../test/support/releases/sample-host.ts";
+import { bootHost, createSampleCluster, listJsonFields } from "../test/support/releases/sample-host.ts";
 import { CHECKOUT } from "./lab/paths.ts";
 import { run } from "./lab/run.ts";
 
@@ -23,7 +23,7 @@ await using booted = await bootHost(console.log);
 const { host } = booted;
 await createSampleCluster(host);
 const fields = await listJsonFields(host);
-await host.type(`roost down --all && ${WAIT_FOR_AGENT_EXIT}`);
+await host.type("roost down --all");
 // The reserve and the addons are large, and hold no data. A test must see the guest boot itself.
 await host.type(
   "tar -C / -czSf /root/host.tar.gz --exclude=reserve --exclude=addons --exclude=serial var/lib/roost etc/roost/keys srv/saved",

@@ -6,10 +6,12 @@ import t from "tap";
 import type { DebianHost } from "../../scripts/lab/debian.ts";
 import { buildFirstRelease } from "../support/real/other-builds.ts";
 import { findMissingLines, listReleases, RELEASE_FILES } from "../support/releases/files.ts";
-import { bootHost, GUEST_NAME, LISTEN, listJsonFields, WAIT_FOR_AGENT_EXIT } from "../support/releases/sample-host.ts";
+import { bootHost, GUEST_NAME, LISTEN, listJsonFields } from "../support/releases/sample-host.ts";
 
 const timeout = 400_000;
 const HAS_BOOTED = `grep -aq ${GUEST_NAME} /var/lib/roost/serial/web1-*`;
+/** The `roost down` of 0.1.0 returns while the agent is still writing its state. */
+const WAIT_FOR_AGENT_EXIT = "while ls -l /proc/[0-9]*/fd 2>/dev/null | grep -q 'roost/stat[e]/LOCK'; do sleep 0.1; done";
 /** The store's key is a secret in the state. */
 const READS_SECRETS = "roost backup store show-key nas | cmp - /srv/saved/store-key";
 

@@ -6,7 +6,6 @@ import { writeBootSectorDisk } from "../../../scripts/guest/boot-sector.ts";
 import { type DebianHost, DebianHosts } from "../../../scripts/lab/debian.ts";
 import type { Progress } from "../../../scripts/lab/paths.ts";
 import { SAMPLE_PATHS as PATHS, type SampleKind, writeArchive } from "./formats.ts";
-import { WAIT_FOR_AGENT_EXIT } from "./sample-host.ts";
 
 /** The plaintext of the secrets in a sample. */
 export const SAMPLE_SECRETS = {
@@ -210,7 +209,6 @@ async function saveEvidence(h1: DebianHost, others: readonly DebianHost[]): Prom
     for name in ${vms.map(({ name }) => name).join(" ")}; do roost vm export $name >${PATHS.vmExports}/$name; done
     roost state backup ${PATHS.stateBackup}
     roost down
-    ${WAIT_FOR_AGENT_EXIT}
     for id in $(virsh list --id); do virsh destroy $id; done
     for name in ${vms.map(({ name }) => name).join(" ")}; do
       for log in ${PATHS.data}/serial/$name-????????*; do
@@ -232,7 +230,6 @@ async function pack(h1: DebianHost, kind: SampleKind): Promise<void> {
       `roost up
       roost user create late --role viewer
       roost down
-      ${WAIT_FOR_AGENT_EXIT}
       mkdir ${PATHS.unappliedLog}
       cp -a ${PATHS.data}/raft ${PATHS.data}/raft.acked ${PATHS.unappliedLog}
       tar -C / -rf sample.tar --exclude='LOG*' ${PATHS.unappliedLog.slice(1)}`,

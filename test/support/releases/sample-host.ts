@@ -10,8 +10,6 @@ import { buildPackage } from "../../../scripts/package.ts";
 
 /** The host's own address differs from run to run. */
 export const LISTEN = "--listen 127.0.0.1";
-/** `roost down` returns while the agent is still writing its state. */
-export const WAIT_FOR_AGENT_EXIT = "while ls -l /proc/[0-9]*/fd 2>/dev/null | grep -q 'roost/stat[e]/LOCK'; do sleep 0.1; done";
 export const GUEST_NAME = "sample-guest";
 
 const SHOWN = [
