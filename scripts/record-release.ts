@@ -24,9 +24,9 @@ const { host } = booted;
 await createSampleCluster(host);
 const fields = await listJsonFields(host);
 await host.type("roost down --all");
-// The reserve and the addons are large, and hold no data. A test must see the guest boot itself.
+// The reserves and the addons are large, and hold no data. A test must see the guest boot itself.
 await host.type(
-  "tar -C / -czSf /root/host.tar.gz --exclude=reserve --exclude=addons --exclude=serial var/lib/roost etc/roost/keys srv/saved",
+  "tar -C / -czSf /root/host.tar.gz --exclude='*reserve' --exclude=addons --exclude=serial var/lib/roost etc/roost/keys srv/saved",
 );
 
 await mkdir(directory, { recursive: true });

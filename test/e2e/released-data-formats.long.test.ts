@@ -1,14 +1,16 @@
-/** Real guests find their data after this version has migrated a data directory or a state backup of each older format. */
+/** Real guests find their data when this version opens a data directory or a state backup of each recorded format. */
 // @area maintenance core
 // @lane shared
 import { writeFile } from "node:fs/promises";
 import t, { type Test } from "tap";
 import type { DebianHost } from "../../scripts/lab/debian.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { listRecordedFormats, omitNewDefaults, readArchive, SAMPLE_PATHS as PATHS, type SampleKind } from "../support/releases/formats.ts";
 import { startSan } from "../support/releases/sample-data.ts";
 import { bootHost, LISTEN } from "../support/releases/sample-host.ts";
 
+const FIRST_FORMAT_WITH_RECORDS = 8;
 const timeout = 400_000;
 const formats = listRecordedFormats();
 
@@ -18,7 +20,7 @@ for (const format of formats) {
     await using booted = await bootHost((line) => t.comment(line));
     const { host } = booted;
     await unpack(host, format, "single");
-    await checkUnappliedLog(t, host);
+    if (format < PROGRAM_LEVEL) await checkUnappliedLog(t, host);
     await host.type("roost up");
     await waitForLine(host, "roost vm list");
     await checkHost(t, host);
@@ -35,14 +37,19 @@ for (const format of formats) {
       `roost state restore ${PATHS.stateBackup} --recovery-key-file - --node h1 --off h2,h3,h4 ${LISTEN} --yes <${PATHS.recoveryKey}`,
     );
     await host.type(`roost up ${LISTEN}`);
-    // These pools have no records, so every VM waits for the end of the review.
-    await waitForLine(host, "roost recovery show | grep 'its pool has no record'");
-    await waitForLine(host, "roost recovery finish --yes");
-    // A restored state cannot know whether the open rollback has finished, so that VM does not start.
-    await waitForLine(host, "roost vm start rollback 2>&1 | grep 'may be out of date'");
-    await host.type(`rm ${PATHS.consoles}/rollback`);
+    if (format < FIRST_FORMAT_WITH_RECORDS) await finishReviewWithoutRecords(host);
+    else await waitForLine(host, "roost recovery finish --yes");
     await checkHost(t, host);
   });
+}
+
+async function finishReviewWithoutRecords(host: DebianHost): Promise<void> {
+  // Every VM waits for the end of the review.
+  await waitForLine(host, "roost recovery show | grep 'its pool has no record'");
+  await waitForLine(host, "roost recovery finish --yes");
+  // A restored state cannot know whether the open rollback has finished, so that VM does not start.
+  await waitForLine(host, "roost vm start rollback 2>&1 | grep 'may be out of date'");
+  await host.type(`rm ${PATHS.consoles}/rollback`);
 }
 
 /** Gives up much sooner than `host.until`. */
@@ -77,7 +84,7 @@ async function checkHost(t: Test, host: DebianHost): Promise<void> {
   await t.resolves(host.type(`roost backup store show-key nas | cmp - ${PATHS.storeKey}`), "a secret decrypts");
   await t.resolves(host.type("roost backup verify web --wait"), "an encrypted backup is readable");
 
-  // The borrower has its disk open.
+  // In the samples of formats 2 and 4, the borrower has its disk open.
   const names = (await host.type(`ls ${PATHS.consoles}`)).split("\n").filter((name) => name !== "lender");
   for (const name of names) await checkGuest(t, host, name);
   await host.type("roost vm stop borrower --force --yes --wait");

@@ -222,7 +222,7 @@ async function saveEvidence(h1: DebianHost, others: readonly DebianHost[]): Prom
 async function pack(h1: DebianHost, kind: SampleKind): Promise<void> {
   const paths = [PATHS.data, `${PATHS.etc}/keys`, "/var/lib/libvirt/images", "/srv"].map((path) => path.slice(1));
   // These are large or belong to a running host, and hold no data.
-  const excluded = ["reserve", "addons", "serial", "bin", "log", "run", "runs", "*.sock", "LOG*"].map((name) => `--exclude='${name}'`);
+  const excluded = ["*reserve", "addons", "serial", "bin", "log", "run", "runs", "*.sock", "LOG*"].map((name) => `--exclude='${name}'`);
   await h1.type(`tar -C / -cSf /root/sample.tar ${excluded.join(" ")} ${paths.join(" ")}`);
   if (kind === "single")
     await runLines(
