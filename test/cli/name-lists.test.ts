@@ -34,13 +34,22 @@ async function startWithLists(t: Test) {
   return cluster;
 }
 
-t.test("the next VM with the name of a deleted one gets neither its rules nor its traffic", async (t) => {
+t.test("the next VM with the name of a deleted one gets its firewall, but not its traffic", async (t) => {
   const { run, create, listNames } = await startWithLists(t);
   await run("vm delete web --now --yes --wait");
   t.same(listNames(), ["later", "", ""]);
-  t.match(await create("web"), /firewall fw listed the deleted web, .*`roost firewall set fw --vms later,web`/);
-  t.same(listNames(), ["later", "", ""]);
+  const warnings = await create("web");
+  t.match(warnings, /load balancer lb listed the deleted web, .*`roost lb set lb --vms web`/);
+  t.notMatch(warnings, "firewall");
+  t.same(listNames(), ["later,web", "", ""]);
   await run("lb set lb --port 81");
+});
+
+t.test("one in another vdc gets neither", async (t) => {
+  const { run, create, listNames } = await startWithLists(t);
+  await run("vm delete web --now --yes --wait");
+  await create("web", "--vdc shop");
+  t.same(listNames(), ["later", "", ""]);
 });
 
 t.test("an undeleted VM returns to all its lists", async (t) => {
@@ -58,7 +67,7 @@ t.test("under another name, it gets its firewalls but no traffic", async (t) => 
   await run("vm delete web --yes --wait");
   await create("web");
   await run("vm undelete web --name old");
-  t.same(listNames(), ["later,old", "", ""]);
+  t.same(listNames(), ["later,old,web", "", ""]);
 });
 
 t.test("a tenant's VM does not take away a name that a cluster-wide firewall had before", async (t) => {

@@ -2,7 +2,7 @@
 import { getVdcName } from "../../model/access/vdc.ts";
 import { sortedRows } from "../../model/resource.ts";
 import type { View } from "../../model/view.ts";
-import { NAME_LIST_TABLES, NAME_LISTS, type NameList } from "../../model/vm/name-lists.ts";
+import { isSuccessor, NAME_LIST_TABLES, NAME_LISTS, type NameList } from "../../model/vm/name-lists.ts";
 import { matchesSelector } from "../../model/vm/selector.ts";
 import type { VmDefinition } from "../../model/vm/vm.ts";
 
@@ -10,12 +10,12 @@ export function warnFormerMembers(view: View, candidates: readonly { definition:
   const definitions = new Map(candidates.map(({ definition }) => [definition.name, definition]));
   return NAME_LIST_TABLES.flatMap((table) =>
     sortedRows<NameList>(view[table]).flatMap((list) => {
-      const { noun, command } = NAME_LISTS[table];
+      const { noun, command, protects } = NAME_LISTS[table];
       const { deletedVms = [] } = list;
-      const replacedName = deletedVms.find(({ id }) => id === replacedId)?.name;
       const names = [...new Set(deletedVms.map(({ name }) => name))].filter((name) => {
         const definition = definitions.get(name);
-        if (definition === undefined || name === replacedName || matchesSelector(list, definition)) return false;
+        if (definition === undefined || matchesSelector(list, definition)) return false;
+        if (deletedVms.some((one) => one.name === name && isSuccessor({ ...definition, ids: [replacedId] }, one, protects))) return false;
         return list.vdc === undefined || list.vdc === getVdcName(definition);
       });
       const fix = `roost ${command} set ${list.name} --vms ${[...list.vms, ...names].join(",")}`;

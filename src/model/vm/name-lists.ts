@@ -6,10 +6,16 @@ import { getVdcName } from "../access/vdc.ts";
 import type { VmIdentity, VmSelector } from "./selector.ts";
 import { DEFAULT_VDC } from "./vm.ts";
 
+interface DeletedVm {
+  id: string;
+  name: string;
+  vdc: string;
+}
+
 /** What the cluster remembers in such a resource's row. */
 export interface NameListStatus {
   /** Oldest first. A VM has an entry for each of its `NamedVm.ids`. */
-  deletedVms?: { id: string; name: string }[];
+  deletedVms?: DeletedVm[];
   /** Names that a cluster-wide list had before a tenant's VM took them. They may be meant for another VM, so the tenant cannot remove them. */
   borrowedNames?: string[];
 }
@@ -45,6 +51,11 @@ export interface NameChange {
 /** Besides those that are in the trash. As many as a list can name, so that all of them can be replaced at once. */
 const MAX_DELETED_VMS = 1_000;
 
+/** For a VM with the deleted one's name. Without a firewall it would be unrestricted, so there any VM of the same vdc counts. */
+export function isSuccessor(vm: NamedVm, deleted: DeletedVm, protects: boolean): boolean {
+  return vm.ids.includes(deleted.id) || (protects && getVdcName(vm) === deleted.vdc);
+}
+
 /** Applies all changes at once, because one VM may take another's name. */
 export function followNameChanges(
   list: NameList,
@@ -69,13 +80,17 @@ export function followNameChanges(
     const stays = after === undefined && (wasBorrowed || (protects && takenNames.has(name)));
     if (!stays) kept.delete(name);
     if (after !== undefined) added.push(after.name);
-    else deleted = [...deleted.filter((one) => one.name !== name || !ids.includes(one.id)), ...ids.map((id) => ({ id, name }))];
+    else
+      deleted = [
+        ...deleted.filter((one) => one.name !== name || !ids.includes(one.id)),
+        ...ids.map((id) => ({ id, name, vdc: getVdcName(before) })),
+      ];
   }
   for (const { before, after, trashedName = "" } of scoped) {
     if (before !== undefined || after === undefined) continue;
     const { name, ids } = after;
     if (list.vdc === undefined && getVdcName(after) !== DEFAULT_VDC && kept.has(name)) borrowed.add(name);
-    const hasPlace = deleted.some((one) => (one.name === name ? ids.includes(one.id) : protects && one.id === ids[0]));
+    const hasPlace = deleted.some((one) => (one.name === name ? isSuccessor(after, one, protects) : protects && one.id === ids[0]));
     if (!hasPlace && !(protects && listed.has(trashedName))) continue;
     added.push(name);
     // The VM that a successor has replaced can still leave the trash, and then needs its firewall too.

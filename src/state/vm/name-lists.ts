@@ -13,7 +13,7 @@ export function followVmNames(tx: Transaction, command: Command): void {
   const names = new Set(changes.flatMap(({ before, after, trashedName }) => [before?.name, after?.name, trashedName]));
   const ids = new Set(changes.flatMap(({ after }) => after?.ids ?? []));
   const isConcerned = ({ vms, deletedVms = [] }: NameList): boolean =>
-    vms.some((name) => names.has(name)) || deletedVms.some(({ id }) => ids.has(id));
+    vms.some((name) => names.has(name)) || deletedVms.some(({ id, name }) => ids.has(id) || names.has(name));
   for (const table of NAME_LIST_TABLES) for (const row of tx.rows(table, isConcerned)) updateList(tx, table, row, changes);
 }
 
