@@ -22,7 +22,27 @@ import { findVm } from "../lookup.ts";
 import { requestFingerprint } from "../requests.ts";
 import { cancelRest } from "./bulk-cancel.ts";
 
-/** Enough to fill Raft's batches. Each call plans without those that run beside it. */
+/** False for a method that chooses a node. It must see what the calls before it have chosen, as it does in a dry run. */
+const MAY_OVERLAP: Readonly<Record<BulkField, boolean>> = {
+  startVm: true,
+  stopVm: true,
+  restartVm: true,
+  pauseVm: true,
+  unpauseVm: true,
+  suspendVm: true,
+  resumeVm: true,
+  migrateVm: false,
+  abortMigration: true,
+  moveDisks: true,
+  protectVm: true,
+  setVm: true,
+  deleteVm: true,
+  enrollCertificates: true,
+  createSnapshot: true,
+  createBackup: true,
+};
+
+/** Enough to fill Raft's batches. */
 const ADMIN_CONCURRENCY = 16;
 /** Slow calls are reported sooner than after a whole step, so that the leader knows that this node is still making them. */
 const STEP_MS = 10_000;
@@ -57,10 +77,11 @@ export class BulkCalls {
   /** Returns a result for each entry. @throws RoostError if the cluster has lost its quorum */
   async makeAll(): Promise<BulkResult[]> {
     const { identity, isDryRun } = this.#context;
-    const { entries } = this.#action;
+    const { entries, field } = this.#action;
     const isAdmin = identity.kind === "user" && hasRole(identity.grants, "admin", null);
     // A dry run has one copy of the state, which each call changes in turn.
-    const concurrency = isDryRun === true ? 1 : isAdmin ? ADMIN_CONCURRENCY : MAX_CALLS_PER_USER;
+    const isInTurn = isDryRun === true || !MAY_OVERLAP[field];
+    const concurrency = isInTurn ? 1 : isAdmin ? ADMIN_CONCURRENCY : MAX_CALLS_PER_USER;
     do {
       await forEachConcurrently(this.#listStep(), concurrency, async (index) => void (this.#results[index] = await this.#makeCall(index)));
       await this.#report();
