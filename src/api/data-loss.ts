@@ -15,6 +15,7 @@ import {
   requireConsent,
 } from "../model/volume/data-loss.ts";
 import type { DetachedDisk } from "../model/volume/detached-disks.ts";
+import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { previewDestruction } from "../state/apply.ts";
 import type { Command, CommandType } from "../state/commands.ts";
@@ -24,7 +25,7 @@ import type { CallContext } from "./context.ts";
 import { isExpected } from "../base/failures.ts";
 import { createCalendar } from "../controllers/schedule/cron.ts";
 import { listBackupRuleLosses } from "../model/retention/losses.ts";
-import { listPasswordLosses, POOL, type PoolSpec } from "../model/resources/pool.ts";
+import { findKind } from "../model/resources.ts";
 import { pauseIfSlow } from "../base/async/time-slicing.ts";
 import { asState } from "../state/state.ts";
 
@@ -44,14 +45,17 @@ export async function checkDataLoss(context: CallContext, command: Command): Pro
   const { store, identity, nodeId } = context;
   const proposal = { command, origin: nodeId, actor: actorName(identity), atMs: context.nowMs(), requestId: "", term: 0 };
   const destruction = await pauseIfSlow(() => previewDestruction(asState(unfiltered(store.view())), proposal));
-  const isPoolChange = command.type === "resource.set" && command.kind === POOL.name;
-  const outages = isPoolChange ? listPasswordLosses(unfiltered(store.view()), command.spec as PoolSpec) : [];
-  if (destruction.losses.length + destruction.closings.length + destruction.ruleChanges.length + outages.length === 0) return [];
+  const declared = listDeclaredLosses(unfiltered(store.view()), command);
+  if (destruction.losses.length + destruction.closings.length + destruction.ruleChanges.length + declared.length === 0) return [];
   // Only callers who may make the change learn what it would destroy.
   requireInVdcs(identity, store.view(), { command, what: command.type });
   const held = await Promise.all(destruction.closings.map((closing) => askNode(context, closing)));
   const expiring = destruction.ruleChanges.flatMap((change) => listBackupRuleLosses(unfiltered(store.view()), change, createCalendar));
-  return checkConsent(context, [...held.flat(), ...expiring, ...outages, ...destruction.losses]);
+  return checkConsent(context, [...held.flat(), ...expiring, ...declared, ...destruction.losses]);
+}
+
+function listDeclaredLosses(view: View, command: Command): Loss[] {
+  return command.type === "resource.set" ? (findKind(command.kind)?.listUpdateLosses?.(command.spec, view) ?? []) : [];
 }
 
 /**

@@ -15,6 +15,7 @@ import type { Secret } from "./cluster/keyring.ts";
 import type { AddressRequest, EdgeRequest } from "./edge/edge.ts";
 import type { Field, Questions } from "./resource-fields.ts";
 import type { Vm } from "./vm/vm.ts";
+import type { Loss } from "./volume/data-loss.ts";
 import type { View } from "./view.ts";
 import type { OnRecovery } from "./cluster/on-recovery.ts";
 import { RENAMABLE_KINDS } from "./renaming.ts";
@@ -125,6 +126,8 @@ export interface ResourceKind<
   toMessage: (row: Row, view: View) => Message;
   /** Things that the caller should know after a create or an update. */
   warnings?: (message: Message) => string[];
+  /** What an update costs, which the caller must accept. The spec's secrets are encrypted, and one that has not changed has kept its ciphertext. */
+  listUpdateLosses?: (spec: Spec, view: View) => Loss[];
   /** A generated secret that only the response to a create contains. `isFile`: the CLI prints nothing else to standard output.
    * Such a kind needs a finding in ./health/keys.ts for as long as nobody has proved that they have the secret. */
   shownOnce?: (message: Message) => { label: string; value: string; warning: string; isFile?: true } | null;

@@ -214,6 +214,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     return isLunId(lunId) ? [] : [{ field: "lunId", message: "expected an identifier such as naa.600a098038303053" }];
   },
   warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.message}; ${one.hint}`)],
+  listUpdateLosses: listPasswordLosses,
   checkConflicts(pool, view, before) {
     if (before?.managed === true)
       throw precondition("storage-pool-fixed", `pool ${pool.name} belongs to the cluster storage and cannot be changed`);
@@ -360,11 +361,8 @@ function requireNoClaimedVms(view: View, pool: Pool): void {
   );
 }
 
-/**
- * QEMU cannot be given a new password. The change is not refused, because only with it can the VMs migrate, which makes them log in again.
- * @param pool with its secrets encrypted. One that has not changed has kept its ciphertext.
- */
-export function listPasswordLosses(view: View, pool: PoolSpec): Loss[] {
+/** QEMU cannot be given a new password. The change is not refused, because only with it can the VMs migrate, which makes them log in again. */
+function listPasswordLosses(pool: PoolSpec, view: View): Loss[] {
   const before = view.pools.get(pool.id);
   if (before?.settings?.["user"] === undefined || before.secrets?.["password"] === pool.secrets?.["password"]) return [];
   const users = POOL.usedByVms!(before, view).filter(({ claim }) => claim !== null);
