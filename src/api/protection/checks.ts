@@ -175,12 +175,12 @@ function checkBackup(subject: Subject): Check {
 }
 
 /** The disks that it has gained or taken over since, or that backups left out then. */
-function listDisksNotIn({ view, vm }: Subject, { volumeIds, atMs }: VmBackup): string[] {
+function listDisksNotIn({ view, vm }: Subject, { id, volumeIds }: VmBackup): string[] {
   const withData = vm.definition.disks.filter(
     (disk) => isBackedUp(disk) && (!isOwnDisk(disk) || findAttachedVolume(view, vm.id, disk)?.state === "ready"),
   );
   // A disk that a restore brings back gets a new volume.
-  const isRestoredFromIt = (disk: DiskDefinition): boolean => findAttachedVolume(view, vm.id, disk)?.capturedAtMs === atMs;
+  const isRestoredFromIt = (disk: DiskDefinition): boolean => findAttachedVolume(view, vm.id, disk)?.restoredFromId === getOriginalId(id);
   return withData
     .filter((disk) => volumeIds?.includes(getBackupVolumeId(vm.id, disk)) === false && !isRestoredFromIt(disk))
     .map(({ target }) => target);

@@ -138,6 +138,8 @@ export interface Volume extends CanaryMark {
   isIso?: boolean;
   /** For a copy: the instant that its data was from. */
   capturedAtMs?: number;
+  /** The backup that its file was restored from. For a copy in another store, the original (`getOriginalId`). */
+  restoredFromId?: string;
   createdAtMs: number;
   revision: number;
 }

@@ -1,4 +1,5 @@
 /** Follows the tasks that copy.ts starts: names the files of each attempt, and in the end puts them to use or discards them. */
+import { getOriginalId } from "../../model/backup/backup.ts";
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import {
@@ -97,9 +98,13 @@ function discardCopies(tx: Transaction, task: Task, { destination, disks }: Volu
   else onMoveHomeFailed(tx, row, task);
 }
 
-function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, job: Job): void {
+function useCopies(tx: Transaction, task: Task, { origin, destination, disks }: VolumeCopy, job: Job): void {
   const { consistency = "crash", freezeError, sizes = [] } = getJobResult(task, "copy-volumes");
   const capturedAtMs = findCaptureTime(tx, task, job);
+  const provenance = {
+    ...(capturedAtMs !== undefined && { capturedAtMs }),
+    ...(origin.kind === "backup" && { restoredFromId: getOriginalId(origin.backupId) }),
+  };
   const copied = disks.flatMap((disk, i): CopiedDisk | [] => {
     const row = tx.get("volumes", disk.volumeId);
     // The VM has not run since it got its firmware or TPM.
@@ -109,7 +114,7 @@ function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCo
     }
     // A negative size from a hostile node would lower the usage of the vdc.
     const sizeBytes = (sizes[i] ?? 0) > 0 ? sizes[i]! : row.sizeBytes;
-    const volume: Volume = { ...row, sizeBytes, ...(capturedAtMs !== undefined && { capturedAtMs }), state: "ready", revision: tx.index };
+    const volume: Volume = { ...row, sizeBytes, ...provenance, state: "ready", revision: tx.index };
     tx.put("volumes", volume.id, volume);
     return { ...disk, volume };
   });

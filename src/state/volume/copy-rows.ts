@@ -20,7 +20,10 @@ import { findDiskVolume } from "../../model/volume/expected-file.ts";
 import { type Content, HAS_DATA, withContent } from "./content.ts";
 
 /** The fields of a volume that describe its file, and not its identity or its owner. */
-type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs" | "writerVdc">;
+type VolumeFile = Pick<
+  Volume,
+  "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs" | "restoredFromId" | "writerVdc"
+>;
 
 /**
  * The one way in which a volume gets other data: it keeps its id, name and owner, and takes another file. No file is ever overwritten.
@@ -33,12 +36,21 @@ export function swapFile(tx: Transaction, volume: Volume, file: VolumeFile, keep
 }
 
 function putWithFile(tx: Transaction, volume: Volume, from: VolumeFile): void {
-  const { policy: _policy, backing: _backing, capturedAtMs: _capturedAtMs, isPublic: _isPublic, writerVdc: _writerVdc, ...row } = volume;
-  const { pool, file, nodeId, format, sizeBytes, policy, backing, capturedAtMs, writerVdc } = from;
+  const {
+    policy: _policy,
+    backing: _backing,
+    capturedAtMs: _capturedAtMs,
+    restoredFromId: _restoredFromId,
+    isPublic: _isPublic,
+    writerVdc: _writerVdc,
+    ...row
+  } = volume;
+  const { pool, file, nodeId, format, sizeBytes, policy, backing, capturedAtMs, restoredFromId, writerVdc } = from;
   const optional = {
     ...(policy && { policy }),
     ...(backing && { backing }),
     ...(writerVdc && { writerVdc }),
+    ...(restoredFromId && { restoredFromId }),
     ...(capturedAtMs !== undefined && { capturedAtMs }),
   };
   tx.put("volumes", row.id, { ...row, pool, file, nodeId, format, sizeBytes, ...optional, revision: tx.index });

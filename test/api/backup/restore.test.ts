@@ -564,4 +564,8 @@ t.test("a disk that a restore has brought back is in that backup", async (t) => 
   await root("RestoreBackup", { backup: "b1", replace: true, force: true });
   t.equal(vm("app").definition.disks.length, volumeIds.length);
   t.equal(getLabel(), "no schedule");
+
+  const { atMs, ...backup } = state.vmBackups.get("b1")!;
+  state.write({ table: "vmBackups", key: "b2", row: { ...backup, id: "b2", atMs, orderMs: atMs + 1 } });
+  t.equal(getLabel(), "vdb not in it", "but not in another one with the same time");
 });
