@@ -37,6 +37,11 @@ export function nameDeletedVdc(name: string): string {
   return `${name} (deleted)`;
 }
 
+/** Another such name, for a backup whose VM has come back from a pool's record in another vdc. */
+export function nameDisputedVdc(name: string): string {
+  return `disputed:${name}`;
+}
+
 /** For a credential that is limited to these vdcs. */
 export function listVdcIds({ vdcs }: Vdcs, names: readonly string[]): string[] {
   return names.flatMap((name) => (name === DEFAULT_VDC ? DEFAULT_VDC_ID : (vdcs.get(name)?.id ?? [])));

@@ -4,6 +4,7 @@ import { findLastNamed, getNamedAtMs, type NameRecord } from "../../model/backup
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
+import { listAllBackups, putAnyBackup } from "./rows.ts";
 import { requestNameRecords } from "./store-tasks.ts";
 import { formatPurgeSuffix } from "../../model/vm/trash.ts";
 
@@ -46,17 +47,11 @@ export function followNewBackup(tx: Transaction, backup: VmBackup): void {
   requestRecords(tx, [...reconcileNames(tx, backup.vmId), ...(backup.namedAtMs === undefined ? [] : [backup])]);
 }
 
-function listAllBackups(tx: Transaction, vmId: string): VmBackup[] {
-  return [...tx.find("vmBackups", "byVm", vmId), ...tx.find("backupTrash", "byVm", vmId).map(({ backup }) => backup)];
-}
-
 function setName(tx: Transaction, backups: readonly VmBackup[], { name, atMs }: NameRecord): VmBackup[] {
   return backups.map(({ formerName, ...before }) => {
     const original = formerName ?? before.vmName;
     const backup = { ...before, vmName: name, namedAtMs: atMs, ...(original !== name && { formerName: original }) };
-    const trashed = tx.get("backupTrash", backup.id);
-    if (trashed === undefined) tx.put("vmBackups", backup.id, backup);
-    else tx.put("backupTrash", backup.id, { ...trashed, backup });
+    putAnyBackup(tx, backup);
     return backup;
   });
 }

@@ -12,6 +12,7 @@ import { type PlannedVm, planTakeOver, type TakeOverPlan } from "../../model/rec
 import { newVm } from "../../model/vm/new-vm.ts";
 import { listDefinitions, type Vm, type VmDefinition, VM_LIMITS } from "../../model/vm/vm.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
+import { claimBackups } from "../backup/vdc.ts";
 import type { Command } from "../commands.ts";
 import { reallocateLeases, relinkLeases } from "../network/leases.ts";
 import { releaseLeases } from "../network/release.ts";
@@ -129,6 +130,7 @@ function takeOverVm(tx: Transaction, planned: PlannedVm, numbers: Set<number>): 
   const known = live?.instance === undefined ? (live ?? trashed?.vm) : leaveCloud(tx, live);
   const vm = buildVm(tx, planned, known ?? createVm(tx, planned, numbers));
   numbers.add(vm.number);
+  if (known === undefined) claimBackups(tx, vm);
   const { name } = vm.definition;
   if (planned.power === "trash") {
     const policyIds = trashed?.policyIds ?? tx.rows("policies", ({ members }) => members.includes(id)).map((policy) => policy.id);

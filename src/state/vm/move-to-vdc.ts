@@ -4,7 +4,6 @@
  */
 import { conflict, precondition, type RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import type { VmBackup } from "../../model/backup/backup.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { msg } from "../../model/messages/message.ts";
 import { findNetworkByName } from "../../model/network/network.ts";
@@ -20,7 +19,7 @@ import { findOwnerId, holdsName, type Volume } from "../../model/volume/volume.t
 import { requireVdc } from "../access/quotas.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Rows, TableName } from "../tables.ts";
-import { nameDeletedVdc } from "../../model/access/vdc-identity.ts";
+import { moveBackups } from "../backup/vdc.ts";
 import { detachFloatingIps } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { isNameTaken } from "../volume/names.ts";
@@ -137,7 +136,7 @@ function refuseNamed({ vm, from }: Move, noun: string, command: string, row: { n
 function listData({ tx, vm, from }: Move): { volumes: Volume[]; snapshots: Snapshot[] } {
   const isOwn = (volume: Volume): boolean =>
     volume.vmId === vm.id ||
-    (findOwnerId(volume, "replica") ?? findOwnerId(volume, "memory")) === vm.id ||
+    isKeptFor(volume, vm.id) ||
     (volume.lastVmId === vm.id &&
       volume.vmId === null &&
       volume.removed !== undefined &&
@@ -175,28 +174,24 @@ function moveVolume({ tx, vm, vdc }: Move, volume: Volume): void {
   tx.put("volumes", id, { ...volume, vdc, ...(writerVdc !== undefined && { writerVdc: vdc }), revision: tx.index });
 }
 
-/** Moves a VM's backups to its new vdc, and detaches the old one's floating IPs. A reaction, because the review after a recovery moves VMs too. */
+/**
+ * Moves a VM's backups, replica and saved memory to its new vdc, and detaches the old one's floating IPs. A reaction, because the review after a
+ * recovery moves VMs too, and none of these has a record.
+ */
 export function followVdcChange(tx: Transaction, vmId: string, before: Vm | undefined): void {
   const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
-  if (vm === undefined || (before !== undefined && vm.definition.vdc === before.definition.vdc)) return;
+  if (vm === undefined || before === undefined || vm.definition.vdc === before.definition.vdc) return;
   const vdc = getVdcName(vm.definition);
-  // A scan during the review files backups there if the review has yet to bring their vdc back.
-  const from = before === undefined ? nameDeletedVdc(vdc) : getVdcName(before.definition);
-  if (before === undefined && !tx.state.review.has("self")) return;
-  moveBackups({ tx, vm, from, vdc });
+  const from = getVdcName(before.definition);
+  moveBackups(tx, vm, from);
+  for (const volume of tx.rows("volumes", (one) => one.vdc === from && isKeptFor(one, vmId)))
+    tx.put("volumes", volume.id, { ...volume, vdc, revision: tx.index });
   for (const { target } of tx.rows("floatingIps", (row) => row.vdc === from && row.target?.vmId === vmId))
     detachFloatingIps(tx, vm, target!.ip);
 }
 
-/** Including those of the VMs whose place it has taken. */
-function moveBackups({ tx, vm, from, vdc }: Omit<Move, "userDataIds">): void {
-  const formerIds = (vm.formerIds ?? []).filter((id) => tx.get("vms", id) === undefined && tx.get("trash", id) === undefined);
-  const isOwn = (backup: VmBackup): boolean => backup.foreign !== true && backup.vdc === from;
-  for (const vmId of [vm.id, ...formerIds]) {
-    for (const backup of tx.find("vmBackups", "byVm", vmId).filter(isOwn)) tx.put("vmBackups", backup.id, { ...backup, vdc });
-    for (const row of tx.find("backupTrash", "byVm", vmId))
-      if (isOwn(row.backup)) tx.put("backupTrash", row.backup.id, { ...row, backup: { ...row.backup, vdc } });
-  }
+function isKeptFor(volume: Volume, vmId: string): boolean {
+  return (findOwnerId(volume, "replica") ?? findOwnerId(volume, "memory")) === vmId;
 }
 
 function moveDefinition({ tx, vdc, userDataIds }: Move, { vdc: _, ...definition }: VmDefinition): VmDefinition {

@@ -8,6 +8,8 @@ import { listOpenDifferences } from "../../../src/model/recovery/compare.ts";
 import { findHold, isReviewClean } from "../../../src/model/recovery/holds.ts";
 import { listReachablePlaces } from "../../../src/model/recovery/places.ts";
 import type { StoredRecord, VmRecord, VolumeRecord } from "../../../src/model/recovery/records.ts";
+import type { VmBackup } from "../../../src/model/backup/backup.ts";
+import { sortedRows } from "../../../src/model/resource.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { type CommandLog, diskIn, fencing } from "../log.ts";
@@ -288,9 +290,34 @@ t.test("what names a VM follows it, although two VMs have exchanged their names 
   );
 });
 
-t.test("a VM that was created since with its vdc gets its backups, but none of another vdc", async (t) => {
-  const { records, future } = createLater();
-  const log = plant(search(restore(cluster("shared")), cluster("shared")), records);
-  for (const vdc of [nameDeletedVdc("lab"), "shop"]) storeBackup(log.state, future.vm("w"), { id: vdc.slice(0, 3), atMs: 1, vdc });
-  t.same([...finish(log).state.vmBackups.values()].map(({ vdc }) => vdc).toSorted(), ["lab", "shop"]);
+t.test("a VM that was created since gets the backups of another vdc only if its newest one agrees", async (t) => {
+  /** @param vdcs those of its backups, oldest first */
+  const review = (vdcs: string[], row: Partial<VmBackup> = { isFound: true }): CommandLog => {
+    const { records, future } = createLater();
+    const log = plant(search(restore(cluster("shared")), cluster("shared")), records);
+    for (const [i, vdc] of vdcs.entries()) storeBackup(log.state, future.vm("w"), { ...row, id: `b${i}`, atMs: i, vdc });
+    return finish(log);
+  };
+  const listVdcs = ({ state }: CommandLog): string[] => sortedRows(state.vmBackups).map(({ vdc }) => vdc);
+  t.same(listVdcs(review(["shop", nameDeletedVdc("lab")])), ["lab", "lab"]);
+  t.same(listVdcs(review([nameDeletedVdc("lab"), "shop"])), ["lab", "disputed:shop"]);
+  t.same(listVdcs(review(["shop"], {})), ["shop"], "a forged record cannot hide what the state has of a deleted VM");
+
+  const log = review(["shop"]);
+  log.ok({ type: "vm.desire", vmId: "w", action: "force-shutdown", nodeId: null });
+  for (const vdc of ["shop", "lab"]) {
+    log.ok({ type: "vm.set", vmId: "w", definition: { ...log.vm("w").definition, vdc }, move: { userDataIds: {} } });
+    t.same(listVdcs(log), [vdc], "whoever may move the VM back and forth decides");
+  }
+});
+
+t.test("a VM that has moved to another vdc since takes its replica along", async (t) => {
+  const future = cluster("shared");
+  const past = cluster("shared");
+  for (const log of [future, past]) log.ok(createVdc("lab"));
+  future.ok({ type: "vm.set", vmId: "v", definition: { ...future.vm("v").definition, vdc: "lab" }, move: { userDataIds: {} } });
+  const log = search(restore(past), future);
+  const replica = { id: "r", pool: "local", file: "r.raw", nodeId: "n3", vmId: null, role: { kind: "replica", ownerId: "v" } } as const;
+  log.state.write({ table: "volumes", key: "r", row: { ...log.volume("v"), ...replica } });
+  t.equal(finish(log).state.volumes.get("r")?.vdc, "lab");
 });
