@@ -1,7 +1,7 @@
 /** The host's block devices, and what is on them. */
-import { constants } from "node:fs";
-import { open, readdir, realpath } from "node:fs/promises";
+import { readdir, realpath } from "node:fs/promises";
 import { join } from "node:path";
+import { openExclusively } from "../../base/files/open-device.ts";
 import { Semaphore } from "../../base/async/concurrency.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -97,7 +97,7 @@ async function readClusterSignature(path: string): Promise<string[]> {
 /** Both steps open the device exclusively, so they fail if it has been mounted in the meantime. */
 export async function eraseDevice({ path, partitions, sizeBytes }: BlockDevice): Promise<void> {
   await runProgram("wipefs", ["--all", "--quiet", ...partitions, path], ON_HOST);
-  await using device = await open(path, constants.O_WRONLY | constants.O_EXCL);
+  await using device = await openExclusively(path, "write");
   await device.writeFile(Buffer.alloc(ERASE_BYTES));
   for (const offset of LABEL_COPIES)
     if (offset + LABEL_BYTES <= sizeBytes) await device.write(Buffer.alloc(LABEL_BYTES), 0, LABEL_BYTES, offset);
@@ -159,7 +159,7 @@ async function inspect(device: ListedDevice, aliases: ReadonlyMap<string, string
     }
     if (found.obstacle === "" && found.signatures.length === 0) await requireReadable(name);
     // This also detects ZFS, a running OSD, and a mount in another namespace.
-    if (found.obstacle === "") await (await open(name, constants.O_RDONLY | constants.O_EXCL)).close();
+    if (found.obstacle === "") await (await openExclusively(name)).close();
   } catch (error) {
     const isBusy = (error as NodeJS.ErrnoException).code === "EBUSY";
     found.obstacle ||= isBusy ? "it is in use" : `it cannot be read: ${asRoostError(error).message}`;

@@ -1,8 +1,9 @@
 /** What all block pools do on their host: map devices, zero them, and keep udev out of them. */
 import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { constants, mkdir, open, readdir, readFile, realpath } from "node:fs/promises";
+import { mkdir, readdir, readFile, realpath } from "node:fs/promises";
 import { basename, dirname } from "node:path";
+import { openExclusively } from "../../base/files/open-device.ts";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
@@ -72,7 +73,7 @@ export async function requireLocalDisk(path: string): Promise<void> {
 /** roost formats a disk only if nothing uses it, and it has no signature of a file system, partition table or volume manager. */
 export async function requireEmptyDisk(path: string, { isShared = false } = {}): Promise<void> {
   if (!isShared) await requireLocalDisk(path);
-  await using file = await open(path, constants.O_RDONLY | constants.O_EXCL).catch(ignore("EBUSY"));
+  await using file = await openExclusively(path).catch(ignore("EBUSY"));
   if (file === undefined) throw unavailable("pool-unavailable", `${path} is in use`, `see by what with \`lsblk ${path}\``);
   const { stdout: signatures } = await runProgram("wipefs", ["--no-act", "--noheadings", "--output=TYPE", path], {
     privileges: PRIVILEGES.fileTool,

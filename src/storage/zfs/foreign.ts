@@ -1,5 +1,6 @@
 /** The zvols that another program has in a pool's dataset, or below it. */
-import { constants, open, readdir, readlink, realpath } from "node:fs/promises";
+import { readdir, readlink, realpath } from "node:fs/promises";
+import { openExclusively } from "../../base/files/open-device.ts";
 import { ignore } from "../../base/failures.ts";
 import { runHostTool } from "../block/host.ts";
 import type { ForeignDevices } from "../block/store.ts";
@@ -39,6 +40,6 @@ async function isOpen(path: string): Promise<boolean> {
       const target = await readlink(`/proc/${pid}/fd/${fd}`).catch(ignore(["ENOENT", "ESRCH"], ""));
       if (target === path || target.startsWith(`${path}p`)) return true;
     }
-  await using file = await open(path, constants.O_RDONLY | constants.O_EXCL).catch(ignore("EBUSY"));
+  await using file = await openExclusively(path).catch(ignore("EBUSY"));
   return file === undefined;
 }

@@ -6,6 +6,7 @@ import { open } from "node:fs/promises";
 import t from "tap";
 import { eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "../../../src/agent/ceph/disks.ts";
 import { checkFormat } from "../../../src/agent/ceph/osd.ts";
+import { openExclusively } from "../../../src/base/files/open-device.ts";
 import type { CephDisk } from "../../../src/model/ceph/ceph.ts";
 import { requireEmptyDisk } from "../../../src/storage/block/host.ts";
 import { createLoopDevice, loopMissing, shell } from "./loop-devices.ts";
@@ -86,4 +87,10 @@ await t.test("what keeps a device from being formatted", { skip: loopMissing }, 
   await eraseDevice(await inspect());
   await using erased = await open(path);
   t.same((await erased.read(Buffer.alloc(8), 0, 8, 2 ** 30)).buffer, Buffer.alloc(8), "Ceph 19's copies of the label are erased too");
+});
+
+await t.test("a disk is not in use merely because it is being inspected", { skip: loopMissing }, async (t) => {
+  const path = createLoopDevice(t);
+  const inspections = await Promise.all(Array.from({ length: 3 }, () => openExclusively(path).then((file) => file.close())));
+  t.equal(inspections.length, 3);
 });

@@ -1,7 +1,7 @@
 /** Host block devices. The node's own option decides which ones VMs may use, whatever the cluster's state says. */
-import { constants } from "node:fs";
-import { open, readFile, realpath, stat } from "node:fs/promises";
+import { readFile, realpath, stat } from "node:fs/promises";
 import { basename } from "node:path";
+import { openExclusively } from "../../../base/files/open-device.ts";
 import { invalid } from "../../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../../base/failures.ts";
 import type { DiskAttachment } from "../../../hypervisor/driver.ts";
@@ -57,7 +57,7 @@ export async function attachHostDisk(
     throw refuse("it belongs to the cluster storage", "name the intended device by its path in /dev/disk/by-id");
   try {
     // This fails if the device or one of its partitions is mounted, or belongs to LVM, a RAID array or the cluster storage.
-    await (await open(path, constants.O_RDONLY | constants.O_EXCL)).close();
+    await (await openExclusively(path)).close();
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "EBUSY") throw refuse("the host is using it", `find out what with \`lsblk ${path}\``);
     throw error;
