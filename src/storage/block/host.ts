@@ -1,7 +1,7 @@
 /** What all block pools do on their host: map devices, zero them, and keep udev out of them. */
 import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { mkdir, readdir, readFile, realpath } from "node:fs/promises";
+import { constants, mkdir, readdir, readFile, realpath } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { openExclusively } from "../../base/files/open-device.ts";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
