@@ -23,6 +23,7 @@ import { checkVolumeName, parseVolumeReference } from "../../storage/names.ts";
 import { serveActions } from "../actions.ts";
 import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateSorted, type Purpose, sortByKey, type SortedRows } from "../lookup.ts";
+import { requireSpaceToGrow } from "./growth.ts";
 import { chooseSourceNode, parseVolumeSource } from "./source.ts";
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
@@ -87,7 +88,7 @@ function parseNewReference(reference: string): { pool: string; file: string } {
 async function changeVolume(
   context: CallContext,
   requestId: string,
-  toCommand: (view: View) => Command,
+  toCommand: (view: View) => Command | Promise<Command>,
 ): Promise<{ volume: VolumeMessage | null; taskId: string }> {
   const { id, taskId } = await proposeOnce(context, requestId, toCommand);
   const after = context.store.view();
@@ -102,9 +103,12 @@ function actOnVolume(
   toCommand: (volume: Volume, view: View) => Command,
   purpose: Purpose,
 ): ReturnType<typeof changeVolume> {
-  return changeVolume(context, requestId, (view) => {
+  return changeVolume(context, requestId, async (view) => {
     const vdc = vm === undefined ? undefined : getVdcName(findVm(view, vm).definition);
-    return toCommand(findVolume(view, volume, purpose, vdc), view);
+    const row = findVolume(view, volume, purpose, vdc);
+    const command = toCommand(row, view);
+    if (command.type === "volume.resize") await requireSpaceToGrow(context, view, row, command.sizeBytes);
+    return command;
   });
 }
 

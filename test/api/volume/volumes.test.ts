@@ -1,6 +1,7 @@
 /** Imports of images as the API takes them, and copies for other nodes. */
 import t from "tap";
 import { imageService } from "../../../src/api/image/image.ts";
+import type { Volume } from "../../../src/model/volume/volume.ts";
 import { volumeService } from "../../../src/api/volume/volume.ts";
 import { errorOf } from "../../storage/support.ts";
 import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
@@ -15,7 +16,7 @@ async function withPool() {
   await store.propose({ type: "node.info", nodeId: nodeIds[0] ?? "", info }, { actor: "test" });
   const importFrom = (path: string, checksum = "") =>
     volumeService.ImportVolume({ name: "p/debian.qcow2", path, checksum, node: "", requestId: "" }, cluster.as());
-  return { store, importFrom };
+  return { cluster, store, importFrom };
 }
 
 t.test("an image is imported from a path on the node or a URL, and other sources are refused with every reason", async (t) => {
@@ -80,4 +81,28 @@ t.test("a node can read another node's images, but not its VM disks", async (t) 
   const subsystems = { ...context.subsystems, volumes: { ...context.subsystems.volumes, read: readLate } } as never;
   const late = imageService.DownloadImage({ volume: "i1", image: "", from: 0, format: "", sparse: false }, { ...context, subsystems });
   await t.rejects(Array.fromAsync(late), /not found/, "a download ends with its image");
+});
+
+t.test("a volume does not grow beyond what its pool can provide", async (t) => {
+  const { cluster, store } = await withPool();
+  const file = { id: "v", name: "data", pool: "p", file: "data.raw", nodeId: null, format: "raw", sizeBytes: 2 ** 20 } as const;
+  const row: Volume = {
+    ...file,
+    role: { kind: "standalone" },
+    vdc: "default",
+    vmId: null,
+    state: "ready",
+    source: "",
+    createdAtMs: 0,
+    revision: 1,
+  };
+  store.state.write({ table: "volumes", key: "v", row });
+  const context = cluster.as();
+  const violation = { field: "disks[0].size", message: "requires 1023 MiB more" };
+  context.subsystems.vms.checkDisks = async (definitions) =>
+    definitions.map(({ disks: [disk] }) => (disk?.volumeId === "v" && disk.pool === "p" && disk.sizeBytes! > 2 ** 21 ? [violation] : []));
+  const resize = (sizeBytes: number) => volumeService.ResizeVolume({ volume: "data", sizeBytes, requestId: "" } as never, context);
+  await t.rejects(resize(2 ** 30), /^size: requires 1023 MiB more/);
+  t.equal(store.view().volumes.get("v")!.sizeBytes, 2 ** 20);
+  t.equal((await resize(2 ** 21)).volume?.sizeBytes, 2 ** 21);
 });
