@@ -15,7 +15,7 @@ import type { PoolMembers, ResolvedOpenOptions, StoragePool } from "../pool.ts";
 import { ArrayGuarantees } from "./guarantees.ts";
 import { AS_OWNER, type LunContents, LunInspector, READ_ONLY } from "./inspect.ts";
 import { MAX_FLAGS, parseFlagNumber, SanLock, toKey } from "./lock.ts";
-import type { Lun } from "./lun.ts";
+import { assessPaths, type Lun } from "./lun.ts";
 import { NvmeLun } from "./nvme.ts";
 import { ScsiLun } from "./scsi.ts";
 import { INACTIVE, VolumeGroup } from "./volume-group.ts";
@@ -176,16 +176,9 @@ class SharedVolumeGroup implements BlockStore {
   /** Throws if no path works. */
   async #checkPaths(): Promise<StoreHealth["warnings"]> {
     const paths = await this.#lun.checkPaths();
-    const working = paths.filter(({ isActive }) => isActive).length;
     // The kernel deletes a Fibre Channel path some time after it has failed.
-    const total = (this.#mostPaths = Math.max(this.#mostPaths, paths.length));
-    const hint = "check the cables, switches and sessions to the SAN";
-    if (working === 0) throw unavailable("pool-unavailable", "all paths to its LUN are down", hint);
-    if (working < total) return [{ what: `only ${working} of ${total} paths to its LUN work`, do: hint }];
-    // An array does not switch to its standby controller because one host has lost a link.
-    return paths.filter(({ isStandby }) => !isStandby).length < 2
-      ? [{ what: "there is only one path to its LUN", do: "add a second path to the array's active controller" }]
-      : [];
+    this.#mostPaths = Math.max(this.#mostPaths, paths.length);
+    return assessPaths(paths, this.#mostPaths);
   }
 
   /** Takes in what the LUN has grown by, once that is needed. */
