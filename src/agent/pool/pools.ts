@@ -122,6 +122,8 @@ export class PoolManager {
   readonly #log: Logger;
   readonly #opened = new Map<string, { revision: number; pool: StoragePool }>();
   readonly byName = new Map<string, StoragePool>();
+  /** The IDs of the pools whose LUN had become another volume when they were last checked. */
+  readonly replacedLuns = new Set<string>();
   /** By pool, as last counted. */
   readonly #provisioned = new Map<string, { totals: Pick<PoolStatus, "promisedBytes" | "snapshotBytes">; atMs: number }>();
   /** The pools that this node has let go of, or is letting go of. */
@@ -198,9 +200,16 @@ export class PoolManager {
     return volumes;
   }
 
+  async #check(pool: StoragePool): Promise<PoolStatus> {
+    const status = await pool.status();
+    if (status.isLunReplaced === true) this.replacedLuns.add(pool.pool.id);
+    else this.replacedLuns.delete(pool.pool.id);
+    return status;
+  }
+
   /** Summing provisioned space reads every volume, so only one node does it for a shared pool, and rarely. */
   async #status(pool: StoragePool): Promise<PoolStatus> {
-    const health = await pool.status();
+    const health = await this.#check(pool);
     if (!health.available) return this.#explain(pool, health);
     const status = { ...health, ...(await describeFiles(pool)) };
     if (pool.pool.shared && !this.#isFirstNode(pool.pool)) return status;
@@ -248,7 +257,7 @@ export class PoolManager {
     for (const { pool } of this.#opened.values()) {
       const row = this.#store.view().pools.get(pool.pool.id);
       if (pool.needsPolling === true) soonMs = RETRY_MS.old;
-      if (row === undefined || (await pool.status()).available) continue;
+      if (row === undefined || (await this.#check(pool)).available) continue;
       if (this.#clock.wallMs() - row.createdAtMs < NEW_POOL_MS) return RETRY_MS.young;
       soonMs = RETRY_MS.old;
     }

@@ -34,8 +34,11 @@ export class StrandedVms {
     this.#nodeId = nodeId;
   }
 
-  /** @param isCutOff from the cluster storage, whose I/O hangs instead of failing */
-  list(view: View, nowMs: number, isCutOff: boolean): Set<string> {
+  /**
+   * @param isCutOff from the cluster storage, whose I/O hangs instead of failing
+   * @param replacedLuns the IDs of the pools whose LUN has become another volume. They do not come from the state, which needs quorum to change.
+   */
+  list(view: View, nowMs: number, isCutOff: boolean, replacedLuns: ReadonlySet<string> = new Set()): Set<string> {
     const isHanging = (vm: Vm): boolean =>
       isCutOff && (vm.state === "running" || vm.migration?.phase === "incoming") && listVmDataPools(view, vm).length > 0;
     const candidates = isHaPaused(view.nodes.get(this.#nodeId)) ? [] : this.#listOwnVms(view);
@@ -43,7 +46,7 @@ export class StrandedVms {
     const vms = affected.length === 0 ? [] : this.#filterRecoverable(view, affected);
     this.#sinceMs = new Map(vms.map(({ id }) => [id, this.#sinceMs.get(id) ?? nowMs]));
     const due = vms.filter((vm) => isHanging(vm) || nowMs - this.#sinceMs.get(vm.id)! >= LOST_POOL_MS);
-    return new Set([...due, ...this.#listDisconnected(view, nowMs), ...this.#listOnWrongLun(view)].map(({ id }) => id));
+    return new Set([...due, ...this.#listDisconnected(view, nowMs), ...this.#listOnWrongLun(view, replacedLuns)].map(({ id }) => id));
   }
 
   #listOwnVms(view: View): Vm[] {
@@ -71,9 +74,8 @@ export class StrandedVms {
   }
 
   /** Such a guest writes to somebody else's volume, and has that volume's data in its caches. So it must end, even if it cannot restart. */
-  #listOnWrongLun(view: View): Vm[] {
-    const statuses = view.nodes.get(this.#nodeId)?.info?.pools ?? [];
-    const replaced = statuses.flatMap(({ poolId, isLunReplaced }) => (isLunReplaced === true ? (view.pools.get(poolId)?.name ?? []) : []));
+  #listOnWrongLun(view: View, poolIds: ReadonlySet<string>): Vm[] {
+    const replaced = [...poolIds].flatMap((id) => view.pools.get(id)?.name ?? []);
     return replaced.flatMap((name) => listClaimedVms(view, this.#nodeId).filter((vm) => listRequiredPools(vm.definition).includes(name)));
   }
 

@@ -173,7 +173,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const { captures, exports, replication } = copying;
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const stranded = new StrandedVms(nodeId);
-  const listStranded = (): Set<string> => stranded.list(store.view(), clock.monotonicMs(), ceph.isCutOff());
+  const listStranded = (): Set<string> => stranded.list(store.view(), clock.monotonicMs(), ceph.isCutOff(), pools.replacedLuns);
   const overlays = new OverlayWatcher({ nodeId, store, pools: () => pools.byName, driver, clock });
   const runNicScripts = createNicUpHook(join(config.data, "nic-scripts"));
   const agent: Agent = new Agent(
@@ -565,6 +565,7 @@ function createPoolMonitor(store: RaftStore, pools: PoolManager, agent: Agent): 
       // Read the time before the report. So a pool that appears in between is in the report, and a later one is checked again.
       const afterMs = (await pools.retryDelayMs()) ?? Infinity;
       agent.requestReport();
+      if (pools.replacedLuns.size > 0) agent.requestReconcile();
       return { afterMs };
     },
   };

@@ -148,14 +148,21 @@ export function isLunId(text: string): boolean {
   return /^[\w.:,-]{5,4096}$/.test(text);
 }
 
-/** Whether a LUN with the identifiers `seen` is the one that was recorded, if any was. A firmware update may add identifiers. */
+/**
+ * Whether a LUN with the identifiers `seen` is the one that was recorded, if any was. A firmware update may add or drop identifiers. One that matches
+ * is not enough if another has changed, because some targets derive one from the LUN's number.
+ */
 export function isSameLun(recorded: string | undefined, seen: string): boolean {
-  return recorded?.split(",").every((id) => seen.split(",").includes(id)) !== false;
+  if (recorded === undefined) return true;
+  const before = new Set(recorded.split(","));
+  const now = new Set(seen.split(","));
+  const listTypes = (ids: Set<string>): Set<string> => new Set(ids.values().map((id) => id.split(".")[0]!));
+  return !before.isDisjointFrom(now) && listTypes(before.difference(now)).isDisjointFrom(listTypes(now.difference(before)));
 }
 
 /** Two pools may reach one LUN through different portals. */
 export function namesSameLun(a: string | undefined, b: string | undefined): boolean {
-  return a !== undefined && b !== undefined && (isSameLun(a, b) || isSameLun(b, a));
+  return a !== undefined && b !== undefined && isSameLun(a, b);
 }
 
 /** Whether the pool formats the SCSI LUN that has these identifiers, which are written as in `Pool.lunId`. */

@@ -10,6 +10,8 @@ import { KnownPools } from "../../../src/agent/pool/known-pools.ts";
 import { PoolManager } from "../../../src/agent/pool/pools.ts";
 import { createVolumeTagger } from "../../../src/agent/pool/tagger.ts";
 import type { Volume } from "../../../src/model/volume/volume.ts";
+import { POOL_OPENERS } from "../../../src/storage/drivers.ts";
+import type { StoragePool } from "../../../src/storage/pool.ts";
 import { DirPool } from "../../../src/storage/dir/pool.ts";
 import type { PoolStatus } from "../../../src/model/node/node.ts";
 import { diskIn } from "../../state/log.ts";
@@ -336,4 +338,26 @@ t.test("each volume is tagged with its VM and role, also after a rename", async 
       "vm-web-nvram.raw": { role: "disk", vm: name, disk: "nvram", name: "-" },
     });
   }
+});
+
+t.test("a node's own polling notices a replaced LUN, and that it is back", async (t) => {
+  const { store, nodeIds } = await testCluster(1);
+  const row = { ...testPool("san", true), kind: "iscsi-san" as const };
+  store.state.write({ table: "pools", key: row.id, row });
+  let isLunReplaced = true;
+  const status = async (): Promise<PoolStatus> => ({
+    poolId: row.id,
+    available: false,
+    problem: "",
+    totalBytes: 0,
+    freeBytes: 0,
+    isLunReplaced,
+  });
+  t.capture(POOL_OPENERS, "iscsi-san", async () => ({ pool: row, status }) as StoragePool);
+  const pools = new PoolManager(nodeIds[0]!, store, await effects(t.testdir()));
+  await pools.retryDelayMs();
+  t.same([...pools.replacedLuns], [row.id]);
+  isLunReplaced = false;
+  await pools.statuses();
+  t.same([...pools.replacedLuns], []);
 });

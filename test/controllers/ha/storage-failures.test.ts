@@ -175,15 +175,8 @@ t.test("a guest whose LUN has become another volume is stopped at once, although
   log.running("erp", "n1", { disks: [diskIn("nfs")], ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
   log.running("other", "n1", inCluster());
   state.write({ table: "pools", key: "nfs", row: { ...state.pools.get("nfs")!, kind: "iscsi-san", lunId: "naa.6001" } });
-  const listWith = (seen: { lunId?: string; isLunReplaced?: boolean }): string[] => {
-    const node = state.nodes.get("n1")!;
-    const pools = [{ poolId: "nfs", available: false, problem: "", freeBytes: 0, totalBytes: 0, ...seen }];
-    state.write({ table: "nodes", key: "n1", row: { ...node, info: { ...node.info!, pools } } });
-    return [...new StrandedVms("n1").list(state, 0, false)];
-  };
-  t.same([listWith({}), listWith({ lunId: "naa.6001,t10.new" })], [[], []], "the SAN is only unreachable");
-  t.same(listWith({ lunId: "naa.6002" }), [], "a restored state has an older identifier than the guest's");
-  t.same(listWith({ lunId: "naa.6002", isLunReplaced: true }), ["erp"]);
+  t.same([...new StrandedVms("n1").list(state, 0, false)], []);
+  t.same([...new StrandedVms("n1").list(state, 0, false, new Set(["nfs"]))], ["erp"], "the node needs no quorum to report it first");
 });
 
 t.test("admission looks at the layout, not at a temporary degradation", async (t) => {
