@@ -39,7 +39,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "agent/backup/backup-job.ts": 1,
     "hypervisor/process/last-status.ts": 1,
     "agent/backup/copy-job.ts": 1,
-    "agent/replica/receiver.ts": 2,
+    "agent/replica/receiver.ts": 3,
     "agent/volume/copy-volumes.ts": 1,
     "state/cloud/snapshots.ts": 1,
     "state/import/staged-files.ts": 1,
