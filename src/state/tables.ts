@@ -148,6 +148,7 @@ export const TABLES = {
     scheduler: {
       allBut: [
         "createdAtMs",
+        "movedAtMs",
         "revision",
         "stateSinceMs",
         "reason",

@@ -61,6 +61,8 @@ export const EXCUSES = {
     "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
   "firewall that names a tenant's VM":
     "A cluster-wide firewall follows a tenant's VM that is created, deleted or undeleted. Its rules and its other names may not change.",
+  "backup after a move that a recovery has lost":
+    "It stays in the vdc that has made it, while the restored state still has its VM in the earlier one.",
   "name that waits for another VM":
     "A list keeps the name of a copy that was never finished, and one that a cluster-wide firewall had before a tenant's VM took it.",
   "upkeep of the task queue":

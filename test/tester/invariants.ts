@@ -385,12 +385,16 @@ function watchTrash(view: View, fail: Fail): Watcher {
 /** What holds a VM's data is in the VM's vdc, however the VM has got there. No tenant can see a disputed backup. */
 function watchOwners(view: View, fail: Fail): Watcher {
   return () => () => {
+    const isRecovering = view.review.size > 0 || view.differences.values().some(({ is }) => is !== "settled");
     const check = (what: string, vdc: string, vmId: string | undefined): void => {
       const vm = view.vms.get(vmId ?? "");
       if (vm !== undefined && getVdcName(vm.definition) !== vdc) fail(`leak: ${what} of ${vm.definition.name} is in vdc ${vdc}`);
     };
-    for (const { vdc, vmId, foreign } of view.vmBackups.values())
-      if (foreign !== true && !vdc.startsWith("disputed:")) check("a backup", vdc, vmId);
+    for (const { vdc, vmId, foreign, isFound, atMs } of view.vmBackups.values()) {
+      const { createdAtMs = Infinity, movedAtMs = createdAtMs } = view.vms.get(vmId) ?? {};
+      const isOfLostMove = isExcused("backup after a move that a recovery has lost", isFound === true && atMs > movedAtMs && isRecovering);
+      if (foreign !== true && !vdc.startsWith("disputed:") && !isOfLostMove) check("a backup", vdc, vmId);
+    }
     for (const volume of view.volumes.values()) check("the replica", volume.vdc, findOwnerId(volume, "replica"));
   };
 }

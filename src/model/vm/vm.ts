@@ -372,6 +372,8 @@ interface VmIdentity {
   /** A small number in order of creation. It breaks ties in HA order. */
   number: number;
   createdAtMs: number;
+  /** When it last moved to another vdc. */
+  movedAtMs?: number;
   /** The IDs under which it was backed up before it was restored in its own place. Those backups follow its name too. */
   formerIds?: string[];
   /** Set if the VM belongs to a service. */

@@ -113,10 +113,14 @@ function importNames(tx: Transaction, store: BackupStoreRow, records: readonly N
     if (tx.find("vmBackups", "byVm", record.vmId).some(({ storeId }) => storeId === store.id)) reconcileNames(tx, record.vmId, record);
 }
 
-/** A VM that has moved to another vdc has taken its backups along. Those of a deleted vdc get a name that no vdc can have, because its own may pass to another tenant. */
+/**
+ * A VM that has moved to another vdc has taken its earlier backups along. A later one of another vdc is from a move that a recovery has lost, so its
+ * manifest knows better. Those of a deleted vdc get a name that no vdc can have, because its own may pass to another tenant.
+ */
 function resolveVdc(tx: Transaction, { vmId, vdc, vdcId, atMs, foreign }: IndexEntry): string {
   const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
-  if (foreign !== true && vm !== undefined) return getVdcName(vm.definition);
+  const followsVm = vm !== undefined && (vdc === getVdcName(vm.definition) || atMs <= (vm.movedAtMs ?? vm.createdAtMs));
+  if (foreign !== true && followsVm) return getVdcName(vm.definition);
   if (vdc === DEFAULT_VDC || foreign === true) return vdc;
   const present = tx.get("vdcs", vdc);
   const isOwner = vdcId === undefined ? atMs > (present?.ownsUnmarkedBackupsAfterMs ?? Infinity) : vdcId === present?.id;

@@ -183,6 +183,10 @@ export function followVdcChange(tx: Transaction, vmId: string, before: Vm | unde
   if (vm === undefined || before === undefined || vm.definition.vdc === before.definition.vdc) return;
   const vdc = getVdcName(vm.definition);
   const from = getVdcName(before.definition);
+  const moved = { ...vm, movedAtMs: tx.atMs };
+  const trashed = tx.get("trash", vmId);
+  if (trashed === undefined) tx.putVm(moved);
+  else tx.put("trash", vmId, { ...trashed, vm: moved });
   moveBackups(tx, vm, from);
   for (const volume of tx.rows("volumes", (one) => one.vdc === from && isKeptFor(one, vmId)))
     tx.put("volumes", volume.id, { ...volume, vdc, revision: tx.index });

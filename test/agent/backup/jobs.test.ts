@@ -11,6 +11,7 @@ import { Transaction } from "../../../src/state/transaction.ts";
 import { backupFindings, backupHints } from "../../../src/model/health/backups.ts";
 import { testCluster } from "../../support/api/cluster.ts";
 import { catchError } from "../../support/api/users.ts";
+import { createVdc } from "../../support/cluster/commands.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
 import { findStaleCheckpoints } from "../../../src/agent/capture/stale-checkpoints.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
@@ -152,6 +153,27 @@ t.test("a scan imports other clusters' backups, and forgets those that one has d
   t.same([rows(), contents.manifests.size], [[], 3], "deleting the store deletes no data");
   const again = await createStore("again");
   t.same(state.vmBackups.get("own"), { ...own, storeId: again, isFound: true });
+});
+
+t.test("a scan gives a VM the backups of another vdc only if they are older than its last move", async (t) => {
+  const { backUp, scan, contents, store, state, vmId, ask, run } = await setUp(t);
+  for (const name of ["shop", "lab"]) await ask(createVdc(name));
+  await backUp("own");
+  const manifest = contents.manifests.get("own")!;
+  const addManifest = (id: string, vdc: string): void => {
+    const config = { ...manifest.config, definition: { ...manifest.config.definition, vdc } };
+    contents.manifests.set(id, { ...manifest, id, config, vdcId: state.vdcs.get(vdc)!.id, atMs: store.nowMs });
+  };
+  addManifest("before", "lab");
+  await run({ type: "vm.set", vmId, definition: { ...state.vms.get(vmId)!.definition, vdc: "shop" }, move: { userDataIds: {} } });
+  store.nowMs += 1_000;
+  // As after a restore of the state from before a second move.
+  addManifest("after", "lab");
+  await scan();
+  t.same(
+    ["before", "after"].map((id) => state.vmBackups.get(id)?.vdc),
+    ["shop", "lab"],
+  );
 });
 
 t.test("verification marks every affected backup, and the next backup has the marks checked again", async (t) => {
