@@ -112,9 +112,12 @@ export class ReplicaReceiver {
     return this.#withReplica(lastVmId, async (_replica, { volumes }) => {
       const { unmergedSync } = volumes.get(id) ?? {};
       if (unmergedSync === undefined) return true;
+      const pools = await this.#deps.pools();
       const isSibling = (other: Volume): boolean =>
         other.id !== id && other.nodeId === nodeId && other.lastVmId === lastVmId && other.unmergedSync === unmergedSync;
-      const ids = [id, ...[...volumes.values()].filter(isSibling).map((other) => other.id)];
+      const ids = [id];
+      for (const other of [...volumes.values()].filter(isSibling))
+        if (other.state === "ready" && (await pools.get(other.pool)?.status())?.available === true) ids.push(other.id);
       const files = await this.#findFiles(ids.map((volumeId) => ({ target: "a former disk", volumeId })));
       const file = files[0]!;
       const number = await markLastSync(files, unmergedSync).catch(ignore("replica-inconsistent", null));

@@ -23,13 +23,17 @@ export async function markLastSync(files: readonly MarkedFile[], committed: numb
   // A crash while marking leaves some files one sync behind. One that is further behind was no longer a part of the replica.
   if (numbers.some((number) => number < last - 1))
     throw unavailable("replica-inconsistent", "the files of the replica are from different syncs", "restore the VM from a backup");
-  for (const file of files) await file.pool.marks.add(toOwner(file), last);
+  for (const { pool, volume } of files) {
+    const owner = toSyncOwner(volume.file);
+    // The mark may be that of a node from which this one has inherited the pool.
+    if ((await pool.marks.read(owner, last)) === null) await pool.marks.add(owner, last);
+  }
   return last;
 }
 
 async function readLastSync(file: MarkedFile, atLeast: number): Promise<number> {
   const isAtMost = (number: number): Promise<boolean> =>
-    file.pool.marks.check(toOwner(file), number, "none above").then(() => true, ignore("conflict", false));
+    file.pool.marks.check(toSyncOwner(file.volume.file), number, "none above").then(() => true, ignore("conflict", false));
   // Not every pool can list its marks.
   let low = atLeast;
   let high = atLeast;
@@ -43,6 +47,6 @@ async function readLastSync(file: MarkedFile, atLeast: number): Promise<number> 
 }
 
 /** It follows from the file, because an orphan gets a row with another ID. */
-function toOwner({ volume }: MarkedFile): string {
-  return `sync-${volume.file.replaceAll(/^vol-|\.\w+$/g, "")}`;
+export function toSyncOwner(file: string): string {
+  return `sync-${file.replaceAll(/^vol-|\.\w+$/g, "")}`;
 }

@@ -111,9 +111,9 @@ export class Cluster {
   }
 }
 
-export function createMarks(): GenerationMarks {
-  const records = new Map<string, MarkRecord | null>();
-  return createRecordedMarks("local", "n3", {
+/** @param records those of one pool, which a node may inherit */
+export function createMarks(nodeId = "n3", records = new Map<string, MarkRecord | null>()): GenerationMarks {
+  return createRecordedMarks("local", nodeId, {
     read: async (owner) => records.get(owner) ?? null,
     update: async (owner, change) => records.set(owner, change(records.get(owner) ?? null)).get(owner)!,
   });

@@ -49,16 +49,16 @@ const HOUR_MS = 3_600_000;
 async function returnPool(marked: number): Promise<{ cluster: Cluster; heir: ReplicaNode; files: string[] }> {
   const cluster = new Cluster();
   const { log } = cluster;
-  const marks = createMarks();
+  const records = new Map();
   for (let number = 2; number <= 4; number++) {
     log.nowMs += HOUR_MS;
     cluster.sync();
-    if (number <= marked) await new ReplicaNode(log, "n3", marks).receiver.settle("v");
+    if (number <= marked) await new ReplicaNode(log, "n3", createMarks("n3", records)).receiver.settle("v");
   }
   const files = cluster.replica.point!.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.file);
   removeNode(log);
   takeOverPool(log);
-  const heir = new ReplicaNode(log, "heir", marks);
+  const heir = new ReplicaNode(log, "heir", createMarks("heir", records));
   for (const file of files) heir.files.set(file, { merged: marked - 1, staged: [marked, marked + 1] });
   return { cluster, heir, files };
 }

@@ -24,7 +24,8 @@ export class ReplicaNode {
       discard: async (name, number) => take(name, number, false),
     };
     const stat = async (name: string): Promise<object | null> => (this.missing.has(name) ? null : {});
-    this.pool = { pool: log.state.pools.get("p-local"), stat, marks, increments } as unknown as StoragePool;
+    const status = async (): Promise<object> => ({ available: true });
+    this.pool = { pool: log.state.pools.get("p-local"), stat, status, marks, increments } as unknown as StoragePool;
     const store = {
       view: () => log.state,
       read: async () => log.state,

@@ -1,5 +1,9 @@
 /** A file that has been part of a replica can be used only once it holds one complete sync. */
 import t from "tap";
+import { toSyncOwner } from "../../../src/agent/replica/sync-marks.ts";
+import { createMarkSweeper } from "../../../src/agent/vm/disks/orphaned-marks.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { reconcileAll } from "../../support/cluster/controllers.ts";
 import { findOrphanedFiles, type Inspection } from "../../../src/model/health/doctor.ts";
 import { expectVolume } from "../../../src/model/volume/expected-file.ts";
 import { type Volume, volumeReference } from "../../../src/model/volume/volume.ts";
@@ -57,6 +61,31 @@ t.test("a file that is missing stays unusable, in case it is put back", async (t
   node.missing.add(copies[0]!.file);
   t.notOk(await node.receiver.mergeReleased(copies[0]!));
   t.match(cluster.log.refused(undelete(copies[0]!)), { code: "volume-not-ready" });
+});
+
+t.test("a file in a pool that has failed does not hold the others back", async (t) => {
+  const { cluster, node, copies } = await setUp();
+  const { log } = cluster;
+  turnOff(cluster);
+  const [healthy, lost] = copies.map(({ id }) => log.state.volumes.get(id)!) as [Volume, Volume];
+  log.state.write({ table: "volumes", key: lost.id, row: { ...lost, pool: "failed" } });
+  t.ok(await node.receiver.mergeReleased(healthy));
+  t.same(node.files.get(healthy.file), { merged: 2, staged: [] });
+});
+
+t.test("the sweeper keeps the marks of a replica's files for as long as those exist", async (t) => {
+  const { cluster, node, copies } = await setUp();
+  const files = copies.map(({ file }) => file);
+  const removed: string[] = [];
+  const marks = {
+    list: async () => files.map((file) => ({ owner: toSyncOwner(file), generation: 1 })),
+    read: async () => ({ nodeId: "n3" }),
+    remove: async (owner: string) => void removed.push(owner),
+  };
+  const pool = { ...node.pool, marks, list: async () => [{ name: files[0] }] };
+  const deps = { store: { read: async () => cluster.log.state }, listPools: async () => [pool], log: silentLogger };
+  await reconcileAll(createMarkSweeper(deps as never), 1);
+  t.same(removed, [toSyncOwner(files[1]!)]);
 });
 
 t.test("an orphan with an increment beside it gets the last sync that its node has marked", async (t) => {

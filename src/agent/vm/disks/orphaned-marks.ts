@@ -8,6 +8,7 @@ import type { Store } from "../../../cluster/store.ts";
 import type { Controller } from "../../../cluster/controller.ts";
 import type { View } from "../../../model/view.ts";
 import type { StoragePool } from "../../../storage/pool.ts";
+import { toSyncOwner } from "../../replica/sync-marks.ts";
 
 const READ_TIMEOUT_MS = 5_000;
 
@@ -34,13 +35,17 @@ export function createMarkSweeper({ store, listPools, ready, log }: MarkSweeperD
   };
 }
 
-async function sweep({ marks }: StoragePool, store: MarkSweeperDeps["store"]): Promise<void> {
+async function sweep(pool: StoragePool, store: MarkSweeperDeps["store"]): Promise<void> {
+  const { marks } = pool;
   const all = (await marks.list?.()) ?? [];
   if (all.length === 0) return;
   // A row is created before its first mark, so a state that is newer than the listing has every owner that still exists.
   const view = await store.read({ timeoutMs: READ_TIMEOUT_MS });
+  // The mark of a replica's last sync belongs to its file, which may have no row.
+  const files = all.some(({ owner }) => owner.startsWith("sync-")) ? await pool.list() : [];
+  const syncOwners = new Set(files.map(({ name }) => toSyncOwner(name)));
   for (const [owner, own] of Map.groupBy(all, (mark) => mark.owner)) {
-    if (!isDeleted(view, owner)) continue;
+    if (syncOwners.has(owner) || !isDeleted(view, owner)) continue;
     const generation = Math.max(...own.map((mark) => mark.generation));
     // A directory that was taken over may have the marks of another cluster.
     if (view.nodes.has((await marks.read(owner, generation))?.nodeId ?? "")) await marks.remove(owner, generation);
