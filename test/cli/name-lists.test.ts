@@ -45,6 +45,14 @@ t.test("the next VM with the name of a deleted one gets its firewall, but not it
   await run("lb set lb --port 81");
 });
 
+t.test("so does one that is renamed to it", async (t) => {
+  const { run, create, listNames } = await startWithLists(t);
+  await create("web2");
+  await run("vm delete web --now --yes --wait");
+  await run("vm set web2 --name web");
+  t.same(listNames(), ["later,web", "", ""]);
+});
+
 t.test("one in another vdc gets neither", async (t) => {
   const { run, create, listNames } = await startWithLists(t);
   await run("vm delete web --now --yes --wait");

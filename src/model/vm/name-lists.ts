@@ -87,7 +87,7 @@ export function followNameChanges(
       ];
   }
   for (const { before, after, trashedName = "" } of scoped) {
-    if (before !== undefined || after === undefined) continue;
+    if (after === undefined || before?.name === after.name) continue;
     const { name, ids } = after;
     if (list.vdc === undefined && getVdcName(after) !== DEFAULT_VDC && kept.has(name)) borrowed.add(name);
     const hasPlace = deleted.some((one) => (one.name === name ? isSuccessor(after, one, protects) : protects && one.id === ids[0]));
