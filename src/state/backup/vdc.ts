@@ -9,8 +9,10 @@ import { listAllBackups, putAnyBackup } from "./rows.ts";
 /** For a VM that has left that vdc. A move to the vdc that a disputed backup names ends the dispute. */
 export function moveBackups(tx: Transaction, vm: Vm, from: string): void {
   const vdc = getVdcName(vm.definition);
+  // A scan may have come before the review has brought the vdc back.
+  const isDue = (backup: VmBackup): boolean => backup.isFound === true && backup.vdc === nameDeletedVdc(vdc);
   for (const backup of listOwnBackups(tx, vm))
-    if (backup.vdc === from || backup.vdc === nameDisputedVdc(vdc)) putAnyBackup(tx, { ...backup, vdc });
+    if (backup.vdc === from || backup.vdc === nameDisputedVdc(vdc) || isDue(backup)) putAnyBackup(tx, { ...backup, vdc });
 }
 
 /**

@@ -268,6 +268,15 @@ t.test("a VM that has moved to another vdc since takes its backups along", async
   t.same([log.vm("v").definition.vdc, log.state.vmBackups.get("scanned")!.vdc], ["lab", "lab"]);
 });
 
+t.test("it also gets those that were made in a vdc that the restored state lacks", async (t) => {
+  const future = cluster("shared");
+  future.ok(createVdc("lab"));
+  future.ok({ type: "vm.set", vmId: "v", definition: { ...future.vm("v").definition, vdc: "lab" }, move: { userDataIds: {} } });
+  const log = search(restore(cluster("shared")), future);
+  storeBackup(log.state, log.vm("v"), { id: "scanned", atMs: 1, vdc: nameDeletedVdc("lab"), isFound: true });
+  t.equal(finish(log).state.vmBackups.get("scanned")!.vdc, "lab");
+});
+
 t.test("what names a VM follows it, although two VMs have exchanged their names since", async (t) => {
   const past = cluster("shared");
   const future = cluster("shared");
