@@ -30,8 +30,11 @@ const STABLE_UPTIME_MS = 60_000;
 
 /** Reads the history, because the VM's present state may be `unknown` or `shutdown` although it ran before. */
 export function hasRunStably(tx: Transaction, vm: Vm, { generation }: Claim): boolean {
-  const ranSinceMs = vm.history.findLast((entry) => entry.state === "running" && entry.generation === generation)?.atMs;
-  return ranSinceMs !== undefined && tx.atMs - ranSinceMs > STABLE_UPTIME_MS;
+  const last = vm.history.findLastIndex((entry) => entry.state === "running" && entry.generation === generation);
+  return vm.history.some((entry, i) => {
+    const endMs = i === last ? tx.atMs : (vm.history[i + 1]?.atMs ?? tx.atMs);
+    return entry.state === "running" && entry.generation === generation && endMs - entry.atMs > STABLE_UPTIME_MS;
+  });
 }
 
 /** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */

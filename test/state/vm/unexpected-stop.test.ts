@@ -201,3 +201,15 @@ t.test("power cuts never mark a VM as failed", async (t) => {
   log.report("v", { kind: "gone", cause: "host-reset", detail: "" });
   t.equal(log.vm("v").state, "stopped");
 });
+
+t.test("a guest that has run well before its disk began to fail starts with no earlier failures counted", async (t) => {
+  const log = cluster();
+  log.running("v", "n1");
+  for (let incident = 0; incident < 10; incident++) {
+    log.nowMs += 86_400_000;
+    const paused = { kind: "paused", trouble: { cause: "io-error", disks: [] } } as const;
+    for (const observed of [paused, { kind: "running" }, paused] as const) log.report("v", observed);
+    endAfter(log, 1_000, "crashed");
+  }
+  t.match(log.vm("v"), { state: "running", failures: 1 });
+});
