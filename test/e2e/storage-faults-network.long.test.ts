@@ -1,4 +1,4 @@
 // @area ceph
 import { testStorageFaults } from "./storage-faults.ts";
 
-await testStorageFaults(["outage", "partition"], { storageNetwork: true });
+await testStorageFaults(["cluster-network-outage", "cut-off"], { storageNetwork: true });

@@ -52,7 +52,34 @@ const outage = once(async (t, { lab, storage }) => {
   return [];
 });
 
+/** With a storage network, the nodes keep their quorum and their claims. */
+const clusterNetworkOutage = once(async (t, { lab }) => {
+  await Promise.all(lab.nodes.map((node) => node.cut()));
+  await sleep(OUTAGE_MS);
+  t.notOk(
+    lab.nodes.some((node) => node.qemuProcesses().some(({ state }) => state === "T")),
+    "no VM is frozen",
+  );
+  await Promise.all(lab.nodes.map((node) => node.heal()));
+  return [];
+});
+
+/** With a storage network, a node that loses the other one hands its VMs over. */
+const cutOff = once(async (t, { lab }, random) => {
+  const node = lab.nodes[random.below(lab.nodes.length)]!;
+  const other = lab.nodes.find((one) => one !== node)!;
+  await node.cut();
+  await waitFor(`the VMs to leave ${node.name}`, () => node.qemuProcesses().length === 0, 90_000);
+  await node.heal();
+  const events = await roostOn(other, ["events", "-o", "json"]);
+  t.match(events, "vm.migration");
+  t.notMatch(events, "failover.", "they have not restarted");
+  return [node];
+});
+
 const SCENARIOS = {
+  "cluster-network-outage": clusterNetworkOutage,
+  "cut-off": cutOff,
   partition: drill("partition", 2),
   "leader-cut": drill("leader-cut", 1),
   pause: once(async (_, cluster, random) => {
