@@ -5,6 +5,7 @@ import { readActivity } from "../../src/controllers/alert/activity.ts";
 import { getSystemUuid, type VmDefinition } from "../../src/model/vm/vm.ts";
 import type { State } from "../../src/state/state.ts";
 import type { Picker } from "./picker.ts";
+import { findOwnerId } from "../../src/model/volume/volume.ts";
 import type { Watcher } from "./state.ts";
 
 type Fail = (violation: string) => void;
@@ -100,7 +101,7 @@ function watchVdcMoves(view: State, fail: Fail): Watcher {
     const vdc = definition.vdc ?? "default";
     return () => {
       const volumes = [...view.volumes.values()].filter(
-        (volume) => volume.vmId === vmId || (volume.lastVmId === vmId && volume.removed?.vm),
+        (volume) => volume.vmId === vmId || (volume.lastVmId === vmId && volume.removed?.vm && volume.role.kind !== "copy"),
       );
       const snapshots = [...view.snapshots.values()].filter(({ kind, source }) => kind === "vm" && source.id === vmId);
       const copies = snapshots.flatMap(({ disks }) => disks.flatMap(({ volumeId }) => view.volumes.get(volumeId) ?? []));
@@ -108,6 +109,10 @@ function watchVdcMoves(view: State, fail: Fail): Watcher {
       const roles = [...view.users.values()].flatMap(({ grants }) => grants.vms?.[vmId] ?? []);
       const left = [...volumes, ...snapshots, ...copies, ...backups, ...roles].find((row) => row.vdc !== vdc);
       if (left !== undefined) fail(`tenants: ${definition.name} has moved to ${vdc}, and left ${JSON.stringify(left)} behind`);
+      for (const old of view.volumes.values()) {
+        const owner = old.lastVmId === vmId ? view.volumes.get(findOwnerId(old, "copy") ?? "") : undefined;
+        if (owner !== undefined && owner.vdc !== old.vdc) fail(`tenants: ${old.file} is in ${old.vdc}, and its volume in ${owner.vdc}`);
+      }
     };
   };
 }

@@ -140,6 +140,8 @@ function listData({ tx, vm, from }: Move): { volumes: Volume[]; snapshots: Snaps
     (volume.lastVmId === vm.id &&
       volume.vmId === null &&
       volume.removed !== undefined &&
+      // An earlier file of a volume goes where that volume goes.
+      volume.role.kind !== "copy" &&
       (volume.removed.vm !== "" || volume.role.kind !== "standalone"));
   const own = tx.rows("volumes", (volume) => volume.vdc === from && volume.role.kind !== "in-place" && isOwn(volume));
   const ids = new Set([vm.id, ...own.map(({ id }) => id)]);

@@ -262,3 +262,15 @@ t.test("no guest can write the header of a qcow2 volume, which a move would then
   log.state.write({ table: "volumes", key: log.volume("v").id, row: { ...log.volume("v"), format: "raw" } });
   t.throws(() => log.create("guest", { disks }, "off"), /its format is qcow2/, "whatever a row says");
 });
+
+t.test("the old file of a detached volume stays in its vdc when the VM moves to another", async (t) => {
+  const log = cluster("shared", { disks: [diskIn("shared"), { ...diskIn("shared"), target: "vdb" }] });
+  log.ok(createVdc("lab"));
+  const [system, data] = ["vda", "vdb"].map((target) => log.volume("v", target).id) as [string, string];
+  log.ok(to("other"));
+  copy(log, ["vda", "vdb"]);
+  log.ok({ type: "volume.detach", volumeId: data });
+  log.ok({ type: "vm.set", vmId: "v", definition: { ...log.vm("v").definition, vdc: "lab" }, move: { userDataIds: {} } });
+  const findOldFile = (id: string) => log.state.volumes.values().find((row) => findOwnerId(row, "copy") === id);
+  t.same([findOldFile(system)?.vdc, findOldFile(data)?.vdc], ["lab", "shop"]);
+});
