@@ -2,7 +2,7 @@
  * Plans how the state takes newer records over. A VM or snapshot forms a group with its volumes, and a group is taken over whole or not at all.
  * The plan is drafted for all groups. Those that would leave the state inconsistent drop out, and it is drafted again, until none does. Pure.
  */
-import { GENERATIONS_PER_CLUSTER_GENERATION, passGeneration } from "../cluster/cluster.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION, isGrantedBeforeRecovery, passGeneration } from "../cluster/cluster.ts";
 import { nodeName } from "../node/name.ts";
 import type { Snapshot, VmConfig } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
@@ -83,6 +83,8 @@ const OMISSION_NAMES: Readonly<Record<VmRecord["omissions"][number], string>> = 
   files: "its cloud-init files",
   service: "its service",
 };
+
+const KEEP_BOTH = "keep that with `--skip`, and register the other file with `roost doctor --fix`";
 
 export function planTakeOver(view: View, request: TakeOverRequest, now: Now): TakeOverPlan {
   const open = listOpenDifferences(view).filter(({ revision }) => revision <= request.seenAt);
@@ -213,6 +215,11 @@ class Draft {
     const { atMs, revision } = this.#now;
     const owner = this.#view.vms.get(before?.vmId ?? "");
     if (owner?.claim) this.refusals.set(toGroup(record), this.#describeClaim(owner));
+    if (before !== undefined && this.#isWorkedOn(before) && listAspects(this.#view, { poolId, nodeId }, record).includes("location"))
+      this.refusals.set(
+        toGroup(record),
+        `${this.#describeVolume(before)} has been in use with another file since the recovery; ${KEEP_BOTH}`,
+      );
     const vdc = this.#chooseVdc(record, stored.stamp);
     const { backupId } = record.backing ?? {};
     const isOwnBackup =
@@ -235,6 +242,14 @@ class Draft {
       createdAtMs: before?.createdAtMs ?? atMs,
       revision,
     };
+  }
+
+  /** True if its VM has run since the recovery. Then neither the state's file nor the record's has all the data. */
+  #isWorkedOn({ vmId, lastVmId }: Volume): boolean {
+    const { history = [] } = findVmOrTrashed(this.#view, vmId ?? lastVmId ?? "") ?? {};
+    return history.some(
+      ({ state, generation }) => state === "running" && !isGrantedBeforeRecovery(generation, this.#view.cluster!.generation),
+    );
   }
 
   #describeClaim({ definition: { name }, claim }: Vm): string {
@@ -348,6 +363,8 @@ class Draft {
       return volume?.vmId === id ? volume : undefined;
     };
     const vdc = this.#chooseVdc(record, row?.stored.stamp);
+    if (vm !== undefined && vdc !== getVdcName(vm.definition) && (vm.movedAtMs ?? 0) > (this.#view.cluster!.recoveredAtMs ?? Infinity))
+      this.refusals.set(name, `it has moved to vdc ${getVdcName(vm.definition)} since the recovery; pass \`--skip\` to leave it there`);
     const { config, lacks, lostDisks, adaptation } = this.#adaptConfig(name, record.config, vm, { vdc, vmId: id, findDiskVolume });
     const [lost] = lostDisks;
     if (row !== undefined && lost !== undefined && !this.#request.discard)

@@ -13,7 +13,7 @@ import { sortedRows } from "../../../src/model/resource.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { type CommandLog, diskIn, fencing } from "../log.ts";
-import { CHANGES, cluster, finish, listRecords, restore, search, stop } from "./support.ts";
+import { CHANGES, cluster, finish, listRecords, restore, run, search, stop } from "./support.ts";
 import { listHeldTrash } from "../../../src/model/retention/trash.ts";
 import type { Command } from "../../../src/state/commands.ts";
 
@@ -115,6 +115,39 @@ t.test("a newer file on a node that returns after the review still holds the VM 
   t.match(reviewFindings(log.state), [{ code: "newer-records" }]);
   t.match(log.refused(START), { code: "newer-generation" });
   t.equal(finish(log).vm("v").homeNodeId, nodeId);
+});
+
+/** Finishes the review while the node with the VM's newer disk is away. Returns a function that brings that node back. */
+function finishWithoutNewerDisk(log: CommandLog): () => void {
+  const future = cluster("local");
+  const nodeId = CHANGES["migration"]!(future);
+  const [late, others] = [true, false].map((isLate) => listReachablePlaces(log.state).filter((one) => (one.nodeId === nodeId) === isLate));
+  log.suspect(nodeId);
+  finish(search(log, future, others));
+  return () => void search(log, future, late);
+}
+
+t.test("such a record does not displace a disk on which the guest has worked since the recovery", async (t) => {
+  const log = restore(cluster("local"));
+  const bringBack = finishWithoutNewerDisk(log);
+  run(log, { type: "snapshot.rollback", snapshotId: "s", start: false });
+  log.ok(START);
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  stop(log);
+  const { file } = log.volume("v");
+  bringBack();
+  t.match(show(log), [{ name: "v", outcome: "blocked" }]);
+  t.match([finish(log).vm("v").homeNodeId, log.volume("v").file], ["n2", file]);
+});
+
+t.test("nor does it undo a later move to another vdc", async (t) => {
+  const log = restore(cluster("local"));
+  const bringBack = finishWithoutNewerDisk(log);
+  log.ok(createVdc("lab"));
+  log.ok({ type: "vm.set", vmId: "v", definition: { ...log.vm("v").definition, vdc: "lab" }, move: { userDataIds: {} } });
+  bringBack();
+  t.equal(finish(log).vm("v").definition.vdc, "lab");
 });
 
 t.test("a VM that was created since returns with its name, its number and its vdc, but without secrets", async (t) => {
