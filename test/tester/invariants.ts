@@ -171,13 +171,14 @@ export function findLeak(view: View, user: string, command: string, output: stri
     ...view.services.values(),
     ...view.firewalls.values(),
   ];
-  // Each vdc has its own names for volumes.
+  // Each vdc has its own names for volumes, and each source for snapshots.
+  const ownSnapshots = new Set([...view.snapshots.values()].filter(({ vdc }) => vdc === user).map(({ name }) => name));
   const ownVolumes = new Set([...view.volumes.values()].filter(({ vdc }) => vdc === user).map(({ name }) => name));
   const names = rows.flatMap((row) => {
     // Every vdc can copy an imported file until a VM writes to it (docs/how-to/volumes.md).
     const isUnusedImport = "file" in row && /^(file\d+|named-\w)\.raw$/.test(row.file) && row.vmId === null && row.writerVdc === undefined;
     const isForAll = ("image" in row || isUnusedImport || ("kind" in row && row.kind === "template")) && findVdc(row) === "default";
-    const isAlsoOwn = "file" in row && ownVolumes.has(row.name);
+    const isAlsoOwn = "file" in row ? ownVolumes.has(row.name) : "source" in row && ownSnapshots.has(row.name);
     return findVdc(row) === user || isForAll || isAlsoOwn ? [] : (("definition" in row ? row.definition.name : row.name) ?? []);
   });
   // A selector may have any name that its owner has typed. It matches only in their own vdc.
