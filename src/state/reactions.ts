@@ -36,6 +36,7 @@ import { followPlannedDisks } from "./volume/planned-disks.ts";
 import { markRunningWritten } from "./volume/content.ts";
 import { rehomeChangedVm } from "./node/inherited-pools.ts";
 import { followDiskChanges, settleClusterRuns, settleNextRun, settleNodeRuns } from "./vm/next-run.ts";
+import { keepClusterStarts, keepDrainStarts } from "./vm/owed-starts.ts";
 import { bookCompanions } from "./vm/bookings.ts";
 import { applyDeferredPower } from "./vm/power-requests.ts";
 import { assignVmWorkers, assignWorker, followNodeAbilities } from "./task/assign.ts";
@@ -69,6 +70,7 @@ export const REACTIONS: Reactions = {
     followIncidents,
     followLinkReports,
     recordFormerAddress,
+    keepDrainStarts,
   },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
@@ -138,7 +140,7 @@ export const REACTIONS: Reactions = {
   leases: { markCanary: markCanary("leases"), meter: (tx, { key }) => meterRow(tx, "leases", key) },
   review: { deleteInterruptedTests },
   users: { revokeJoinTokens },
-  cluster: { updateRates, settleClusterRuns },
+  cluster: { updateRates, settleClusterRuns, keepClusterStarts },
 };
 
 /** For what must not see a command half settled. */

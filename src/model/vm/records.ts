@@ -170,7 +170,7 @@ export interface Guest {
   shutdownTimedOutAtMs?: number;
   /**
    * It was asked to reboot, and has not yet. It does so by powering off, and only the libvirt of this generation knows to start it again. Also set
-   * at a handover, if a drain or the host's shutdown has asked it to power off.
+   * at a handover, if the host's shutdown has asked it to power off.
    */
   rebootRequest?: { generation: number; atMs: number };
   /** The IDs of the disks that only QEMU holds, and that a user has agreed to lose (storage/data-loss.ts). */

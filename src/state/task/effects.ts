@@ -7,7 +7,7 @@ import { onHotplugDispatched } from "../vm/hotplug.ts";
 import { isPermanentError } from "../vm/disks.ts";
 import { type ReleaseOutcome, releaseVm } from "../vm/transitions.ts";
 import { scheduleRetry, markDiskLocked, markVmRunning, recordFailoverStarted } from "../vm/reports.ts";
-import { listRestartingNodes } from "../node/transitions.ts";
+import { isStartOwed } from "../vm/bookings.ts";
 import { releaseLeases } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
@@ -128,9 +128,9 @@ export function revertToRunning(tx: Transaction, vm: Vm, why: Message): void {
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }
 
-/** Withdraws a stop that has been cancelled. If it was part of a restart or a drain, and the guest has been asked already, the VM still comes back. */
+/** Withdraws a stop that has been cancelled. If it was part of a restart, a drain or a cluster shutdown, and the guest has been asked already, the VM still comes back. */
 export function withdrawStop(tx: Transaction, vm: Vm, stop: Task, why: Message): void {
-  const isRestart = vm.restartsAfterStop === true || listRestartingNodes(tx, vm.id).length > 0;
+  const isRestart = vm.restartsAfterStop === true || isStartOwed(tx, vm.id);
   const mayRestart = isRestart && stop.jobs.some(({ name, attempt }) => name === "shutdown" && attempt > 0);
   revertToRunning(tx, mayRestart ? updateGuest(vm, { shutdownTimedOutAtMs: tx.atMs }) : vm, why);
 }

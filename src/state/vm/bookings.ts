@@ -44,7 +44,7 @@ function isListedInShutdown(tx: Transaction, vmId: string): boolean {
   return tx.cluster()?.shutdown?.vms.includes(vmId) === true;
 }
 
-function listEvicted(node: Node | undefined): string[] {
+export function listEvicted(node: Node | undefined): string[] {
   return [...(node?.restarting ?? []), ...(node?.drain?.restarting ?? [])];
 }
 

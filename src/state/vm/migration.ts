@@ -27,8 +27,7 @@ import type { Command } from "../commands.ts";
 import { withoutHomeNode } from "../../model/volume/disk-transfer.ts";
 import { type Message, msg, quote } from "../../model/messages/message.ts";
 import { addMigrationCopies, toCopyUses } from "../volume/copy-rows.ts";
-import { getGuest, updateGuest } from "../../model/vm/guest.ts";
-import { listRestartingNodes } from "../node/transitions.ts";
+import { updateGuest } from "../../model/vm/guest.ts";
 import { listCaptures } from "../task/volumes.ts";
 import { pick } from "../../base/pick.ts";
 
@@ -160,20 +159,14 @@ export function onHandover(tx: Transaction, vm: Vm, claim: Claim, observed: VmOb
   }
   // The VM is still migrating. It is paused until the target reports that it runs.
   const switched = switchToCopies(tx, vm, migration.copies ?? [], claim.nodeId);
-  const arrived: Claim = { ...migration.claim, sinceMs: tx.atMs, ...pick(recordOwedRestart(tx, vm, claim, isStoppedByHost), ["guest"]) };
+  // A guest that its host has asked to power off may obey on the target. So the request goes along, as one to restart.
+  const leaving = isStoppedByHost ? updateGuest(vm, { rebootRequest: { generation: claim.generation, atMs: tx.atMs } }).claim! : claim;
+  const arrived: Claim = { ...migration.claim, sinceMs: tx.atMs, ...pick(leaving, ["guest"]) };
   const row: Vm = { ...withoutMigration(switched), claim: arrived, homeNodeId: target, reason: null };
   // The guest is the same, so its service keeps a ready member.
   if (row.member?.readyGeneration === claim.generation) row.member = { ...row.member, readyGeneration: generation };
   const { decided } = migration;
   return decided === undefined ? row : { ...row, ...recordMigrationDecision(vm, target, decided) };
-}
-
-/** A guest that its node has asked to power off, only to be rid of it, may obey on the target. So the request goes along, as one to restart. */
-function recordOwedRestart(tx: Transaction, vm: Vm, claim: Claim, isStoppedByHost: boolean): Claim {
-  const rebootRequest = { generation: claim.generation, atMs: tx.atMs };
-  const isEvicted = getGuest(vm).shutdownTimedOutAtMs !== undefined && listRestartingNodes(tx, vm.id).length > 0;
-  if (isEvicted) return updateGuest(vm, { rebootRequest, shutdownTimedOutAtMs: undefined }).claim!;
-  return isStoppedByHost ? updateGuest(vm, { rebootRequest }).claim! : claim;
 }
 
 /** What the target reports about the arriving VM. */

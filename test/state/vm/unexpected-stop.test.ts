@@ -213,3 +213,20 @@ t.test("a guest that has run well before its disk began to fail starts with no e
   }
   t.match(log.vm("v"), { state: "running", failures: 1 });
 });
+
+for (const ending of ["times out", "is cancelled"])
+  t.test(`after a cancelled cluster shutdown, a guest starts again although its stop ${ending} before it obeys`, async (t) => {
+    const log = cluster();
+    log.running("v", "n1");
+    const leader = { actor: "leader:n1" };
+    log.ok({ type: "cluster.shutdown", limitMs: 600_000 });
+    log.ok({ type: "vm.desire", vmId: "v", action: "shutdown", nodeId: null }, leader);
+    log.done("v", "shutdown");
+    log.send("v");
+    log.ok({ type: "cluster.start" });
+    if (ending === "times out") log.fails("v", "timeout");
+    else log.ok({ type: "task.cancel", taskId: log.head("v").id });
+    log.ok({ type: "cluster.started", vms: ["v"] }, leader);
+    log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
+    t.match(log.vm("v"), { state: "pending", desired: { power: "on" } });
+  });
