@@ -35,11 +35,11 @@ await t.resolves(
 );
 await t.rejects(
   follow((minute) => Math.min(minute, 20), null),
-  { fault: { kind: "timeout" } },
+  /timed out/,
   "not once that has stalled",
 );
 await t.rejects(
   follow((minute) => minute, 10 * MINUTE_MS),
-  { fault: { kind: "timeout" } },
+  /timed out/,
   "and never beyond --timeout",
 );

@@ -404,7 +404,7 @@ await t.test("a non-voting node that holds nothing changes nothing but its own r
   const [holderId, nodeId] = cluster.nodeIds as [string, string];
   state.write({ table: "nodes", key: nodeId, row: { ...state.nodes.get(nodeId)!, role: "non-voter" } });
   // A node reports on the files in its pools.
-  for (const pool of [...state.pools.values()]) state.write({ table: "pools", key: pool.id, row: { ...pool, nodeIds: [holderId] } });
+  for (const pool of state.pools.values().toArray()) state.write({ table: "pools", key: pool.id, row: { ...pool, nodeIds: [holderId] } });
   baseline = listRows();
   const describeHolder = (): string => JSON.stringify(state.nodes.get(holderId));
   const holder = describeHolder();

@@ -20,7 +20,7 @@ async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
   await cluster.store.propose(createNetwork(lan), by);
   const request = { node: "", hold: false, stopped: false, dryRun: false, moveToVdc: false, force: false, password: "", requestId: "" };
   await vmService.CreateVm(
-    { ...request, template: "", fromSnapshot: "", fromVm: "", definitions: [asReceived({ ...MINIMAL, ...definition })] },
+    { ...request, replacedId: "", template: "", fromSnapshot: "", fromVm: "", definitions: [asReceived({ ...MINIMAL, ...definition })] },
     cluster.as(),
   );
   return cluster;

@@ -1,6 +1,6 @@
 /** What follows when a VM ends without anybody having asked the cluster for it, by who ended it. */
 import t from "tap";
-import type { GoneCause } from "../../../src/state/vm/commands.ts";
+import type { GoneCause, VmObservation } from "../../../src/state/vm/commands.ts";
 import { CommandLog } from "../log.ts";
 
 const HA_OFF = { ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } } as const;
@@ -207,7 +207,7 @@ t.test("a guest that has run well before its disk began to fail starts with no e
   log.running("v", "n1");
   for (let incident = 0; incident < 10; incident++) {
     log.nowMs += 86_400_000;
-    const paused = { kind: "paused", trouble: { cause: "io-error", disks: [] } } as const;
+    const paused: VmObservation = { kind: "paused", trouble: { cause: "io-error", disks: [] } };
     for (const observed of [paused, { kind: "running" }, paused] as const) log.report("v", observed);
     endAfter(log, 1_000, "crashed");
   }
