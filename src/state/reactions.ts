@@ -44,6 +44,7 @@ import { followLinkReports } from "./node/link-losses.ts";
 import { recordFormerAddress } from "./node/former-addresses.ts";
 import { followIncidents } from "./node/quarantine.ts";
 import { followVdcChange } from "./vm/move-to-vdc.ts";
+import { recordFormerBootDisk } from "./vm/boot-disk.ts";
 import { recordFormerName } from "./vm/former-names.ts";
 import { followVmNames } from "./vm/name-lists.ts";
 import { revokeVmRoles } from "./access/vdcs.ts";
@@ -95,6 +96,7 @@ export const REACTIONS: Reactions = {
     markThinGrowth,
     followVmRename,
     recordFormerName,
+    recordFormerBootDisk,
     renameBackups,
     forgetBackupStatus,
     updateReplica: (tx, { key }) => updateReplica(tx, key),

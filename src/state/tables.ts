@@ -149,6 +149,7 @@ export const TABLES = {
       allBut: [
         "createdAtMs",
         "movedAtMs",
+        "formerBootDisk",
         "revision",
         "stateSinceMs",
         "reason",

@@ -372,6 +372,8 @@ interface VmIdentity {
   /** A small number in order of creation. It breaks ties in HA order. */
   number: number;
   createdAtMs: number;
+  /** The volume that it booted from until that was removed, and its generation at that time. */
+  formerBootDisk?: { volumeId: string; generation: number };
   /** When it last moved to another vdc. */
   movedAtMs?: number;
   /** The IDs under which it was backed up before it was restored in its own place. Those backups follow its name too. */

@@ -17,6 +17,7 @@ import { relinkLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import { tryUpdateTask, abandonTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
+import { isMissingBootDisk } from "../vm/boot-disk.ts";
 import type { Transaction } from "../transaction.ts";
 import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
@@ -306,7 +307,9 @@ function withDisksOf({ config }: CopySource, vm: Vm, wanted: readonly SourceDisk
     throw precondition("target-taken", `${clash.target} of VM ${definition.name} is now ${clash.source ?? ""}`, "remove that disk first");
   const isGone = (disk: DiskDefinition): boolean => !definition.disks.some(({ target }) => target === disk.target);
   const returning = config?.definition.disks.filter((disk) => isWanted(disk) && isGone(disk)) ?? [];
-  const result = { ...definition, disks: [...definition.disks, ...returning] };
+  const bootTarget = wanted.find(({ volumeId }) => isMissingBootDisk(vm, volumeId))?.target;
+  const { first = [], last = [] } = Object.groupBy(returning, ({ target }) => (target === bootTarget ? "first" : "last"));
+  const result = { ...definition, disks: [...first, ...definition.disks, ...last] };
   requireValidityKept(definition, result);
   return result;
 }

@@ -12,6 +12,7 @@ import { requireVdc } from "../access/quotas.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../task/queue.ts";
+import { isMissingBootDisk } from "../vm/boot-disk.ts";
 import type { Transaction } from "../transaction.ts";
 import { change } from "../vm/update.ts";
 import { copyIntoVolume } from "./copy-into-volume.ts";
@@ -127,7 +128,7 @@ export function attach(tx: Transaction, { volumeId, vmId, bus, readonly, instead
   };
   const notReadonly = checkReadonly(getWanted(vm), disk);
   if (notReadonly !== null) throw invalid("readonly", notReadonly);
-  return changeVm(tx, vm, volume, { disks: [...disks, disk] });
+  return changeVm(tx, vm, volume, { disks: isMissingBootDisk(vm, volume.id) ? [disk, ...disks] : [...disks, disk] });
 }
 
 /** Unlike a disk that is removed from the definition, the volume does not go to the trash. */

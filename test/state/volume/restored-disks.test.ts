@@ -96,3 +96,35 @@ t.test("the test of a backup leaves no volume behind", async (t) => {
   log.ok(toRestore(log, manifest, { kind: "test", vmId: COPY_ID, timeoutMs: 1_000 }));
   t.notOk([...log.state.volumes.values()].some(({ role }) => role.kind === "standalone"));
 });
+
+t.test("a boot disk that is put back comes first again, unless the VM has been started without it", async (t) => {
+  const listTargets = (log: CommandLog): string =>
+    log
+      .vm("v")
+      .definition.disks.map(({ target }) => target)
+      .join();
+  const attach = (log: CommandLog, volumeId: string) =>
+    log.ok({ type: "volume.attach", volumeId, vmId: "v", bus: "virtio", readonly: false });
+  const takeOut = () => {
+    const { log, manifest } = setUp([OWN, { ...OWN, target: "vdb" }]);
+    const { id } = log.volume("v");
+    log.ok({ type: "volume.detach", volumeId: id });
+    return { log, manifest, id };
+  };
+
+  const repaired = takeOut();
+  attach(repaired.log, repaired.id);
+  t.equal(listTargets(repaired.log), "vda,vdb");
+
+  const restored = takeOut();
+  run(restored.log, toRestore(restored.log, restored.manifest, { kind: "vm", vmId: "v", targets: ["vda"] }));
+  t.equal(listTargets(restored.log), "vda,vdb");
+
+  const { log, id } = takeOut();
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  stop(log);
+  attach(log, id);
+  t.equal(listTargets(log), "vdb,vda");
+});
