@@ -61,6 +61,9 @@ function updateList(tx: Transaction, table: NameListTable, row: NameList & { id?
   const key = table === "firewalls" ? row.name : row.id!;
   tx.put(table, key, updated as never);
   if (!isChanged) return;
-  tx.emit(`${kind}.changed`, key, row.name, msg("vm-names-followed", { added, removed }));
+  const from = removed.join();
+  const to = added.join();
+  const isRename = changes.some(({ before, after }) => before?.name === from && after?.name === to);
+  tx.emit(`${kind}.changed`, key, row.name, isRename ? msg("vm-renamed", { from, to }) : msg("vm-names-followed", { added, removed }));
   if (row.vdc !== undefined) tx.assignLastEvent(row.vdc);
 }
