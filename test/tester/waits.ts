@@ -39,10 +39,10 @@ function watchFailovers(view: View, fail: Fail): Watcher {
 function watchFencedReaders(view: View, fail: Fail): Watcher {
   return () => () => {
     for (const task of view.tasks.values()) {
-      // A migration reads its VM's local disks, which nothing can use without their node.
-      const mayRead = isStartTask(task) || task.action === "migrate";
+      // It holds only the copies that it is making, which no other task can name.
+      if (task.action === "migrate") continue;
       const isAwaited = ({ kind, id, access }: ResourceUse): boolean =>
-        kind === "vm" || access === "exclusive" || (kind === "volume" && id !== task.object.id && !mayRead);
+        kind === "vm" || access === "exclusive" || (kind === "volume" && id !== task.object.id && !isStartTask(task));
       if (task.endedAtMs !== null || task.uses?.some(isAwaited) !== true) continue;
       const node = task.jobs.flatMap((job) => (isDispatched(job) ? (view.nodes.get(job.nodeId ?? "") ?? []) : [])).at(0);
       if (node?.state === "fenced") fail(`start: ${task.action} on the fenced node ${node.name} blocks other tasks`);
