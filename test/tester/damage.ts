@@ -1,4 +1,5 @@
 /** What the faults have left behind, and whom that concerns. */
+import { parseCaptureSource } from "../../src/model/volume/volume.ts";
 import { getSpaceLevel } from "../../src/model/pool/pool.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { View } from "../../src/model/view.ts";
@@ -10,7 +11,7 @@ export function listBrokenPools({ nodes, pools }: View): string[] {
   return reports.flatMap((report) => (report.available && getSpaceLevel(report) !== "full" ? [] : (pools.get(report.poolId)?.name ?? "")));
 }
 
-/** The IDs of the volumes whose files a fault has destroyed, and of the VMs, snapshots and services that have them. */
+/** The IDs and references of the volumes whose files a fault has destroyed, and the IDs of the VMs, snapshots and services that have them. */
 export function listLostFileUsers({ volumes, vms, trash }: View, lostFiles: ReadonlySet<string>): string[] {
   const isLost = (name: string): boolean => [...lostFiles].some((path) => path.includes(name));
   const lost = [...volumes.values()].filter(({ file }) => isLost(file));
@@ -21,11 +22,13 @@ export function listLostFileUsers({ volumes, vms, trash }: View, lostFiles: Read
     (vm) => isLost(vm.id) || listDefinitions(vm).some(({ disks }) => disks.some(({ source }) => references.includes(source ?? ""))),
   );
   const ids = [...owners, ...users.map(({ id }) => id)];
-  return [...ids, ...ids.flatMap((id) => vms.get(id)?.member?.serviceId ?? [])];
+  return [...references, ...ids, ...ids.flatMap((id) => vms.get(id)?.member?.serviceId ?? [])];
 }
 
 /** The IDs of what the task changes or reads. */
-export function listNeededIds({ object, uses = [], copy }: Task): string[] {
+export function listNeededIds({ object, uses = [], copy, cause }: Task): string[] {
+  // A failed import has given up its uses.
+  const source = parseCaptureSource(cause)?.reference ?? [];
   const origin = copy?.origin.kind === "vm" ? [copy.origin.vmId] : [];
-  return [object.id, ...uses.map(({ id }) => id), ...origin, ...(copy?.disks.map(({ from }) => from) ?? [])];
+  return [object.id, ...uses.map(({ id }) => id), ...origin, ...(copy?.disks.map(({ from }) => from) ?? []), source].flat();
 }
