@@ -8,8 +8,11 @@ import type { Task__Output } from "../../src/gen/roost/v1/task.ts";
 import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 
-/** At 1 MiB/s, its disk takes a VM longer to copy than the 8 s after which the lab's libvirtd gives up on a client. */
-const DISK_MIB = 16;
+/**
+ * At 1 MiB/s, its disk takes a VM longer to copy than the 8 s after which the lab's libvirtd gives up on a client. QEMU sends the first 16 MiB at
+ * once, and makes up for that before the next.
+ */
+const DISK_MIB = 18;
 
 t.setTimeout(600_000);
 t.test("many migrations from one node", { skip: await labSkipReason() }, async (t) => {
