@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { LabNode, PauseTarget } from "../../../scripts/lab/node.ts";
+import { waitFor } from "../../../scripts/lab/wait.ts";
 import type { Random } from "../../../src/base/random.ts";
 
 export const KINDS = ["kill", "leader", "leader-cut", "partition", "pause", "disk-full", "libvirtd"] as const;
@@ -81,6 +82,8 @@ export async function heal(node: LabNode, stopped?: PauseTarget): Promise<void> 
     // Those that stood still may have been overdue for their guardian.
     await sleep(200);
   }
+  // A node counts as on until its last process has exited.
+  if (wasReset(node)) await waitFor(`${node.name} to go down`, () => !node.isOn(), 30_000);
   if (node.isOn()) {
     await node.exec(["rm", "-f", filler(node)]);
     if (node.processes("libvirtd").length === 0) await node.startLibvirtd();
