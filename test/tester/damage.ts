@@ -1,4 +1,5 @@
 /** What the faults have left behind, and whom that concerns. */
+import { isMessage, type Text } from "../../src/model/messages/message.ts";
 import { parseCaptureSource } from "../../src/model/volume/volume.ts";
 import { getSpaceLevel } from "../../src/model/pool/pool.ts";
 import type { Task } from "../../src/model/task/task.ts";
@@ -28,7 +29,7 @@ export function listLostFileUsers({ volumes, vms, trash }: View, lostFiles: Read
 /** The IDs of what the task changes or reads. */
 export function listNeededIds({ object, uses = [], copy, cause }: Task): string[] {
   // A failed import has given up its uses.
-  const source = parseCaptureSource(cause)?.reference ?? [];
+  const source = isMessage(cause, "copy-of-source") ? (parseCaptureSource(cause.values.source as Text)?.reference ?? []) : [];
   const origin = copy?.origin.kind === "vm" ? [copy.origin.vmId] : [];
   return [object.id, ...uses.map(({ id }) => id), ...origin, ...(copy?.disks.map(({ from }) => from) ?? []), source].flat();
 }
