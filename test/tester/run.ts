@@ -7,7 +7,7 @@ import { isResponsive, type NodeState } from "../../src/model/node/node.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import type { View } from "../../src/model/view.ts";
 import { isStorageClean } from "./cluster-storage.ts";
-import { listBrokenPools, listLostFileUsers, listNeededIds } from "./damage.ts";
+import { listBrokenPools, listLostFileUsers, TaskNeeds } from "./damage.ts";
 import { DataModel } from "./data-model.ts";
 import { checkSentences, compareRefusals, findUnnamedLoss, isBackupMissingOrBack, takeInventory } from "./dry-run.ts";
 import { isExcused } from "./excuses.ts";
@@ -107,6 +107,7 @@ export class Run {
   readonly accepted = new Set<string>();
   /** The checks that have reached a verdict. Each is skipped unless the cluster is in a state in which it promises something. */
   readonly checked = new Set<string>();
+  readonly #needs = new TaskNeeds();
   /** The files that the local pools held when the cluster was recovered, or its state was restored. */
   readonly filesAtRecovery = new Set<string>();
   /** The commands that the last one suggested. */
@@ -171,7 +172,7 @@ export class Run {
     const fail = (violation: string): void => this.fail(violation);
     this.seed = seed;
     this.view = view;
-    this.#state.watchers.push(this.foreignDisks.watch, ...INVARIANTS.map((watch) => watch(view, fail)));
+    this.#state.watchers.push(this.foreignDisks.watch, this.#needs.watch, ...INVARIANTS.map((watch) => watch(view, fail)));
     this.#state.watchers.push(this.retention.watch, this.locks.watch, this.#restoreChoices.watch, this.health.watch);
     this.#state.watchers.push(({ command, actor }) => ({ changes, events }) => {
       const agent = command.type === "node.hello" && this.testbed?.findAgent(view.nodes.get(command.nodeId)!.name);
@@ -514,7 +515,7 @@ export class Run {
     return (
       isExcused(
         "failure over a lost file",
-        (namesLostFile && lostFileUsers.length > 0) || (saysMissing && listNeededIds(task).some((id) => lostFileUsers.includes(id))),
+        (namesLostFile && lostFileUsers.length > 0) || (saysMissing && this.#needs.list(task).some((id) => lostFileUsers.includes(id))),
       ) ||
       isExcused("failure over a damaged chunk", this.retention.hasDamage && namesDamage) ||
       isExcused("failure in a broken pool", namesBrokenPool) ||
