@@ -80,6 +80,10 @@ export class ReviewJudge {
     for (const name of claimed) await run.require(`vm stop ${name} --force --wait --yes`);
     await run.require(FINISH);
     for (const name of claimed) await run.require(`vm start ${name} --yes`);
+    // An instance has no record, so only its cloud can say that it was stopped. That is asked once the review has ended.
+    const isAsBefore = ({ id, instance, desired }: Vm): boolean =>
+      instance === undefined || desired.power === "off" || this.#vms.get(id)?.desired.power === "on";
+    await run.waitUntil(() => view.vms.values().every(isAsBefore), RETURN_LIMIT_MS);
     this.#checkResult();
     run.model.endRewind();
   }
