@@ -39,7 +39,9 @@ export function planIsolation(view: View): { nodes: Node[]; obstacle: string | n
   );
   const listSuspects = ([from, to]: [Node, Node]): Node[] =>
     misses(to, from) || (accusers.get(to)?.length ?? 0) > 1 ? [from, to] : [from];
-  for (let links = all; links.length > 0; links = links.filter((link) => !link.includes(nodes.at(-1)!))) {
+  // A link to an isolated node blocks nothing, so it is no reason for its accuser to leave too.
+  const blocking = all.filter((link) => !isolated.includes(link[1]) || listSuspects(link).includes(link[1]));
+  for (let links = blocking; links.length > 0; links = links.filter((link) => !link.includes(nodes.at(-1)!))) {
     const blamed = Map.groupBy(links.flatMap(listSuspects), (node) => node);
     const rank = (node: Node) => {
       const vms = view.claimsByNode.get(node.id)?.size ?? 0;

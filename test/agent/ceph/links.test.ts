@@ -103,6 +103,19 @@ await t.test("one node's word takes out no other node", async (t) => {
   t.match(planIsolation(state).nodes, [{ name: "n1" }]);
 });
 
+await t.test("the last node to see an isolated one again does not end the isolation", async (t) => {
+  const { run, lose, state, node, editNode, explain } = await network();
+  await run(20, "12", "13");
+  await lose("n1");
+  await run(2);
+  const { info } = node("n3");
+  editNode("n3", { info: { ...info!, ceph: { ...info!.ceph!, unreachable: [node("n1").id] } } });
+  t.same(planIsolation(state), { nodes: [], obstacle: null });
+  t.same((await run(30)).isolated, ["n1"]);
+  t.match(explain(), "have not been stable");
+  t.same(await run(32), NOBODY);
+});
+
 await t.test("an isolation that blocks the storage after all ends, and is not repeated at once", async (t) => {
   const { run, lose } = await network();
   t.same((await run(16, "12")).isolated, ["n2"]);
