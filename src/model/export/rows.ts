@@ -67,6 +67,7 @@ const VM: Exported<Vm> = {
     "formerNames",
   ),
   awaitedFirewalls: KEEP,
+  formerBootDisk: keep("volumeId"),
   ...drop("hardware", "reason", "pendingReasons", "decisions", "cloudFailures", "warnings", "history", "failover"),
   ...forFields(VM_DEFINITION, "definition", "nextDefinition", "fallbackDefinition", "reservedDefinition"),
   booking: keep("nodeId", "hostDevices"),
