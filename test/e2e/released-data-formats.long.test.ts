@@ -6,7 +6,14 @@ import t, { type Test } from "tap";
 import type { DebianHost } from "../../scripts/lab/debian.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
-import { listRecordedFormats, omitNewDefaults, readArchive, SAMPLE_PATHS as PATHS, type SampleKind } from "../support/releases/formats.ts";
+import {
+  listRecordedFormats,
+  omitNewDefaults,
+  readArchive,
+  SAMPLE_PATHS as PATHS,
+  type SampleKind,
+  withFlagKeys,
+} from "../support/releases/formats.ts";
 import { startSan } from "../support/releases/sample-data.ts";
 import { bootHost, LISTEN } from "../support/releases/sample-host.ts";
 
@@ -80,7 +87,8 @@ async function checkUnappliedLog(t: Test, host: DebianHost): Promise<void> {
 }
 
 async function checkHost(t: Test, host: DebianHost): Promise<void> {
-  t.equal(omitNewDefaults(await host.type("roost export")), omitNewDefaults(await host.type(`cat ${PATHS.manifest}`)), "roost export");
+  const recorded = withFlagKeys(`${await host.type(`cat ${PATHS.manifest}`)}\n`);
+  t.equal(omitNewDefaults(await host.type("roost export")), omitNewDefaults(recorded), "roost export");
   await t.resolves(host.type(`roost backup store show-key nas | cmp - ${PATHS.storeKey}`), "a secret decrypts");
   await t.resolves(host.type("roost backup verify web --wait"), "an encrypted backup is readable");
 

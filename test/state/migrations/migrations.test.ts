@@ -3,8 +3,6 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { Level } from "level";
-import { listFields } from "../../../src/model/resource-fields.ts";
-import { findKind } from "../../../src/model/resources.ts";
 import t, { type Test } from "tap";
 import { deriveKeyPair, type KeyPair, openSealed } from "../../../src/base/crypto/sealed-box.ts";
 import { loadIdentity, readIdentity } from "../../../src/cluster/joining/identity.ts";
@@ -21,7 +19,14 @@ import { cliHost } from "../../support/api/cli.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
 import { errorWith } from "../../support/messages.ts";
 import { listReleases, RELEASE_FILES } from "../../support/releases/files.ts";
-import { listRecordedFormats, omitNewDefaults, SAMPLE_KINDS, type UnpackedSample, unpackSample } from "../../support/releases/formats.ts";
+import {
+  listRecordedFormats,
+  omitNewDefaults,
+  SAMPLE_KINDS,
+  type UnpackedSample,
+  unpackSample,
+  withFlagKeys,
+} from "../../support/releases/formats.ts";
 import { SAMPLE_SECRETS } from "../../support/releases/sample-data.ts";
 import { loadMigrated, readStoredTables } from "../../support/releases/stored-rows.ts";
 import { INVARIANTS } from "../../tester/invariants.ts";
@@ -122,14 +127,6 @@ async function checkExports(t: Test, sample: UnpackedSample, state: State, nodeI
   t.equal(omitComments(await run(`vm export ${names.join(" ")}`)), omitComments(recorded.join("---\n")), "roost vm export");
   // They render the stored messages, and the rows that exports leave out.
   for (const line of ["activity", "task list", "backup list", "node list", "volume list", "protection"]) await run(`${line} -o json`);
-}
-
-/** Earlier releases did not export the flags' names. */
-function withFlagKeys(manifest: string): string {
-  return manifest.replaceAll(/^kind: (\S+)\n(?:(?!---).*\n)*/gm, (document, name: string) => {
-    const fields = listFields(findKind(name) ?? { fields: {} });
-    return document.replaceAll(/^[\w-]+(?=:)/gm, (written) => fields.find(({ key }) => key === written)?.manifestKey ?? written);
-  });
 }
 
 function checkSecrets(t: Test, state: State, open: (secret: Secret) => string): void {

@@ -4,6 +4,8 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
+import { listFields } from "../../../src/model/resource-fields.ts";
+import { findKind } from "../../../src/model/resources.ts";
 
 const FORMATS_DIR = join(import.meta.dirname, "../../fixtures/formats");
 
@@ -84,4 +86,12 @@ export function omitNewDefaults(manifest: string): string {
     .split("\n")
     .filter((line) => !NEW_DEFAULTS.includes(line))
     .join("\n");
+}
+
+/** Earlier releases did not export the flags' names. */
+export function withFlagKeys(manifest: string): string {
+  return manifest.replaceAll(/^kind: (\S+)\n(?:(?!---).*\n)*/gm, (document, name: string) => {
+    const fields = listFields(findKind(name) ?? { fields: {} });
+    return document.replaceAll(/^[\w-]+(?=:)/gm, (written) => fields.find(({ key }) => key === written)?.manifestKey ?? written);
+  });
 }
