@@ -169,6 +169,8 @@ export class KeeperReplacer {
     this.#isSwitching = true;
     try {
       await successor.takeOver(handover);
+      // The client may not have noticed yet that its connection has ended with the old keeper.
+      keeper.close();
       // Until its first grant, the successor may refuse new VMs.
       const endMs = clock.monotonicMs() + GRANT_WAIT_MS;
       while ((await keeper.list()).deadlineMs <= status.deadlineMs && clock.monotonicMs() < endMs) await delay(clock, IDLE_POLL_MS);

@@ -155,6 +155,25 @@ t.test("the old keeper stays if its successor is unusable", limits, async (t) =>
   }
 });
 
+t.test(
+  "a replacement succeeds although the agent has not yet noticed that its connection to the old keeper has ended",
+  limits,
+  async (t) => {
+    const { agent, keeper, store } = await oneNode(t);
+    keeper.build = "old";
+    let isConnectedToOld = true;
+    const list = async () => {
+      if (isConnectedToOld && keeper.build !== "old") throw unavailable("keeper-unreachable", "the keeper closed the connection");
+      return await keeper.list();
+    };
+    keeper.processes.runExclusive = (run) => run({ list, close: () => void (isConnectedToOld = false) } as never);
+    agent.start();
+    const readState = () => store.view().nodes.get("n1")?.info?.oldKeeper?.state;
+    await waitUntil(() => keeper.build !== "old" && readState() !== "queued");
+    t.equal(readState(), undefined);
+  },
+);
+
 t.test("a node waits for its hello and for its turn, but not for a node that is away or hung", limits, async (t) => {
   const { agent, keeper, store } = await oneNode(t);
   agent.start();
