@@ -25,9 +25,10 @@ function listSafeguards(view: View): Safeguards {
     add("firewall", listVmFirewalls(view, definition).length > 0, /protected by any firewall/);
     add("backup schedule", scheduled.has(vm), /backed up by any schedule/);
     const isReplicated = definition.ha.maxLoss !== undefined && checkReplicable(view, definition) === null;
+    const isInCloud = vm.instance !== undefined || definition.target !== undefined;
     add(
       "failover",
-      definition.ha.enabled !== false && vm.definition.ha.enabled !== false && vm.instance === undefined && (!isLocal || isReplicated),
+      definition.ha.enabled !== false && vm.definition.ha.enabled !== false && !isInCloud && (!isLocal || isReplicated),
       /no longer be HA-protected/,
     );
   }
