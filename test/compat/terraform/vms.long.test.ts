@@ -42,7 +42,8 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
     await host.must("vm", "delete", "web2", "--yes", "--wait");
     const repair = await space.apply();
     t.match(repair, /- "owner" = "bob"/);
-    t.match(repair, /1 added, 1 changed, 0 destroyed/);
+    t.match(repair, /\+ "web2",/, "the load balancer lists the deleted VM again");
+    t.match(repair, /1 added, 2 changed, 0 destroyed/);
     t.notOk((await show("web1")).definition?.description, "an attribute that the configuration omits is reset");
     t.equal(await space.plan(), "");
 
