@@ -346,8 +346,9 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
     return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}, which \`${attach}\` attaches again` };
   });
   const released = getWanted(vm).disks.flatMap((disk): Loss | [] => {
-    if (isOwnDisk(disk) || destination.disks.some(({ sourceId, source }) => (sourceId ?? source) === (disk.sourceId ?? disk.source)))
-      return [];
+    const isSame = ({ target, sourceId, source }: DiskDefinition): boolean =>
+      target === disk.target && (sourceId ?? source) === (disk.sourceId ?? disk.source);
+    if (isOwnDisk(disk) || destination.disks.some(isSame)) return [];
     return {
       id: `${vm.id}/${disk.source}`,
       kind: "recoverable",

@@ -39,8 +39,7 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
     add(id, `VM ${name} was deleted`, name, service);
     inventory.get(id)!.isUnfinishedClone = isUnfinishedClone(view, id);
     for (const { vmId, bootId } of guests) if (vmId === id) add(`${id} ${bootId}`, `VM ${name} was stopped`, name, service);
-    // A CD holds nothing of the guest's.
-    for (const { target, volumeId } of (nextDefinition ?? definition).disks.filter(({ device }) => device !== "cdrom"))
+    for (const { target, volumeId } of (nextDefinition ?? definition).disks)
       if (view.volumes.get(volumeId ?? "")?.role.kind !== "standalone")
         add(`${id} ${target}`, `disk ${target} of VM ${name} was removed`, target, service, `${name} would be deleted`);
       else add(`${id} ${volumeId}`, `disk ${target} of VM ${name} was detached`, "detach", `[${target}]: removed`, service);
