@@ -8,7 +8,7 @@ import { YES } from "./input/confirm.ts";
 export function createProgramOptions(): Option[] {
   return [
     new Option("-o, --output <format>", "Output format: table, wide, json or yaml").default("table"),
-    new Option("--timeout <duration>", "Request timeout (default: 15s; --wait: 5m if stalled)"),
+    new Option("--timeout <duration>", "Timeout (default: 15s; --wait: 5m without progress)"),
     new Option("--context <name|file>", "Context that selects the cluster and the user"),
     new Option("--socket <path>", "Socket of the local agent"),
     new Option("--stale", "Read the node's local state, even without quorum"),
