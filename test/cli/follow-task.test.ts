@@ -6,6 +6,7 @@ import type { Session } from "../../src/cli/client/session.ts";
 import { cliHost } from "../support/api/cli.ts";
 
 const MINUTE_MS = 60_000;
+const TIMEOUT = { fault: { kind: "timeout" }, message: /timed out/ };
 
 const host = await cliHost();
 t.teardown(() => host.close());
@@ -35,11 +36,11 @@ await t.resolves(
 );
 await t.rejects(
   follow((minute) => Math.min(minute, 20), null),
-  /timed out/,
+  TIMEOUT,
   "not once that has stalled",
 );
 await t.rejects(
   follow((minute) => minute, 10 * MINUTE_MS),
-  /timed out/,
+  TIMEOUT,
   "and never beyond --timeout",
 );
