@@ -89,8 +89,8 @@ export class DataModel {
 
   /** Judges what a volume was found to hold. If the model could not know that, it does from now on. */
   check(volumeId: string, found: Content, where: string): void {
-    // Nothing may use it until its node has completed it.
-    if (this.#view.volumes.get(volumeId)?.unmergedSync !== undefined) return;
+    const volume = this.#view.volumes.get(volumeId);
+    if (isExcused("former replica before its merge", volume?.unmergedSync !== undefined && volume.vmId === null)) return;
     const expected = this.#expected.get(volumeId);
     this.#uncreated.delete(volumeId);
     if (expected?.has(found) === false) this.#fail(`wrong data: ${where} holds [${found}] instead of [${[...expected].join("] or [")}]`);

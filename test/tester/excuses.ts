@@ -18,6 +18,7 @@ export const EXCUSES = {
     "A VM that fits nowhere stays pending, and its later tasks wait for that start (docs/troubleshooting.md). A service waits for a member that it may not touch. Both say so.",
   "rebalance from a failed node":
     "The command follows a migration until its source is back or known to be off, and an alert says so. Only a later step can do either.",
+  "copy of a migration from a fenced node": "No other task can name a copy that a migration is still making, so none waits for it.",
   "VM that need not come back": "A schedule may stop a VM. Only an HA verdict promises that it fits on another node.",
   "undo for a replaced VM":
     "A service may replace a member under the same name before the step begins. The second command then undoes nothing, and is a request of its own.",
@@ -81,6 +82,7 @@ export const EXCUSES = {
   // Data.
   "disk that changed during a backup":
     "A backup has the disks that the VM had at some instant, so one that was added or removed meanwhile may be missing.",
+  "former replica before its merge": "It lacks its last sync until its node has completed it, and no VM may use it before that.",
   "backup on a failing disk":
     "Nothing protects a chunk from a fault of its storage, not even a lock. Any backup in that store may share it.",
   "lock from a slow clock":

@@ -5,7 +5,7 @@ import type { Run } from "./run.ts";
 import type { CommandResult } from "./testbed.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import { listScheduledVms } from "../../src/model/backup/schedule.ts";
-import { findLocalPool } from "../../src/model/placement/constraints.ts";
+import { findLocalPool, findTarget } from "../../src/model/placement/constraints.ts";
 import { listVmFirewalls } from "../../src/model/network/firewall.ts";
 import { checkReplicable } from "../../src/model/replica/replica.ts";
 import { createHaEvaluator } from "../../src/controllers/ha/verdict.ts";
@@ -25,7 +25,7 @@ function listSafeguards(view: View): Safeguards {
     add("firewall", listVmFirewalls(view, definition).length > 0, /protected by any firewall/);
     add("backup schedule", scheduled.has(vm), /backed up by any schedule/);
     const isReplicated = definition.ha.maxLoss !== undefined && checkReplicable(view, definition) === null;
-    const isInCloud = vm.instance !== undefined || definition.target !== undefined;
+    const isInCloud = vm.instance !== undefined || findTarget(vm) !== null;
     add(
       "failover",
       definition.ha.enabled !== false && vm.definition.ha.enabled !== false && !isInCloud && (!isLocal || isReplicated),

@@ -4,6 +4,7 @@ import { isStartTask } from "../../src/model/task/flow.ts";
 import { isResponsive } from "../../src/model/node/node.ts";
 import { isDispatched, type ResourceUse, type TaskAction } from "../../src/model/task/task.ts";
 import type { View } from "../../src/model/view.ts";
+import { isExcused } from "./excuses.ts";
 import type { Watcher } from "./state.ts";
 
 type Fail = (violation: string) => void;
@@ -39,13 +40,14 @@ function watchFailovers(view: View, fail: Fail): Watcher {
 function watchFencedReaders(view: View, fail: Fail): Watcher {
   return () => () => {
     for (const task of view.tasks.values()) {
-      // It holds only the copies that it is making, which no other task can name.
-      if (task.action === "migrate") continue;
       const isAwaited = ({ kind, id, access }: ResourceUse): boolean =>
         kind === "vm" || access === "exclusive" || (kind === "volume" && id !== task.object.id && !isStartTask(task));
       if (task.endedAtMs !== null || task.uses?.some(isAwaited) !== true) continue;
       const node = task.jobs.flatMap((job) => (isDispatched(job) ? (view.nodes.get(job.nodeId ?? "") ?? []) : [])).at(0);
-      if (node?.state === "fenced") fail(`start: ${task.action} on the fenced node ${node.name} blocks other tasks`);
+      if (node?.state !== "fenced") continue;
+      const holdsOnlyCopies = task.uses.filter(isAwaited).every(({ id }) => view.volumes.get(id)?.role.kind === "copy");
+      if (!isExcused("copy of a migration from a fenced node", task.action === "migrate" && holdsOnlyCopies))
+        fail(`start: ${task.action} on the fenced node ${node.name} blocks other tasks`);
     }
   };
 }
