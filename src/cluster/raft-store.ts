@@ -445,7 +445,8 @@ export class RaftStore implements Store {
     this.#reads.wake(this.#state);
     const changed = changedObjects(changes);
     // Skip the listeners if only bookkeeping rows changed. But a leader's first entry always calls them: its controllers begin with it.
-    if (changed.size > 0 || events.length > 0 || isTurn) this.#notify({ events, changedIds: changed, tables });
+    // And `roost cluster verify` waits for the digests.
+    if (changed.size > 0 || events.length > 0 || isTurn || tables.has("digests")) this.#notify({ events, changedIds: changed, tables });
   }
 
   /**

@@ -43,6 +43,7 @@ const REMEDY_WAITS = 2;
 const MAX_REMEDY_ROUNDS = 40;
 /** A finding may clear by itself, at a controller's next attempt. */
 const RETRY_MS = 60_000;
+const VERIFY_LIMIT_MS = 2_000;
 const DISK_START_MS = 20_000;
 /** Each attempt may itself take seconds. */
 const READ_LIMIT_MS = 10_000;
@@ -437,6 +438,10 @@ async function checkLeftovers(run: Run): Promise<void> {
   if (!(await run.waitUntil(() => listLeftFiles().length === 0, RETRY_MS))) run.fail(`leftover: ${listLeftFiles().join(", ")}`);
   for (const name of run.foreignDisks.listMissing(testbed)) run.fail(`data loss: the foreign disk ${name} is gone`);
   for (const { name } of view.clouds.values()) await run.require(`cloud delete ${name} --yes`);
+  const askedMs = testbed.nowMs;
   await run.require("cluster verify");
+  // Only simulated time is independent of the machine's load.
+  if (testbed.hosts !== null && testbed.nowMs - askedMs > VERIFY_LIMIT_MS)
+    run.fail("stuck: roost cluster verify goes on waiting after all nodes have reported");
   if (view.ceph.size > 0) await run.require("storage delete --yes");
 }
