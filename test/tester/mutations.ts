@@ -29,6 +29,14 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "tenants",
     script: "vdc-name-reused.txt",
   },
+  "a withdrawn cluster shutdown forgets a slow guest": {
+    edits: [
+      ["state/vm/owed-starts.ts", "vm.deferredPower === undefined &&", "!MUTATED && $&"],
+      ["state/vm/vm.ts", "else if (mayStillStop(tx, vm))", "else if (!MUTATED && mayStillStop(tx, vm))"],
+    ],
+    causes: "failover",
+    script: "guest-obeys-late.txt",
+  },
   "a deleted VM's name stays in its lists": {
     edits: [["model/vm/name-lists.ts", "if (!stays) kept", "if (!stays && !(MUTATED && after === undefined)) kept"]],
     causes: "identity",

@@ -136,6 +136,8 @@ export function chooseRestartScene(pick: Picker): string[] {
     [`vm restart ${name} ${pick.maybe("--force")} ${WAIT}`],
     [`node drain ${node!.name} --allow-restart --accept downtime`, "wait 8000", `node undrain ${node!.name}`],
     [`power-off ${node!.name}`, "wait 30000", "repair"],
+    // Before and after the stop has timed out.
+    [`obey-late ${name} ${pick.oneOf("restart", "drain", "cluster-shutdown")} ${pick.oneOf(1_000, 130_000)}`],
   );
   return [...setUp, ...event, "wait 5000", ...tearDown];
 }

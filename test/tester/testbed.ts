@@ -145,6 +145,8 @@ export interface Hosts {
   installGuestAgent(vmId: string): ReadonlySet<string>;
   /** Freezes a guest's file systems behind roost's back. */
   freezeGuest(vmId: string): void;
+  /** The guest leaves requests to shut down unanswered, until the result is called. That says whether it has had one. */
+  stallShutdown(vmId: string): () => boolean;
   /** Defines a stopped VM in the host's hypervisor, and returns its ID. */
   defineDomain(node: string, domain: { name: string; diskPath: string }): string;
   /** The IDs of the VMs in the vCenter. */

@@ -161,6 +161,9 @@ export function onVmGone(tx: Transaction, reported: Vm, claim: Claim, observed: 
   if (interrupted === "start" && observed.cause === "crashed")
     return releaseVm(tx, vm, { to: "wait", why: msg("start-failed", { detail }), retryAtMs: 0 });
   const isRecent = (atMs: number | undefined): boolean => atMs !== undefined && tx.atMs - atMs < SLOW_SHUTDOWN_MS;
+  // The start that has waited for this makes it a restart, which keeps the VM's place and the hardware that has run.
+  if (vm.deferredPower === "on" && isRecent(shutdownTimedOutAtMs) && (observed.cause === "shutdown" || observed.cause === "host"))
+    return releaseVm(tx, vm, { to: "wait", why: msg("guest-shut-down-late"), retryAtMs: 0 });
   switch (observed.cause) {
     case "shutdown": {
       const why = msg("guest-shut-down");

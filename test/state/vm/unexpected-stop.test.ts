@@ -228,5 +228,5 @@ for (const ending of ["times out", "is cancelled"])
     else log.ok({ type: "task.cancel", taskId: log.head("v").id });
     log.ok({ type: "cluster.started", vms: ["v"] }, leader);
     log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
-    t.match(log.vm("v"), { state: "pending", desired: { power: "on" } });
+    t.match(log.vm("v"), { state: "pending", desired: { power: "on" }, booking: { nodeId: "n1" }, deferredPower: undefined });
   });

@@ -84,6 +84,8 @@ export class Simulation {
   skippedMs = 0;
   /** For each VM that has a guest agent, the passwords and SSH keys that were set through it, as `USER VALUE`. */
   readonly guestAccounts = new Map<string, Set<string>>();
+  /** By VM: the guests that do not act on a request to shut down by themselves. */
+  readonly slowGuests = new Map<string, { wasAsked: boolean }>();
   /** By VM. */
   readonly guestPrograms = new Map<string, GuestPrograms>();
   lastPid = 1;

@@ -21,6 +21,23 @@ export const GUEST_PROCEDURES = {
     if (state !== "stopped") run.fail(`restart policy: VM ${name} is ${state} after its guest has powered off`);
   },
 
+  /** `obey-late VM CAUSE MS`: a guest that roost has asked to power off, only to start it again, comes back however late it obeys. */
+  async "obey-late"(run, hosts, name, cause, delayMs) {
+    const vm = findUndisturbedVm(run, name);
+    if (vm === undefined) return "skipped";
+    const [request, withdrawal] = listTemporaryStops(name, run.view.nodes.get(vm.claim!.nodeId)!.name)[cause]!;
+    const endStall = hosts.stallShutdown(vm.id);
+    const { code } = await run.roost(`${request} --yes`);
+    await run.step("wait 5000");
+    if (code === EXIT.ok && withdrawal !== undefined) await run.require(`${withdrawal} --yes`);
+    await run.step(`wait ${delayMs}`);
+    // A drain may have migrated it instead.
+    if (!endStall()) return "skipped";
+    await run.step(`guest-shutdown ${name}`);
+    await run.step("wait 3000");
+    await run.requireRunning([vm.id]);
+  },
+
   /** From now on, the VM is quiesced for its snapshots and backups. */
   "install-guest-agent": (run, hosts, name) => void hosts.installGuestAgent(run.view.vmIdByName.get(name) ?? ""),
 
@@ -86,6 +103,15 @@ export const GUEST_PROCEDURES = {
     checkTasks(`starting the adopted VM ${name}`);
   },
 } satisfies Record<string, Procedure>;
+
+/** By cause: the command that stops the VM, and the one that withdraws it. */
+function listTemporaryStops(vm: string, node: string): Record<string, [request: string, withdrawal?: string]> {
+  return {
+    restart: [`vm restart ${vm}`],
+    drain: [`node drain ${node} --allow-restart --accept downtime`, `node undrain ${node}`],
+    "cluster-shutdown": ["cluster shutdown --no-wait", "cluster start"],
+  };
+}
 
 /** Undefined unless it is running on a host, and no schedule or service may act on it. */
 function findUndisturbedVm({ view, testbed }: Run, name: string): Vm | undefined {

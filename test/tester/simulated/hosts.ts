@@ -60,6 +60,14 @@ export function createHosts({ cluster, guests, stores, view }: FaultTarget, swit
     freezeGuest(vmId) {
       for (const qemu of guests.listAll()) if (qemu.domain.vmId === vmId) qemu.isFrozen = true;
     },
+    stallShutdown(vmId) {
+      const guest = { wasAsked: false };
+      simulation.slowGuests.set(vmId, guest);
+      return () => {
+        simulation.slowGuests.delete(vmId);
+        return guest.wasAsked;
+      };
+    },
     defineDomain(node, { name, diskPath }) {
       const id = `00000000-0000-4000-8000-${simulation.random.hex(6)}`;
       cluster.getMachine(node).unmanagedDomains.set(name, {

@@ -129,6 +129,11 @@ function withDisks(session: Session, specs: Map<string, DomainSpec>): Session {
     ...MIRRORS,
     ...PULLS,
     ...ADOPTION,
+    async shutdown(ref, ...rest) {
+      const guest = getQemu(ref).simulation.slowGuests.get(ref.vmId);
+      if (guest === undefined) await session.shutdown(ref, ...rest);
+      else guest.wasAsked = true;
+    },
     async reset(ref) {
       await session.reset(ref);
       getQemu(ref).isFrozen = false;
