@@ -31,7 +31,16 @@ async function exploreSafely(t: Test, seed: number, missing?: ReadonlySet<string
   judge(t, await explore(missing ? openVariedSimulation : openSimulation, seed, STEPS, missing));
 }
 
-// They come first, because random scripts would need luck to reach the methods that they call.
+// It is the first run of this process, as when a failure is replayed.
+await t.test("a script replays exactly", async (t) => {
+  const first = await explore(openSimulation, 1, 30);
+  const second = await replay(openSimulation, first.seed, first.script);
+  // Keys differ, and so do the tokens that contain their fingerprints.
+  const mask = ({ transcript }: typeof first): string[] => transcript.map((line) => line.replaceAll(/roost1\.\S+|\b[\da-f]{64}\b/g, "KEY"));
+  t.same(mask(second), mask(first));
+});
+
+// They come before the random scripts, which would need luck to reach the methods that they call.
 for (const path of globSync(join(import.meta.dirname, "tours/*.txt")).toSorted())
   await t.test(`tour: ${basename(path, ".txt")}`, async (t) => {
     const { seed, script } = readScript(path);
@@ -61,14 +70,6 @@ await t.test("random scripts reach every API method that changes something", asy
     [],
     "NOT_COVERED lists nothing that is covered",
   );
-});
-
-await t.test("a script replays exactly", async (t) => {
-  const first = await explore(openSimulation, 1, 30);
-  const second = await replay(openSimulation, first.seed, first.script);
-  // Keys differ, and so do the tokens that contain their fingerprints.
-  const mask = ({ transcript }: typeof first): string[] => transcript.map((line) => line.replaceAll(/roost1\.\S+|\b[\da-f]{64}\b/g, "KEY"));
-  t.same(mask(second), mask(first));
 });
 
 await t.test("a random script passes in the fast tier, and replays exactly", async (t) => {

@@ -1,4 +1,6 @@
 /** The simulated hosts as a testbed. Import ../platform/loader.ts first, and then this file dynamically. */
+// It draws a key when it loads. Inside a process, that would shift the random numbers of the first run.
+import "../../../src/web/session-key.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import { listFiles } from "../platform/filesystem.ts";
 import { currentProcess, outsideProcesses } from "../platform/kernel.ts";
