@@ -12,13 +12,14 @@ import t from "tap";
 import type { Inode } from "./platform/filesystem.ts";
 import type { Process } from "./platform/kernel.ts";
 
+// The stand-ins import parts of the product, so those load only in this order.
+const { Run } = await import("./run.ts");
+const { openSimulation } = await import("./simulated/testbed.ts");
 const { MINUTE_MS } = await import("../../src/base/units.ts");
 const { LOG_LIMITS } = await import("../../src/cluster/consensus/log/view.ts");
 const { asState } = await import("../../src/state/state.ts");
 const { TABLE_NAMES } = await import("../../src/state/tables.ts");
 const { endRun } = await import("./ending.ts");
-const { Run } = await import("./run.ts");
-const { openSimulation } = await import("./simulated/testbed.ts");
 
 const ROUND_MS = MINUTE_MS;
 const ROUNDS_PER_DAY = 12;
