@@ -64,7 +64,7 @@ export const GUEST_PROCEDURES = {
     if (!(await run.roost(`vm cp ${HOME}/received ${name}:/root/`, node)).out.includes(`copied ${password.length} B`))
       run.fail(`no effect: roost vm cp has changed a file on its way through VM ${name}`);
     const { code, err } = await run.roost(`vm exec ${name} exit 42`, node);
-    if (code !== 42) run.fail(`no effect: roost vm exec ${name} exits with ${code}: ${err}`);
+    if (code !== 42) run.fail(`${err.startsWith("error:") ? "refused" : "no effect"}: roost vm exec ${name} exits with ${code}: ${err}`);
     await requireEffect(`vm quiesce ${name}`, isFrozen);
     await requireEffect(`vm unquiesce ${name}`, () => !isFrozen());
     if (vm.definition.nics.length === 0) return;
