@@ -58,6 +58,7 @@ export const EXCUSES = {
     "A lowered quota leaves existing VMs alone, but nothing can be added until usage is below it (docs/how-to/quotas.md).",
   "replacement over the quota":
     "A rollback, a restore, or a move back may exceed the disk quota by what it leaves in the trash (docs/how-to/quotas.md).",
+  "past of a VM that has left": "A vdc keeps the events of the time when the VM was its own. It gets none from after the move.",
   "policy that names a tenant's VM":
     "A deleted VM leaves the policies that name it, and rejoins them when it is undeleted. Nothing else in them may change.",
   "firewall that names a tenant's VM":

@@ -184,8 +184,15 @@ export function findLeak(view: View, user: string, command: string, output: stri
   // A selector may have any name that its owner has typed. It matches only in their own vdc.
   const selectors = [...view.firewalls.values(), ...view.loadBalancers.values()].filter((row) => findVdc(row) === user);
   const typed = new Set([...command.split(/[^\w-]+/), ...selectors.flatMap(({ vms }) => vms)]);
-  const shown = new Set(output.split(/[^\w-]+/));
-  return names.find((name) => shown.has(name) && !typed.has(name));
+  const toWords = (text: string): Set<string> => new Set(text.split(/[^\w-]+/));
+  const shown = toWords(output);
+  const moves = [...output.matchAll(new RegExp(`VM (\\S+) was updated: moved out of vdc ${user}\\b`, "g"))];
+  const isPast = (name: string): boolean =>
+    moves.some(({ 0: line, 1: vm = "", index }) => {
+      const snapshots = [...view.snapshots.values()].filter(({ source }) => source.id === view.vmIdByName.get(vm));
+      return [vm, ...snapshots.map((one) => one.name)].includes(name) && !toWords(output.slice(index + line.length)).has(name);
+    });
+  return names.find((name) => shown.has(name) && !typed.has(name) && !isExcused("past of a VM that has left", isPast(name)));
 }
 
 /** A new instance has an image that an admin has mapped, and in vSphere its vdc has a port group. */
