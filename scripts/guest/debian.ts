@@ -2,8 +2,10 @@
  * Builds a Debian image that resembles the official cloud images, with cloud-init and the guest agent. It needs only apt's mirror.
  * Building requires root, and the result is cached in `.lab/debian-guest/`.
  */
+import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
-import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { once } from "node:events";
+import { mkdir, open, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { unpackPackages } from "../guest.ts";
 import { CHECKOUT, type Progress } from "../lab/paths.ts";
@@ -52,6 +54,10 @@ export async function ensureDebianGuest(progress: Progress, packages: readonly s
   const recipe = createHash("sha256")
     .update(JSON.stringify([bootstrap, FILES, DISK]))
     .digest("hex");
+  // Tests that run at the same time would delete each other's build.
+  await mkdir(dirname(dir), { recursive: true });
+  await using lock = await open(`${dir}.lock`, "w");
+  await once(spawn("flock", ["0"], { stdio: [lock.fd, "ignore", "inherit"] }), "exit");
   if ((await readFile(join(dir, "recipe"), "utf8").catch(() => "")) === recipe) {
     progress(`Debian: cached in ${dir}`);
     return guest;
