@@ -76,6 +76,8 @@ export const EXCUSES = {
   "last member in a cluster shutdown": "Nothing holds up `roost cluster shutdown` (docs/explanation/safeguards.md#disruptions).",
   "update with consent": "A user has accepted the downtime of this update. That covers only the members that it replaces.",
   "update of a role that was down": "Nobody is asked about the downtime of a role that has no running member.",
+  "alert about VMs that nobody misses":
+    "The alert about a failed node's VMs ends once they are stopped, deleted or elsewhere. The node has an alert of its own.",
   "failover to a replica despite a lost disk": "That is what the replica is for. The cell of the VM's disks is not green.",
   "test in a store that is not collected": "A failed garbage collection deletes nothing, so it does not undo a restore test.",
   "store with another damaged backup": "That task has failed over damage that it has recorded. The cell names a backup without any.",

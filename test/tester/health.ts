@@ -8,6 +8,7 @@ import type { Vm } from "../../src/model/vm/vm.ts";
 import { type Volume, volumeNodeId } from "../../src/model/volume/volume.ts";
 import { isResponsive } from "../../src/model/node/node.ts";
 import type { View } from "../../src/model/view.ts";
+import { isExcused } from "./excuses.ts";
 import { type FaultName, FAULTS } from "./faults.ts";
 import type { Run } from "./run.ts";
 import type { Watcher } from "./state.ts";
@@ -50,7 +51,12 @@ interface Symptom {
 
 const NODE_DOWN: Symptom = {
   expect: ({ view }, { args: [node = ""] }) => (view.nodeIdByName.has(node) ? (found) => hasGap(found, node) : null),
-  holds: (view, { args: [node = ""] }, { code, about }) => code === "node-down" && about?.name === node && listHosts(view).includes(node),
+  holds(view, { args: [node = ""] }, { code, about }) {
+    if (code !== "node-down" || about?.name !== node || !listHosts(view).includes(node)) return false;
+    const vms = [...view.vms.values()].filter(({ claim, homeNodeId }) => (claim?.nodeId ?? homeNodeId) === view.nodeIdByName.get(node));
+    const isAnyMissed = vms.some(({ desired }) => desired.power === "on");
+    return !isExcused("alert about VMs that nobody misses", !isAnyMissed);
+  },
 };
 
 const STORE: Symptom = {
