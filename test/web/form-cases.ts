@@ -526,6 +526,8 @@ export function listFormCases(cluster: AutoCluster, shell: Shell, page: Page): R
       would: /remove node n3/,
     },
     "actionForm RenameNode": {
+      // Its requirements name the node.
+      before: () => must("roost vm delete picky --now --yes"),
       at: "/nodes/n1",
       press: ["More", "Rename node"],
       fill: { newName: "second" },
