@@ -186,7 +186,8 @@ export async function startSamba(t: Pick<Test, "teardown">): Promise<TestDirecto
   }
   async function addGroup(name: string, member: string[]): Promise<string> {
     const dn = `cn=${name},cn=Users,${ROOT_DN}`;
-    await admin.add(dn, { objectClass: "group", sAMAccountName: name, ...(member.length > 0 && { member }) });
+    // Without an account name, it gets a unique one. So a rename frees the group's name.
+    await admin.add(dn, { objectClass: "group", ...(member.length > 0 && { member }) });
     return dn;
   }
   await addUser("roost");
