@@ -186,8 +186,7 @@ export async function startSamba(t: Pick<Test, "teardown">): Promise<TestDirecto
   }
   async function addGroup(name: string, member: string[]): Promise<string> {
     const dn = `cn=${name},cn=Users,${ROOT_DN}`;
-    // Without an account name, it gets a unique one. So a rename frees the group's name.
-    await admin.add(dn, { objectClass: "group", ...(member.length > 0 && { member }) });
+    await admin.add(dn, { objectClass: "group", sAMAccountName: name, ...(member.length > 0 && { member }) });
     return dn;
   }
   await addUser("roost");
