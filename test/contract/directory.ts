@@ -164,7 +164,7 @@ export async function testDirectoryLogins(t: Test, directory: TestDirectory) {
     const token = await withToken(await logIn("bob"));
     await directory.setMembers(inner, [outer]);
     await directory.setMembers(staff, [bob!]);
-    await directory.admin.modifyDN(staff, "cn=everyone");
+    await directory.renameGroup(staff, "everyone");
     await sync();
     t.same((await whoIs(token)).grants, { role: "viewer", vdcs: {}, vms: {} });
     await set();
@@ -173,7 +173,7 @@ export async function testDirectoryLogins(t: Test, directory: TestDirectory) {
     const namesake = await directory.addGroup("staff", [ann!]);
     t.match((await set()).warnings, [/staff is now the name of another group/]);
     await directory.admin.del(namesake);
-    await directory.admin.modifyDN(staff.replace("staff", "everyone"), "cn=staff");
+    await directory.renameGroup(staff.replace("staff", "everyone"), "staff");
   });
 
   await t.test("a user follows a rename, and a namesake inherits nothing", async (t) => {

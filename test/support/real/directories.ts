@@ -30,6 +30,8 @@ export interface TestDirectory {
   setEnabled(dn: string, isEnabled: boolean): Promise<void>;
   expire(dn: string): Promise<void>;
   setName(dn: string, name: string): Promise<void>;
+  /** @param dn begins with the group's `cn` */
+  renameGroup(dn: string, name: string): Promise<void>;
   admin: Client;
   /** A stopped process still accepts connections, and never answers. */
   signal(signal: "SIGSTOP" | "SIGCONT"): void;
@@ -140,6 +142,7 @@ access to * by users read
     setEnabled: (dn, isEnabled) => replaceValues(admin, dn, "pwdAccountLockedTime", isEnabled ? [] : ["000001010000Z"]),
     expire: (dn) => replaceValues(admin, dn, "shadowExpire", ["1"]),
     setName: (dn, name) => replaceValues(admin, dn, "uid", [name]),
+    renameGroup: (dn, name) => admin.modifyDN(dn, `cn=${name}`),
   };
 }
 
@@ -208,5 +211,9 @@ export async function startSamba(t: Pick<Test, "teardown">): Promise<TestDirecto
     // In the year 2020.
     expire: (dn) => replaceValues(admin, dn, "accountExpires", ["132300000000000000"]),
     setName: (dn, name) => replaceValues(admin, dn, "sAMAccountName", [name]),
+    async renameGroup(dn, name) {
+      await replaceValues(admin, dn, "sAMAccountName", [name]);
+      await admin.modifyDN(dn, `cn=${name}`);
+    },
   };
 }
