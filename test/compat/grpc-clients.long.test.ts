@@ -47,6 +47,7 @@ t.test("the examples create a VM and watch it start", { timeout: 900_000 }, asyn
       for (const [, language, text = ""] of section.matchAll(/```(\w+)\n([^]*?)```/g))
         await (language === "sh" ? run(["sh", "-ec", text], options) : writeFile(join(cwd, file), text));
       const output = await run(command, options);
-      t.match(output, new RegExp(`^vm.created .*from-${heading.toLowerCase()}[^]*vm.state .*running\n$`), output);
+      // By the revision of the response, the scheduler may have placed the VM already.
+      t.match(output, new RegExp(`^vm.(created|placed) .*from-${heading.toLowerCase()}[^]*vm.state .*running\n$`), output);
     });
 });
