@@ -246,9 +246,10 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
   await t.test(`${under.name}: generation marks`, async (t) => {
     const { a, b } = await under.open(t);
     await generationMarksContract(t, a.marks, b.marks);
-    await poolRecordsContract(t, under);
     t.same(await a.list(), [], "marks are not volumes");
   });
+
+  await poolRecordsContract(t, under);
 }
 
 const ON_THIS_NODE: VolumeBytes = {
